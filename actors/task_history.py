@@ -61,7 +61,7 @@ def complete(history: list[Change], time_us: int, state: str, reason: str, messa
 
 def with_killer(message: str, principal: str) -> str:
     """The status message of a task that was killed by `principal` rather than by its framework."""
-    text = EVICTIONS.get(principal) or f"killed by the order of {principal!r}, not of its framework"
+    text = EVICTIONS.get(principal) or f"killed by the order of {principal!r}, not of its job"
     return f"{message}; {text}" if message else text
 
 

@@ -25,7 +25,7 @@ from .validation.network import BRIDGE, SEGMENTS
 from .validation.team_limits import team_limits_error
 
 RIGHTS = {
-    "view": "see the frameworks, tasks, labels and usage of all roles",
+    "view": "see the jobs, tasks, labels and usage of all roles",
     "kill": "kill, tear down and scale what it sees",
     "exec": "read the sandboxes of the tasks that it sees, and run commands in them",
     "hosts": "cordon, drain and remove agents, and plan maintenance",
@@ -105,7 +105,18 @@ class Access:
 
     def holder_text(self, principal: str) -> str:
         """Who has reached a limit for each principal, as the subject of a sentence."""
-        return f"Principal '{principal}'" + (" with its team" if len(self.teammates(principal)) > 1 else "")
+        return f"User '{principal}'" + (" with the team" if len(self.teammates(principal)) > 1 else "")
+
+    def refusal_text(self, principal: str, info: FrameworkInfo, *rights: str) -> str:
+        """Say why `principal` may not act on a job, for which it needs `rights`. A hidden job's owner stays hidden."""
+        if not self.may_see(principal, info):
+            return "That job belongs to another team"
+        if principal == info.principal:
+            return f"User '{principal}' may no longer use the role of {info.name}; ask an operator"
+        needed = " and ".join(f"the right '{right}'" for right in rights)
+        return (
+            f"{info.name} belongs to '{info.principal}', so '{principal}' needs {needed}; ask its owner or an operator"
+        )
 
     def is_full_for(self, principal: str, count: int, limit: int, principals: Iterable[str]) -> bool:
         """`fair_bounds.is_full_for`, with the entries of all principals of one `team_of` counted together."""
@@ -257,7 +268,7 @@ class Access:
         problem = team_limits_error(task, pids_limit)
         if unlisted := task.unlisted_ports:
             problem = f"port {unlisted[0]} is not among its resources; ask the operator to add it to the hosts' ports"
-        return problem and f"Principal '{owner}' needs the right 'all' for this task: {problem}"
+        return problem and f"User '{owner}' needs the right 'all' for this task: {problem}"
 
     def user_error(self, principal: str, user: str) -> str | None:
         """Why the tasks of `principal` may not run as `user`, or None."""
@@ -297,4 +308,4 @@ def _union(rules: Iterable[AccessRule], field: str) -> tuple[str, ...]:
 
 def _refusal(principal: str, what: str, field: str, allowed: tuple[str, ...]) -> str:
     fix = f"set the {field} to one of: {', '.join(allowed)}" if allowed else f"ask an operator to give it a {field}"
-    return f"Principal '{principal}' may not {what}; {fix}"
+    return f"User '{principal}' may not {what}; {fix}"

@@ -87,7 +87,7 @@ def framework_id(cluster: ClusterId, number: int, token: str = "") -> FrameworkI
     return FrameworkId(f"{cluster}-{number:04d}-{token}" if token else f"{cluster}-{number:04d}")
 
 
-def id_number(name: AgentId | FrameworkId) -> int:
+def id_number(name: str) -> int:
     """The sequence number in an agent or framework id, for sorting by age; 0 for any other string."""
     digits = name.partition("-")[2].partition("-")[0].removeprefix("S")
     return int(digits) if digits.isascii() and digits.isdigit() else 0

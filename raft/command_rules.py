@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from ..protocol.access import ORDER_RIGHTS
-from ..protocol.ids import Principal, dns_name, qualified_name
+from ..protocol.ids import Principal, dns_name, id_number, qualified_name
 from ..protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
 from ..protocol.messages.registry import (
     FIRST_VERSION,
@@ -99,7 +99,7 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
             allowed = record is None or may_act_for(record.info.principal, principal)
             if record is not None and isinstance(command, RemoveFramework):
                 allowed = state.access.may(principal, "kill", record.info)
-            text = f"Framework {command.framework_id} belongs to another principal than '{principal}'"
+            text = f"Job {id_number(command.framework_id)} belongs to another user than '{principal}'"
         case TransferJob():
             allowed = may_act_for(command.principal, principal)
             text = f"'{principal}' cannot give a job to '{command.principal}'"
@@ -191,7 +191,7 @@ def job_admission_error(state: RegistryState, command: CreateJob) -> str | None:
     if used_bytes + command.size_bytes <= max_bytes:
         return None
     return (
-        f"The frameworks of '{principal}' take {used_bytes} bytes of the registry, and this job has "
+        f"The jobs of '{principal}' take {used_bytes} bytes of the registry, and this job has "
         f"{command.size_bytes}; jobs are admitted up to {max_bytes} (see max_registry_bytes_per_principal): wait for "
         "other jobs to end, or send fewer files with this one"
     )

@@ -201,9 +201,7 @@ class RegistryState:
 
     def full_text(self) -> str:
         """The error text for a full registry."""
-        return (
-            f"The registry holds {self.size_bytes} bytes, the most that it may; tear down frameworks or remove agents"
-        )
+        return f"The registry holds {self.size_bytes} bytes, the most that it may; cancel jobs or remove agents"
 
     def team_accounts(self, principal: Principal) -> list[Account]:
         """The accounts that count towards the principal's limits: its own and those of its teammates."""
@@ -220,12 +218,12 @@ class RegistryState:
             taken += size_of(before)  # it comes from another team's account
         if max_bytes and taken + needed > max_bytes:
             return (
-                f"The frameworks of '{principal}' take {taken} bytes of the registry, and this would be {needed} more;"
-                f" the bound is {max_bytes} (max_registry_bytes_per_principal): tear some down, or shorten their labels"
+                f"The jobs of '{principal}' take {taken} bytes of the registry, and this would be {needed} more;"
+                f" the bound is {max_bytes} (max_registry_bytes_per_principal): cancel some, or shorten their labels"
             )
         if self.accounts.live_bytes + needed > self.max_bytes // 2:
             taken = self.accounts.live_bytes
-            return f"All frameworks take {taken} bytes of the registry, the most they may: tear some down"
+            return f"All jobs take {taken} bytes of the registry, the most they may: cancel some"
         return None
 
     def make_room(self, principal: Principal = LOCAL, max_bytes: int = 0) -> tuple[str, ...]:

@@ -293,7 +293,9 @@ def _count_error(state: RegistryState, job: Job | None) -> str | None:
         return f"The registry holds {batches} batches, the most it may" if batches >= MAX_BATCHES else None
 
     others = state.live_frameworks - batches
-    return f"The registry holds {others} frameworks, the most it may" if others >= state.max_frameworks else None
+    return (
+        f"The registry holds {others} jobs besides batches, the most it may" if others >= state.max_frameworks else None
+    )
 
 
 def _bound_error(state: RegistryState, new: FrameworkRecord, command: AdmitFramework | TransferJob) -> str | None:
@@ -311,7 +313,10 @@ def _bound_error(state: RegistryState, new: FrameworkRecord, command: AdmitFrame
                 " submit many tasks as one array"
             )
     elif 0 < bound <= others:
-        return f"{holder} has {others} frameworks; the bound is {bound} (max_frameworks_per_principal): tear some down"
+        return (
+            f"{holder} has {others} jobs besides batches; the bound is {bound} (max_frameworks_per_principal): "
+            "cancel some"
+        )
     return state.account_error(new, command.max_bytes)
 
 
@@ -406,7 +411,7 @@ def _create_job(state: RegistryState, cluster: ClusterRecord, command: CreateJob
     info = command.admit.info
     if record is not None:
         if record.info.principal != info.principal:
-            return NotApplied("unauthorized", f"name: {info.name!r} belongs to another principal; choose another")
+            return NotApplied("unauthorized", f"name: {info.name!r} belongs to another user; choose another")
         if record.removed or (record.job and (record.job.is_complete or record.job.digest == command.job.digest)):
             return Applied((record,))
     if problem := job_name_conflict(state, command):

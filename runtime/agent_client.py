@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 MAX_SILENCES = 3
 """A client with a failover timeout asks a silent agent so often. After a short outage, two requests can be lost."""
+START_POLL_S = 0.2
 
 Answer = TypeVar("Answer", FileData, FileList)
 
@@ -29,6 +30,11 @@ def check_path(path: str, option: str) -> None:
     """Raise InvalidInput, naming `option`, for a path that cannot be in a sandbox."""
     if path.startswith("/") or ".." in path.split("/"):
         raise InvalidInput(f"{option} {path}: give a path relative to the sandbox, without '..'")
+
+
+def not_started_text(task_id: str) -> str:
+    """Say why a staging task has no output."""
+    return f"{task_id} has not started yet: it waits for its image, its files, its init steps or a service"
 
 
 class SandboxClient:
@@ -67,6 +73,8 @@ class SandboxClient:
             agent = self._task["agent_address"]  # the agent restarted at another address
         if not isinstance(answer, kind):
             raise MesosActorError(f"the agent refused: {answer.text if isinstance(answer, Refused) else answer}")
+        if answer.error and self._task["state"] == TaskState.STAGING:
+            raise NotFound(not_started_text(self.task_id))
         if answer.error:
             raise NotFound(f"{request.path or '.'} of {self.task_id}: {answer.error}")
         return answer
@@ -75,6 +83,12 @@ class SandboxClient:
         """Return part of a file; a negative offset counts from the end."""
         where = self._task["container_id"], self.framework_id
         return await self._ask(ReadFile(*where, path, offset_bytes, length_bytes, new_id()), FileData)
+
+    async def await_start(self) -> None:
+        """Return once the task has started or ended."""
+        while self._task["state"] == TaskState.STAGING:
+            await self.client.sleep(START_POLL_S)
+            await self._refresh()
 
     async def entries(self, path: str) -> tuple[list[DirectoryEntry], bool]:
         """Return (the entries of a directory, True), or ([the entry of a file], False)."""

@@ -120,7 +120,7 @@ def items_error(
         return None
     return (
         f"{cluster.access.holder_text(info.principal)} asks for {extra + FREE_ITEMS} levels of roles and labels, and "
-        f"may have {MAX_EXTRA_ITEMS} in all frameworks, beyond {FREE_ITEMS} for each; use fewer"
+        f"may have {MAX_EXTRA_ITEMS} in all jobs, beyond {FREE_ITEMS} for each; use fewer"
     )
 
 

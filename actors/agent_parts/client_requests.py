@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, local
+from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, id_number, local
 from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from ...protocol.messages.containers import (
     MAX_LISTINGS,
@@ -137,7 +137,7 @@ class ClientRequests:
     def on_read(self, ctx: Context, sender: Address, message: ReadFile | ListFiles) -> None:
         """Forward the request to the sandbox port, if the sender may read the sandbox."""
         if not may_read(self._workload, ctx.principal, message.framework_id, message.container_id):
-            text = f"principal '{ctx.principal}' may not read files of container '{message.container_id}'"
+            text = f"user '{ctx.principal}' may not read this task's files; that needs its role or the right 'exec'"
             self._refuse(ctx, sender, message, "unauthorized", f"{text}; use a key with its role, or the cluster's")
         elif (name := self._add_pending(ctx, sender, message)) is not None:
             if isinstance(message, ReadFile):
@@ -154,10 +154,10 @@ class ClientRequests:
         framework = self._workload.frameworks.get(message.framework_id)
         container = self._workload.containers.get(message.container_id)
         if framework is None or container is None or container.framework_id != message.framework_id:
-            text = f"container '{message.container_id}' of framework '{message.framework_id}' does not run here"
+            text = f"container '{message.container_id}' of job {id_number(message.framework_id)} does not run here"
             self._refuse(ctx, sender, message, "unknown-container", text)
         elif not may_act_for(framework.info.principal, ctx.principal):
-            text = f"principal '{ctx.principal}' may not write to what framework '{message.framework_id}' runs"
+            text = f"user '{ctx.principal}' may not write to what job {id_number(message.framework_id)} runs"
             self._refuse(ctx, sender, message, "unauthorized", text)
         elif problem := self._workload.access.lost_role_error(ctx.principal, (container.role,)):
             self._refuse(ctx, sender, message, "unauthorized", problem)
@@ -179,7 +179,7 @@ class ClientRequests:
     def on_query(self, ctx: Context, sender: Address, message: Query) -> None:
         """Answer `usage` (resource usage of each running container) or `completed` (recently ended tasks)."""
         if ctx.principal.startswith(EXECUTOR_PRINCIPAL):
-            self._refuse(ctx, sender, message, "unauthorized", f"principal '{ctx.principal}' may not ask for this")
+            self._refuse(ctx, sender, message, "unauthorized", f"user '{ctx.principal}' may not ask for this")
         elif message.what == "completed":
             rows = [
                 CompletedRow(c.container_id, c.framework_id, c.task_id, c.name, c.state.value)

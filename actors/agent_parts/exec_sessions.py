@@ -234,7 +234,7 @@ class ExecSessions:
             return access.user_error(principal, user) or access.roles_error(principal, (entry.role,))
         if principal.startswith(EXECUTOR_PRINCIPAL) or access.may(principal, "exec", info):
             return None
-        return f"Principal '{principal}' no longer has the right 'exec' for this task"
+        return f"User '{principal}' no longer has the right 'exec' for this task"
 
     def follow_access(self, ctx: Context) -> None:
         """End the sessions that a new access table does not allow."""
@@ -282,7 +282,7 @@ class ExecSessions:
             return self.container(principal, request.container_id)
         except ExecRefused as error:
             if isinstance(error, _NotOwner):
-                self.audit.note(ctx, principal, source, request, "unauthorized: it is another principal's")
+                self.audit.note(ctx, principal, source, request, "unauthorized: it is another user's")
             raise
 
     def container(self, principal: Principal, container_id: ContainerId) -> TaskRun | Executor:
@@ -298,7 +298,7 @@ class ExecSessions:
             return entry
         if not access.may_see(principal, info):
             raise _NotOwner(*unknown)
-        raise _NotOwner("unauthorized", f"principal '{principal}' does not own framework '{entry.framework_id}'")
+        raise _NotOwner("unauthorized", access.refusal_text(principal, info, "exec"))
 
     def launch_of(self, entry: TaskRun | Executor) -> LaunchContainer:
         """Return the container's command and environment, without an executor's credentials."""
@@ -345,7 +345,7 @@ class ExecSessions:
         if session is None:
             raise ExecRefused("unknown-container", f"session {name!r} is unknown; sessions end when the agent restarts")
         if principal != session.principal and not may_act_for(session.account, principal):
-            raise ExecRefused("unauthorized", f"principal '{principal}' did not start session {name!r}")
+            raise ExecRefused("unauthorized", f"user '{principal}' did not start session {name!r}")
         return session
 
     def forward(

@@ -278,7 +278,7 @@ class StatusUpdates:
         if framework.leaving:
             self._started.pop(run, None)
             left_us = framework.left_us or ctx.now_us
-            text = "Framework has been removed"
+            text = "Its job has ended"
             self.streams.end_without_update(run.stream, TaskState.KILLED, left_us, Reason.FRAMEWORK_REMOVED, text)
             self.extensions.emit("task_updated", ctx, run, outcome)
             self._forget_and_report(ctx, framework, run)

@@ -193,7 +193,7 @@ class Tasks:
                 return False
 
         if framework.leaving:
-            text = "The framework was removed and what it ran is being ended"
+            text = "The job was removed and what it ran is being ended"
             self._reports.drop_once(ctx, self._registration.master, key, Reason.FRAMEWORK_REMOVED, text)
             return False
 

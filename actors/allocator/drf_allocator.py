@@ -64,9 +64,9 @@ def _why(
 ) -> tuple[str, str]:
     """Return (reason, text), checking the most general cause first."""
     if not framework.is_active:
-        return "inactive-framework", "the framework is not connected, or has to wait for its next offer"
+        return "inactive-framework", "its scheduler is not connected, or has to wait for its next offer"
     if client.role in framework.suppressed:
-        return "suppressed", f"the framework suppressed offers for the role '{client.role}'"
+        return "suppressed", f"its scheduler suppressed offers for the role '{client.role}'"
     if not pool.active:
         return "inactive-agent", "the host is not connected"
     if client.wanted is not None and client.wanted.is_met:

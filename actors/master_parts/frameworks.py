@@ -195,7 +195,8 @@ class Frameworks(TermPart):
         count += batches if for_batch else admissions - batches
         if count < limit or pending.about(subject) is not None or self._is_admitted(owner, operation_id):
             return None
-        return f"This cluster has {count} {what}, its limit (max_{what}): tear one down, or raise the limit"
+        shown = "jobs besides batches" if what == "frameworks" else what
+        return f"This cluster has {count} {shown}, its limit (max_{what}): cancel one, or raise the limit"
 
     def _subscribe_again(self, ctx: Context, request: Request, message: Subscribe) -> None:
         """Resubscribe an existing framework. A changed deadline or info is written to the registry first."""
@@ -452,7 +453,7 @@ class Frameworks(TermPart):
                 ctx.log("torn_down_by_order", framework=message.framework_id, principal=ctx.principal)
             self._tear_down(ctx, request, message)
         else:
-            text = f"Framework {message.framework_id} belongs to another principal than '{ctx.principal}'"
+            text = self.cluster.access.refusal_text(ctx.principal, framework.info, "kill")
             self.replies.refuse(ctx, sender, message, "unauthorized", text)
 
     def _tear_down(self, ctx: Context, request: Request, message: Teardown) -> None:
@@ -528,7 +529,7 @@ class Frameworks(TermPart):
                 if task.state not in TERMINAL:
                     self.cluster.stopping.setdefault(task.agent_id, set()).add(framework_id)
                     reason = Reason.FRAMEWORK_REMOVED
-                    self.cluster.change(task, TaskState.KILLED, ctx.now_us, reason, "Framework has been removed")
+                    self.cluster.change(task, TaskState.KILLED, ctx.now_us, reason, "Its job has ended")
                 self.cluster.forget_task(task)
             if framework.tasks:
                 self.cluster.flush()

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from ...protocol.access import Access
 from ...protocol.durations import MAX_DURATION_MS
-from ...protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
+from ...protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId, id_number
 from ...protocol.messages.agents import KillTaken, KillTask
 from ...protocol.messages.clients import KillByOperator
 from ...protocol.messages.scheduler import Kill, OperationResult, Refused, SetTimeLimits, Update
@@ -197,12 +197,12 @@ class Kills(TermPart):
             else:
                 self._await_agent(ctx, order)
         elif len(allowed) > 1:
-            text = f"Task '{message.task_id}' exists in {len(allowed)} frameworks; say which: " + ", ".join(
-                task.framework_id for task in allowed[:MAX_NAMED]
+            text = f"Task '{message.task_id}' exists in {len(allowed)} jobs; say which: " + ", ".join(
+                str(id_number(task.framework_id)) for task in allowed[:MAX_NAMED]
             )
             self._answer_order(ctx, order, "ambiguous", text)
-        elif any(self.cluster.access.may_see(order.principal, self._info_of(task)) for task in found):
-            text = f"Task '{message.task_id}' belongs to another principal than '{order.principal}'"
+        elif seen := [info for info in map(self._info_of, found) if self.cluster.access.may_see(order.principal, info)]:
+            text = self.cluster.access.refusal_text(order.principal, seen[0], "kill")
             self._answer_order(ctx, order, "unauthorized", text)
         elif self.cluster.not_reregistered:
             self._await_agent(ctx, order)  # early in the term: not all agents have reported their tasks
@@ -249,7 +249,7 @@ class Kills(TermPart):
                 "have not said yet what they run, since this master leads: ask again"
             )
         return (
-            f"Agent {task.agent_id} has not confirmed that it ends '{task.task_id}'. This master repeats the order; "
+            f"Its host has not confirmed that it ends '{task.task_id}'. This master repeats the order; "
             "the next one would not know of it: look at `mesos-actor tasks`, and ask again"
         )
 

@@ -390,7 +390,7 @@ class Launches(TermPart):
         if isinstance(launch, PartialLaunch) and launch.text:
             return TOO_LARGE  # only such a group is split, and its first portion was refused
         if len(framework.tasks) + len(launch.tasks) > self.settings.max_tasks_per_framework:
-            return f"Framework has {len(framework.tasks)} tasks, and the group would exceed the most it may have"
+            return f"The job has {len(framework.tasks)} tasks, and the group would exceed the most it may have"
 
         for task in launch.tasks:
             if task.mounts:
@@ -528,7 +528,7 @@ class Launches(TermPart):
         if task.group != group:
             return MIXED
         if task_count >= self.settings.max_tasks_per_framework:
-            return f"Framework has {task_count} tasks, the most it may"
+            return f"The job has {task_count} tasks, the most it may"
         if plan.time_limits is not None and (problem := plan.time_limits.error([task])):
             return problem
         if task.command is None or task.command.mounts:

@@ -6,7 +6,7 @@ from itertools import islice
 
 import msgspec
 
-from ...protocol.ids import Address, FrameworkId, OperationId
+from ...protocol.ids import Address, FrameworkId, OperationId, id_number
 from ...protocol.messages.agents import AskEndpoints, ServiceEndpoints
 from ...protocol.messages.clients import Instruct, Query, QueryResult, SetRoleWeight
 from ...protocol.messages.containers import ReportCondition
@@ -95,21 +95,22 @@ class Operators(TermPart):
         if framework is None or not framework.is_active:
             state = "has ended, or is not known" if framework is None else "is not connected"
             reason = "unavailable"
-            text = f"Framework {message.framework_id} {state}"
+            text = f"Job {id_number(message.framework_id)} {state}"
         elif not self._may_instruct(ctx.principal, framework, message):
             reason = "unauthorized"
-            text = f"Framework {message.framework_id} belongs to another principal"
+            rights = ("kill",) if is_control(message) else ("kill", "exec")
+            text = self.cluster.access.refusal_text(ctx.principal, framework.info, *rights)
         elif not is_control(message) and (text := self._change_error(ctx.principal, framework)):
             reason = "unauthorized"
         elif self._is_full(framework, len(asked)) and message.operation_id not in asked:
             reason = "full"
-            text = f"{len(asked)} instructions wait for this framework; ask again later"
+            text = f"{len(asked)} instructions wait for this job; ask again later"
         elif self._deliver(ctx, framework, Instruction(message.operation_id, sender, message.data)):
             self.instructions.setdefault(message.framework_id, {})[message.operation_id] = sender
             return
         else:
             reason = "unavailable"
-            text = f"The scheduler of job {message.framework_id} is starting; ask again"
+            text = f"The scheduler of job {id_number(message.framework_id)} is starting; ask again"
         ctx.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=text))
 
     def _deliver(self, ctx: Context, framework: FrameworkEntry, instruction: Instruction) -> bool:
@@ -144,11 +145,11 @@ class Operators(TermPart):
             return access.lost_role_error(principal, framework.info.roles) or ""
         if access.may(principal, "exec", framework.info) or framework.is_left_to(principal, access):
             return ""
-        return "Changing what another user runs needs the rights 'kill' and 'exec'"
+        return access.refusal_text(principal, framework.info, "kill", "exec")
 
     def give_up(self, ctx: Context) -> None:
         """Leadership is lost: notify the senders of pending instructions."""
-        text = "This master no longer leads: whether the framework got this is not known"
+        text = "This master no longer leads: whether the job got this is not known"
         for asked in self.instructions.values():
             for operation_id, asker in asked.items():
                 ctx.send(asker, OperationResult(operation_id, ok=False, reason="unavailable", text=text))

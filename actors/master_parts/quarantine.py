@@ -208,7 +208,7 @@ class Quarantine(TermPart):
         self.offers.schedule_allocation(ctx)
 
     def _set_condition(self, ctx: Context, agent: AgentEntry, suspect: Suspect, why_ended: str) -> None:
-        text = f"it fails the tasks of {len(suspect.blames)} frameworks quickly, which succeed on other hosts"
+        text = f"it fails the tasks of {len(suspect.blames)} jobs quickly, which succeed on other hosts"
         agent.quarantine = (
             Condition(CONDITION, text, ctx.now_us - agent.shift_us, blocks_launches=True) if suspect.until_us else None
         )

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from msgspec.structs import asdict, replace
 
-from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.ids import AgentId, FrameworkId, Role, id_number
 from ...protocol.messages.access import AuditLine
 from ...protocol.messages.events import ClusterEvent
 from ...protocol.messages.hosts import HANDLES_DRAINS, MachineId
@@ -115,7 +115,7 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
         name = view.cluster.frameworks[holder].info.name
         holders.append({"framework_id": holder, "name": name, "in": how, "resources": amounts(held[key])})
         relevant = {kind: held[key].scalar(kind) / MILLI for kind in missing or capacity}
-        who = f"{name} ({holder})" if view.viewer.sees(holder) else "another team"
+        who = f"{name} ({id_number(holder)})" if view.viewer.sees(holder) else "another team"
         named.append(f"{who} holds {_text(relevant)} in {how}")
     advice = f"free {_text(missing) or 'resources'}, or add a host"
     if _needs_only_patience(view, framework):
@@ -265,7 +265,8 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
         return "waiting for its scheduler to reconnect; drain --force does not wait"
     if "stranded" in framework.faults_since_us and view.now_us < agent.deadline_us:
         return "nowhere to go yet, so they run until the deadline"
-    return f"its scheduler ends them when that is safe; if it takes long, see: mesos-actor why {framework.framework_id}"
+    number = id_number(framework.framework_id)
+    return f"its scheduler ends them when that is safe; if it takes long, see: mesos-actor why {number}"
 
 
 def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Explanation]:
@@ -429,7 +430,7 @@ def _standing(view: View, framework: FrameworkEntry) -> str:
         return limits.text(framework.info.principal)
     if not view.backoff.is_eligible(framework.framework_id, framework.info.principal):
         return (
-            "Its next offer comes later: it, or another framework of its principal, left offers unanswered, or it gives"
+            "Its next offer comes later: it, or another job of its owner, left offers unanswered, or it gives"
             " all back at once and uses nothing"
         )
     if not any(agent.connected for agent in view.cluster.agents.values()):

@@ -265,7 +265,7 @@ def _slow_drains(view: View) -> Iterator[Problem]:
 
 
 def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique: bool) -> Iterator[Problem]:
-    """Yield the problems of one framework. Commands use its name if that is enough, and otherwise its id."""
+    """Yield the problems of one framework. Commands use its name if that is enough, and otherwise its number."""
     if not framework.is_active:
         since_us = framework.deadline_us - framework.info.failover_timeout_ms * 1_000
         if framework.scheduler_problem or view.now_us - since_us >= FRAMEWORK_GRACE_US:
@@ -291,6 +291,10 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
         yield Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
 
 
+def _number(framework: FrameworkEntry) -> str:
+    return str(id_number(framework.framework_id))
+
+
 def _of_loopback(framework: FrameworkEntry) -> Iterator[Problem]:
     """Yield a problem if a service's listed addresses refuse. Its copies are alike, so a few stand for all."""
     for task in islice(framework.tasks.values(), MAX_NAMED):
@@ -303,7 +307,7 @@ def _of_loopback(framework: FrameworkEntry) -> Iterator[Problem]:
                     title=f"{framework.info.name} does not answer at its address",
                     text=sentence(quoted(message)),
                     remedy="If only you need it, leave it so, and forward its port.",
-                    command=command("forward", str(id_number(framework.framework_id))),
+                    command=command("forward", _number(framework)),
                     since_us=time_us,
                     framework_id=framework.framework_id,
                     task_id=task.task_id,
@@ -344,14 +348,14 @@ def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
     left = lasting(now_us, framework.deadline_us).removeprefix("for ")
     text = f"Nothing new is launched. In {left} it is cancelled, with its {counted(len(framework.tasks), 'task')}."
     remedy = "Wait for its program to return, or cancel it."
-    line = command("cancel", framework_id)
+    line = command("cancel", _number(framework))
     if job is not None and not job.is_complete:
         text = "Its submission is incomplete."
         remedy = "If the submission was interrupted, cancel the job."
     elif job is not None:
         text = f"The leading master is starting it. {sentence(framework.scheduler_problem)}".strip()
         remedy = "Read the leading master's log."
-        line = command("why", framework_id)
+        line = command("why", _number(framework))
     return Problem(
         kind="scheduler-away",
         severity="critical" if framework.scheduler_problem else "warning",
@@ -373,8 +377,8 @@ def _of_fault(
     unit = (framework.job.properties if framework.job else PLAIN_FRAMEWORK).unit
     ready = f"{name} has {progress.ready:,} of {counted(progress.wanted, *unit)} ready"
     copies = counted(fault.count, *unit)
-    logs = command("logs", "--stderr", fault.task_id, *(() if is_name_unique else ("--framework", framework_id)))
-    why = command("why", name if is_name_unique else framework_id)
+    logs = command("logs", "--stderr", fault.task_id, *(() if is_name_unique else ("--job", _number(framework))))
+    why = command("why", name if is_name_unique else _number(framework))
     kind = f"{'job' if framework.job is None else framework.job.kind}-{fault.kind}"
     problem = partial(
         Problem, kind=kind, since_us=since_us, count=fault.count, framework_id=framework_id, task_id=fault.task_id
@@ -432,7 +436,10 @@ def _explain_unplaced(framework: FrameworkEntry, progress: Progress, copies: str
     """Return the text and the remedy."""
     text = f"No host takes {copies} of {_needs(progress)}."
     if framework.completed and framework.completed[-1].state is TaskState.DROPPED:
-        return f"{text} {_last_end(framework, framework.completed[-1].task_id)}", "Correct that, or add a host."
+        return f"{text} {_last_end(framework, framework.completed[-1].task_id)}", "Correct that."
+    if framework.declines:
+        cause = quoted(next(reversed(framework.declines.values())))
+        return f"{text} One with room was passed over: {cause}.", "Change that in the job's file, or on the hosts."
     return text, "Free resources, add a host, or ask for less."
 
 
@@ -522,17 +529,17 @@ def _of_limits(view: View) -> Iterator[Problem]:
     cluster = view.cluster
     settings = view.cluster.settings
     others = len(cluster.frameworks) - cluster.batch_count
-    for what, plural, listing, count, limit in (
-        ("framework", "frameworks", "frameworks", others, settings.max_frameworks),
-        ("batch", "batches", "jobs", cluster.batch_count, settings.max_batches),
-        ("agent", "agents", "agents", len(cluster.agents), settings.max_agents),
+    for what, plural, shown, listing, count, limit in (
+        ("framework", "frameworks", "jobs other than batches", "jobs", others, settings.max_frameworks),
+        ("batch", "batches", "batches", "jobs", cluster.batch_count, settings.max_batches),
+        ("agent", "agents", "hosts", "hosts", len(cluster.agents), settings.max_agents),
     ):
         if count >= limit:
             yield Problem(
                 kind=f"{what}-limit",
                 severity="critical" if what == "framework" else "warning",
-                title=f"The cluster refuses new {plural}",
-                text=f"It has {count:,} {what if count == 1 else plural}, and max_{plural} is {limit:,}.",
+                title=f"The cluster refuses new {shown}",
+                text=f"It has {count:,} of them, and max_{plural} is {limit:,}.",
                 remedy=f"Remove some, or raise max_{plural} on every master and reload.",
                 command=command(listing),
             )

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from ...protocol.rows.jobs import JobRow
 
 
-Namespace = Annotated[str, Option(help="Only this namespace: its name, or the id of its framework.")]
+Namespace = Annotated[str, Option(help="Only this namespace: its name, or the id of its job.")]
 ACTORS = (
     Column("ACTOR", "name"),
     Column("NAMESPACE", "namespace", optional=2),

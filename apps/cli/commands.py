@@ -24,7 +24,7 @@ COMMANDS = {
         "Run a command in the foreground, with its input and output.",
         options_first=True,
     ),
-    "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its id."),
+    "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its number."),
     "wait": Entry("work.wait", "Wait until jobs have ended."),
     "cancel": Entry("work.cancel", "End jobs, with their tasks."),
     "hold": Entry("work.hold", "Let a batch start no more tasks."),
@@ -95,7 +95,7 @@ COMMANDS = {
 """Every command. Each can be called by itself, also if `--help` lists it only in its group."""
 GROUPS = {
     "batch": "hold release update requeue slurm",
-    "task": "tasks top kill signal attach trace",
+    "task": "tasks top kill signal attach forward trace",
     "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
     "cluster": "init invite join context masters keys reload registry events audit endpoints dns what-if",
     "team": "access secret quota time-limit weight roles shares",
@@ -104,14 +104,14 @@ GROUPS = {
 """The members of each group. In its group, `tasks` is `list`."""
 COMMANDS |= {
     "batch": Entry("", "Hold, release, update and requeue; install Slurm's commands."),
-    "task": Entry("", "List, watch (top), kill, signal and trace single tasks."),
+    "task": Entry("", "List, watch (top), kill, signal and trace tasks; forward a port."),
     "host": Entry("", "Drain hosts, plan maintenance, and manage reservations and volumes."),
     "cluster": Entry("", "Invite and join; manage masters, keys, backups, events and DNS."),
     "team": Entry("", "Manage access, secrets, quotas and shares."),
     "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),
 }
 SECTIONS = {
-    "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec forward files",
+    "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec files",
     "Cluster": "start stop status page hosts history task host cluster team dev",
 }
 """What `--help` lists."""

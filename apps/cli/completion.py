@@ -134,7 +134,7 @@ def _complete(sources: tuple[Source, ...], given: dict[str, Any], begun: str) ->
 
 def completion(shell: Annotated[str, Argument(help="bash, zsh or fish.")] = "bash") -> None:
     """Print the script for completion in your shell. It completes commands, options, and the names of tasks, hosts,
-    services and frameworks.
+    services and jobs.
 
     \b
     Example: mesos-actor completion bash > ~/.local/share/bash-completion/completions/mesos-actor

@@ -46,7 +46,7 @@ def apply(
     role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Create a cron job, or change the future runs of the one with this name; prints its id.
+    """Create a cron job, or change the future runs of the one with this name; prints its number.
 
     \b
     Example: mesos-actor cron apply report.toml        with report.toml:
@@ -85,7 +85,7 @@ def apply(
             jobs.take_over(cluster, job)
             print(job["framework_id"])
             return
-    print(jobs.submit(cluster, Submission("cron", data)))
+    print(id_number(jobs.submit(cluster, Submission("cron", data))))
 
 
 @listing

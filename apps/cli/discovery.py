@@ -15,6 +15,7 @@ from ...features.dns.shell.endpoints import read_endpoints, refreshed, watch_end
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.parameters import Argument, Option
+from .names import find_job
 from .options import CLUSTER, AsJson, number_option, seconds, whole
 from .output import Column, Row, note, print_rows
 
@@ -27,7 +28,7 @@ COLUMNS = (
 
 
 def endpoints(
-    service: Annotated[str, Argument(help="A service's name, TASK.FRAMEWORK, or a framework id.")],
+    service: Annotated[str, Argument(help="A service's name, TASK.JOB, or a job's number.")],
     watch: Annotated[
         bool, Option("--watch", "-w", help="Print all addresses on one line, and again after each change.")
     ] = False,
@@ -42,17 +43,22 @@ def endpoints(
     """
 
     async def once(client: Client) -> None:
-        found = await read_endpoints(client, service)
+        found = await read_endpoints(client, await _name_or_id(client, service))
         print_rows(_rows(found.endpoints, port), COLUMNS, as_json, f"{service} has no endpoints")
         if found.recovering_agents:
             note(f"mesos-actor: {found.recovering_agents} agents are recovering; their copies are not listed")
 
     async def follow(client: Client) -> None:
-        async for found in watch_endpoints(client, service, lambda error: note(f"mesos-actor: {error} Trying again.")):
+        name = await _name_or_id(client, service)
+        async for found in watch_endpoints(client, name, lambda error: note(f"mesos-actor: {error} Trying again.")):
             rows = _rows(found, port)
             print(json.dumps(rows) if as_json else " ".join(row["address"] for row in rows), flush=True)
 
     cluster.call(follow if watch else once)
+
+
+async def _name_or_id(client: Client, word: str) -> str:
+    return (await find_job(client, word))["framework_id"] if word.isdecimal() else word
 
 
 def _ttl_s(text: str) -> int:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput, Unavailable
+from ...protocol.ids import id_number
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.parameters import BadParameter, Option
@@ -46,10 +47,12 @@ def events(
     as_json: Annotated[bool, Option("--json", help="Print one JSON object per line.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """The event journal: changes of masters, hosts and frameworks, and tasks that did not finish, with their causes."""
+    """The event journal: changes of masters, hosts and jobs, and tasks that did not finish, with their causes."""
     from ...protocol.messages.events import TOPIC_OF
 
-    prefix = choice(*sorted({*TOPIC_OF, *(kind.partition("-")[0] for kind in TOPIC_OF)}))(kind)
+    kinds = {*TOPIC_OF, *(kind.partition("-")[0] for kind in TOPIC_OF)}
+    by_word = {_shown_kind(known): known for known in kinds}
+    prefix = by_word.get(choice(*sorted(by_word))(_shown_kind(kind.lower())), "")
     if until and follow:
         raise BadParameter("--follow prints future events; leave --until out")
     since_us, until_us = period_us(since, until, datetime.now())
@@ -121,10 +124,17 @@ def _moment(option: str, text: str, now: datetime, after: datetime | None = None
         raise InvalidInput(f"{option}: {text!r} is not a time; write 10m, 03:05 or 2026-12-24T03:05") from None
 
 
+def _shown_kind(kind: str) -> str:
+    """The journal and its JSON keep Mesos' word."""
+    return printable(kind.replace("framework", "job")) if kind else ""
+
+
 def event_text(row: Row, style: Style = PLAIN, framework: str = "") -> str:
-    """Return an event as one line, or several if it does not fit. `framework` is a name to show instead of the id."""
-    subject = " ".join(filter(None, (row["task_id"], framework or row["framework_id"], row["hostname"])))
-    kind = printable(row["kind"])
+    """Return an event as one line, or several if it does not fit. `framework` is a name to show for its job."""
+    if row["framework_id"] and not framework:
+        framework = f"job {id_number(row['framework_id'])}"
+    subject = " ".join(filter(None, (row["task_id"], framework, row["hostname"])))
+    kind = _shown_kind(row["kind"])
     text = printable(f"{subject}{subject and ': '}{row['cause']}")
     start = f"{local_time(row['time_us'])}  {style.paint(kind.ljust(22), colour_of(kind.partition('-')[2]))}  "
     if len(style.wrap(text, len(local_time(0)) + 26)) == 1:
@@ -139,11 +149,13 @@ def event_texts(rows: Sequence[Row], style: Style, names: Mapping[str, str], sum
         texts = [event_text(row, style, names.get(framework_id, "")) for row in group]
         if sums_up and style.width and len(texts) > MAX_IN_A_ROW:
             texts[1:-1] = [
-                f"{' ' * INDENT}... {len(texts) - 2:,} more; see: mesos-actor events --kind {printable(kind)}"
+                f"{' ' * INDENT}... {len(texts) - 2:,} more; see: mesos-actor events --kind {_shown_kind(kind)}"
             ]
         yield from texts
 
 
 def holder_text(row: HostHolder) -> str:
     """One line about a framework's tasks on a host."""
-    return printable(f"  {row['tasks']} of {row['name']} ({row['framework_id']}){row['text'] and ': '}{row['text']}")
+    return printable(
+        f"  {row['tasks']} of {row['name']} ({id_number(row['framework_id'])}){row['text'] and ': '}{row['text']}"
+    )

@@ -28,7 +28,13 @@ from .options import SLOWEST_CLUSTER, AsJson, OfJob, TaskName, choice, number_op
 from .output import note, print_object, print_rows
 
 TIMELINE_CELLS = 24
-HEADINGS = {"hostname": "HOST", "framework_name": "JOB", "framework_id": "FRAMEWORK", "task_id": "TASK"}
+HEADINGS = {
+    "hostname": "HOST",
+    "framework_name": "JOB",
+    "framework_id": "JOB ID",
+    "principal": "OWNER",
+    "task_id": "TASK",
+}
 
 
 def precise(seconds: float | None) -> str:
@@ -87,7 +93,7 @@ LISTS = {
         Column("LAUNCHED", _time("launched_us")),
         Column("ELAPSED", lambda row: precise(row["elapsed_us"] / 1e6), right=True),
         Column("HOST", "hostname", optional=1),
-        Column("PRINCIPAL", "principal", optional=2),
+        Column("OWNER", "principal", optional=2),
         Column("ROLE", "role", optional=3),
         _number("CPUS", "cpus_milli", 3, 1_000),
         _number("GPUS", "gpus_milli", 3, 1_000),
@@ -96,7 +102,7 @@ LISTS = {
             "CPU TIME", lambda row: precise(row["cpu_time_ms"] and row["cpu_time_ms"] / 1e3), right=True, optional=4
         ),
         _size("PEAK MEM", "memory_peak_bytes", 4),
-        Column("FRAMEWORK", "framework_id", optional=WIDE),
+        Column("JOB ID", "framework_id", optional=WIDE),
         Column("REASON", lambda row: "" if row["state"] == "FINISHED" else row["message"] or row["reason"], optional=5),
     ),
     "frameworks": (
@@ -104,7 +110,7 @@ LISTS = {
         Column("NAME", "name"),
         Column("ID", "framework_id", optional=WIDE),
         Column("KIND", "kind", optional=4),
-        Column("PRINCIPAL", "principal", optional=1),
+        Column("OWNER", "principal", optional=1),
         Column("ROLE", "role", optional=3),
         Column("SUBMITTED", _time("submitted_us")),
         Column("TOOK", _took, right=True),
@@ -142,7 +148,13 @@ def step_columns(rows: Sequence[Row]) -> list[Column]:
 
 SHOWN_ROWS = 50
 TABLES = {"tasks": "tasks", "jobs": "frameworks", "batches": "frameworks", "frameworks": "frameworks", "usage": "usage"}
-FIELDS = {"host": "hostname", "framework": "framework_id", "task": "task_id", "job": "framework_name"}
+FIELDS = {
+    "owner": "principal",
+    "host": "hostname",
+    "framework": "framework_id",
+    "task": "task_id",
+    "job": "framework_name",
+}
 """The words of options that differ from their columns."""
 STATES = (
     "STAGING",
@@ -168,16 +180,16 @@ def history(
     what: Annotated[str, Argument(metavar="[tasks|jobs|batches|usage]", show_default=False)] = "tasks",
     since: Since = "",
     until: Until = "",
-    principal: Annotated[str, _filter("Only these principals.")] = "",
+    principal: Annotated[
+        str, Option("--owner", "--principal", metavar="NAME[,…]", help="Only the work of these users.")
+    ] = "",
     role: Annotated[str, _filter("Only these roles, and those below them.")] = "",
     state: Annotated[str, _filter("Only tasks in these states, such as failed,lost.")] = "",
     host: Annotated[str, _filter("Only these host names.")] = "",
     job: Annotated[str, _filter("Only jobs with these names.")] = "",
     framework: Annotated[str, _filter("Only jobs with these ids.")] = "",
     task: Annotated[str, _filter("Only tasks with these ids.")] = "",
-    by: Annotated[
-        str, _filter("Sum by day, month, principal, role or host; tasks also by job, state, reason, user.")
-    ] = "",
+    by: Annotated[str, _filter("Sum by day, month, owner, role or host; tasks also by job, state, reason, user.")] = "",
     limit: Annotated[
         int | None, number_option("The newest N rows; 0: all. Default: 50 in a list, else all.", 0)
     ] = None,
@@ -185,7 +197,7 @@ def history(
     as_json: AsJson = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Past and running tasks, batches, and usage by day, principal and role. Days are in UTC, other times are local."""
+    """Past and running tasks, batches, and usage by day, owner and role. Days are in UTC, other times are local."""
     table = TABLES[choice(*TABLES)(what) or "tasks"]
     states = ",".join(map(choice(*STATES), state.split(",")))
     given = {"principal": principal, "role": role, "state": states, "host": host, "framework": framework, "task": task}
@@ -266,7 +278,7 @@ def trace(
     if as_json:
         print_object({**rows[0], "trace_id": trace_id(row), "steps": steps}, as_json=True)
         return
-    print(printable(f"{row.task_id} of {row.framework_name} ({row.framework_id}) on {row.hostname}"))
+    print(printable(f"{row.task_id} of {row.framework_name} ({id_number(row.framework_id)}) on {row.hostname}"))
     print(printable(": ".join(filter(None, (row.state, row.message or row.reason)))))
     print(printable(f"trace {trace_id(row)}{row.cause and f', cause {row.cause}'}"), end="\n\n")
     print_rows([step | {"text": STEPS[step["name"]]} for step in steps], step_columns(steps), as_json=False, empty="")

@@ -11,8 +11,8 @@ from ...features.jobs.summary import has_ended, instance_of, kind_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import MesosActorError, Unavailable
 from ...protocol.messages.history import REQUEUED
-from ...protocol.task_state import TERMINAL
-from ...runtime.agent_client import SandboxClient, check_path
+from ...protocol.task_state import TERMINAL, TaskState
+from ...runtime.agent_client import SandboxClient, check_path, not_started_text
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.parameters import BadParameter, Option
@@ -107,7 +107,11 @@ class _Printer:
         tasks = await tasks_of(self._client, self._target)
         if not tasks:
             await chosen_tasks(self._client, self._target)
-        tasks = self._wanted(tasks if self._only_failed else latest_attempts(tasks))
+        latest = latest_attempts(tasks)
+        if latest and all(task["state"] == TaskState.STAGING and not task["container_id"] for task in latest):
+            note(printable(f"mesos-actor: {not_started_text(latest[0]['task_id'])}"))
+
+        tasks = self._wanted(tasks if self._only_failed else latest)
         self._has_prefixes = len(tasks) > 1 or (self._only_failed and not self._target.part)
         for task in tasks:
             for path in self._descriptors:
@@ -157,6 +161,8 @@ class _Printer:
         rest = b""
         try:
             sandbox = SandboxClient(self._client, task)
+            if follow:
+                await sandbox.await_start()
             start = 0 if tail is None else await sandbox.start_of_last(path, tail)
             async for piece in read_pieces(sandbox, path, start, follow):
                 if prefix:

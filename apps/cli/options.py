@@ -169,7 +169,7 @@ TaskName = Annotated[str, Argument(metavar="TASK", help="A task's id, a copy (we
 JobOrTask = Annotated[str, Argument(metavar="JOB|TASK", help="A job's name or number, or a task such as web.0.")]
 OfJob = Annotated[str, Option("--job", "--framework", metavar="JOB", help="The task's job, if that is unclear.")]
 OnlyJob = Annotated[str, Option("--job", "--framework", metavar="JOB", help="Only those of this job.")]
-Raw = Annotated[bool, Option("--raw", help="Pass the control characters of another principal's task to the terminal.")]
+Raw = Annotated[bool, Option("--raw", help="Pass the control characters of another user's task to the terminal.")]
 
 
 class Group:

@@ -68,7 +68,7 @@ def apply(
     role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Start a service, or change the one of this name copy by copy; prints its id.
+    """Start a service, or change the one of this name copy by copy; prints its number.
 
     No copy is ended before its replacement is healthy, and a failed update returns to the last good version. What
     concerns no task (instances, update, labels, …) replaces none. Without `instances`, the number of copies stays.
@@ -125,7 +125,7 @@ def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:
 
 
 def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> _Wanted:
-    """Create or change a service, and print its id."""
+    """Create or change a service, and print its number."""
     from ...features.jobs.hosting.submission import Submission
 
     if running := _running(cluster, spec):
@@ -133,14 +133,14 @@ def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> _Wanted:
             job = the_only(spec.name, running)
             shown = _instruct(cluster, job, {"do": "apply", "spec": data})
             jobs.take_over(cluster, job)
-            print(shown["framework_id"], flush=True)
+            print(id_number(shown["framework_id"]), flush=True)
             return _Wanted(job["framework_id"], int(shown["version"]))
         except Unavailable:
             if _running(cluster, spec):
                 raise
             # It was being removed, and has ended just now.
     framework_id = jobs.submit(cluster, Submission("service", data))
-    print(framework_id, flush=True)
+    print(id_number(framework_id), flush=True)
     return _Wanted(framework_id, 0)
 
 
@@ -264,13 +264,14 @@ def why_blocked(row: Row) -> str:
         return order
     if update.get("waiting"):
         return (
-            f"{version} waits for a host that can take one more copy; see: mesos-actor why {row['framework_id']}. "
+            f"{version} waits for a host that can take one more copy; "
+            f"see: mesos-actor why {id_number(row['framework_id'])}. "
             "Where there is no room beside the running copies, set update.order to 'stop-first'"
         )
     if bound := next((copy for copy in row["copies"] if copy.get("waits_for")), None):
         return f"{row['name']}: copy {bound['index']} waits: {bound['waits_for']}; see: mesos-actor volume list"
     if missing := update.get("missing"):
-        why = f"mesos-actor why {row['framework_id']}"
+        why = f"mesos-actor why {id_number(row['framework_id'])}"
         return f"{row['name']}: {missing} of {row['instances']} copies wait for a host that can take them; see: {why}"
     if unready := next((copy for copy in row["copies"] if copy.get("unready")), None):
         return f"{row['name']}: {unready['task_id']} is not ready: {unready['unready']}"
@@ -428,7 +429,7 @@ def _instruct(cluster: Connection, framework: JobRow, wanted: dict[str, Any]) ->
     if framework["state"] != "active" and "job" not in framework:
         fail(
             f"the scheduler of service {framework['name']} is {framework['state']}, and is not run by the cluster; "
-            f"start its program again, or end the service with: mesos-actor teardown {framework['framework_id']}"
+            f"start its program again, or end the service with: mesos-actor cancel {framework['number']}"
         )
     return jobs.instruct(cluster, framework["framework_id"], wanted)
 

@@ -325,7 +325,7 @@ class CommandScheduler(AttendedEngine):
 
     def on_error(self, reason: str, text: str) -> None:
         if reason == "removed":
-            self.abandon(f"The master has removed the framework: {text}")
+            self.abandon(f"The master has removed the job: {text}")
 
     def abandon(self, why: str) -> None:
         """Answer everything that is open: the commands are lost. May be called after the run, and more than once."""

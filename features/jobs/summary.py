@@ -94,11 +94,11 @@ def away_text(framework: JobRow) -> str:
     if "job" not in framework or not away_s(framework):
         return ""
 
-    framework_id = framework["framework_id"]
+    number = framework["number"]
     job = framework["job"]
-    what = f"{job['kind']} {framework['name']} ({framework_id}): its scheduler"
+    what = f"{job['kind']} {framework['name']} ({number}): its scheduler"
     if not job["complete"]:
-        fix = f"mesos-actor cancel {framework_id}"
+        fix = f"mesos-actor cancel {number}"
         return f"{what} waits for the rest of the submission; if that was interrupted, remove the job with: {fix}"
 
     text = f"{what} is being started by the leading master"

@@ -66,9 +66,9 @@ class Actions:
         """Return the reader's `name` in the audit log, and whether it may act on its `own` work, on all work that it
         sees (`kill`), and on `hosts`."""
         access = self._mirror.access
-        if self._orders is None or self._mirror.state.master is None:
-            return {"name": "", "own": False, "kill": False, "hosts": False}
         name = self._mirror.principal if self._mirror.question.as_client else principal
+        if self._orders is None or self._mirror.state.master is None:
+            return {"name": name, "own": False, "kill": False, "hosts": False}
         return {"name": name, "own": True, "kill": access.has(name, "kill"), "hosts": access.has(name, "hosts")}
 
     def on_request(self, ctx: Context, request: HttpRequest) -> None:

@@ -26,7 +26,7 @@ from ...protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
 from ...protocol.messages.scheduler import Refused
 from ...protocol.messages.watching import TaskRow
 from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL
+from ...protocol.task_state import TERMINAL, TaskState
 from ..gateway import routes
 from ..gateway.answers import HTTP, JSON, CallError, WrongMethod, answer, check_method
 from ..gateway.mirroring.feed import Feed
@@ -101,7 +101,9 @@ class _Built(msgspec.Struct):
     parts: dict[str, _Part] = {}
     due_us: int = 0
     task_number: int = -1
-    """In the view of a task: its number in the mirror."""
+    """The number in the mirror of the task whose output the view shows."""
+    task_key: tuple[str, str] = ("", "")
+    """Its framework's id and its own."""
 
     @property
     def size_bytes(self) -> int:
@@ -292,7 +294,9 @@ class Page:
         scene = Scene(self._visibility(payer), self._tiles, self._usage, self.polls, ctx.now_us)
         parts = _view(ctx, scene, payer.query) if is_view else summary(scene)
         built.parts = {name: _Part(name, part) for name, part in parts.items()}
-        built.task_number = (parts.get("view", {}).get("task") or {}).get("number", -1)
+        task = parts.get("view", {}).get("task") or {}
+        built.task_number = task.get("number", -1)
+        built.task_key = (task.get("framework_id", ""), task.get("task_id", ""))
         pause_us = max(SECOND_US, scene.scanned * SECOND_US // VIEW_ROWS_PER_S)
         # Until the leader has answered the poll, cheap views are built again at once.
         built.due_us = ctx.now_us + pause_us - (0 if self.polls.is_fresh(ctx.now_us) else SECOND_US)
@@ -326,9 +330,10 @@ class Page:
                 if stream.sent.get(name) != part.digest:
                     stream.sent[name] = part.digest
                     chunks.append(part.event)
-        task = visibility.state.tasks.get(self._built[self._keys(stream)[1]].task_number)
+        view = self._built[self._keys(stream)[1]]
+        task = visibility.state.tasks.get(view.task_number)
         # A new leader numbers the tasks anew, so the number of the last view can be another task's.
-        if task is not None and (task.framework_id, task.task_id) == (stream.query["id"], stream.query["task"]):
+        if task is not None and (task.framework_id, task.task_id) == view.task_key:
             stream.output = stream.output or OutputReader(f"{PREFIX}{exchange}")
             if notice := stream.output.ask(ctx, visibility, task):
                 chunks.append(event("output", msgspec.json.encode(notice)))
@@ -379,11 +384,12 @@ class OutputReader:
         """Send the reads that are due. Returns a notice if there is a new one. The right is checked for each read."""
         if self._container != task.container_id:  # a framework may use a task's id again
             self._container = task.container_id
+            self._notice = ""
             self._files = {"stdout": _File(), "stderr": _File()}
         self._agent = Address(visibility.state.address_of(task))
         if not visibility.may_read_sandbox(task):
             return self._tell("Only the task's owner, its team and operators may read its output.")
-        if not (task.container_id and self._agent):
+        if not (task.container_id and self._agent) or task.state is TaskState.STAGING:
             return self._tell("The task has no sandbox." if task.state in TERMINAL else "The task has not started yet.")
         is_late = False
         for path, file in self._files.items():

@@ -18,7 +18,7 @@ from ...actors.access.visibility import restricted_agent
 from ...actors.actor import SECOND_US
 from ...actors.constraints import site_of
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, node_of
+from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, is_sidecar, node_of
 from ...protocol.messages.jobs import KIND_LABEL, Pending
 from ...protocol.messages.jobs import KINDS as JOB_KINDS
 from ...protocol.messages.values import Offer
@@ -567,8 +567,19 @@ def framework(scene: Scene, query: Query) -> Parts:
         ],
         "tasks": task_list(scene, list(tasks_of(found)), limit_of(query)),
         "stories": _about(scene, "framework_id", framework_id),
+        "task": _task_for_output(scene, found),
     }
     return {"view": view, "where": where}
+
+
+def _task_for_output(scene: Scene, framework: MirroredFramework) -> JsonObject | None:
+    """The task whose output a job's page shows: the oldest live one, else the last that failed, else the last."""
+    tasks = [task for task in tasks_of(framework) if task.container_id and not is_sidecar(task.task_id)]
+    scene.scanned += len(tasks) // 2
+    chosen = min((task for task in tasks if not task.place), key=lambda task: task.number, default=None)
+    if chosen is None:
+        chosen = max(tasks, key=lambda task: (state_of(task) == "failed", task.updated_us), default=None)
+    return None if chosen is None else task_row(scene.visibility, chosen)
 
 
 # -- hosts, roles, masters --------------------------------------------------------------------------------------------

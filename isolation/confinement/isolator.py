@@ -36,7 +36,7 @@ from ...protocol.validation import capabilities
 from ...protocol.validation.container import DOCKER, sandbox_source
 from ...protocol.validation.image_reference import parse_image_reference
 from ...protocol.validation.network import BRIDGE, DEFAULT_SUBNET
-from ..images.errors import ImageError
+from ..images.errors import ImageError, image_failure_text
 from ..images.logins import login_of
 from ..images.manifest import run_in_image
 from ..images.registry import RegistryOptions
@@ -167,7 +167,7 @@ class RootIsolator(BaseIsolator):
         try:
             return self._with_image(launch, spec, sandbox) if spec.image else self._on_host(launch, spec, sandbox)
         except ImageError as error:
-            raise IsolatorError("fetch", f"image: {error}") from None
+            raise IsolatorError("fetch", image_failure_text(error)) from None
         except (InvalidInput, CommandError) as error:
             raise IsolatorError("spawn", f"container: {error}") from None
 

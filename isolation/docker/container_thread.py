@@ -25,7 +25,7 @@ from ...protocol.ownership import TRUSTED
 from ...protocol.validation.container import sandbox_source
 from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
 from ..disk.block_device import NoDisk, disk_for
-from ..images.errors import FULL_ERRNOS, ImageError
+from ..images.errors import FULL_ERRNOS, ImageError, image_failure_text
 from ..images.logins import login_of
 from ..images.source import open_regular
 from ..inside import real_path
@@ -119,7 +119,7 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         except OSError as error:
             raise IsolatorError("full" if error.errno in FULL_ERRNOS else "spawn", str(error)) from None
         except EngineError as error:
-            text = f"image: {error}" if error.kind == "image" else str(error)
+            text = image_failure_text(error) if error.kind == "image" else str(error)
             raise IsolatorError("fetch" if error.kind == "image" else "spawn", text) from None
         return engine_id
 
@@ -144,7 +144,7 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         try:
             login = login_of(launch, self.options.auth_file)
         except ImageError as error:
-            raise IsolatorError("fetch", f"image: {error}") from None
+            raise IsolatorError("fetch", image_failure_text(error)) from None
         permit = ImagePermit(self.options.work_dir / "private-images", launch, login)
         # In this order: another team's pull is recorded before its image appears.
         if spec.pull != "always" and name and self._engine.has_image(name) and permit.is_granted():

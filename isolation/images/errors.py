@@ -21,3 +21,9 @@ class ImageError(InvalidInput):
 def from_os_error(what: str, error: OSError) -> ImageError:
     """Convert an OSError to an ImageError about `what`."""
     return ImageError(f"{what}: {error.strerror or error}", full=error.errno in FULL_ERRNOS)
+
+
+def image_failure_text(error: Exception) -> str:
+    """Return the message of a task whose image cannot be used. It begins with the word `image`, once."""
+    text = str(error)
+    return text if text.startswith(("image ", "image:")) else f"image: {text}"

@@ -25,7 +25,7 @@ _USER = re.compile(r"\w[\w.@$-]{0,254}(:[\w.-]{1,255})?", re.ASCII).fullmatch
 def check_rule(rule: AccessRule) -> None:
     """Raise InvalidInput, naming the field and the fix, if the rule is invalid."""
     if rule.members and not is_group(rule):
-        raise InvalidInput(f"members: {rule.name!r} is a principal; name the group {GROUP_PREFIX}{rule.name}")
+        raise InvalidInput(f"members: {rule.name!r} is a user; name the group {GROUP_PREFIX}{rule.name}")
     for name in (rule.name.removeprefix(GROUP_PREFIX), *rule.members):
         if not _PRINCIPAL(name):
             raise InvalidInput(f"name: {name!r} is not valid; use letters, digits and . _ @ -")
@@ -60,6 +60,6 @@ def changed_table(
     if len(by_name) > MAX_FEW or size_bytes > MAX_TABLE_BYTES:
         raise InvalidInput(
             f"The access table would have {len(by_name)} rules and {size_bytes} bytes; its limits are {MAX_FEW} and "
-            f"{MAX_TABLE_BYTES}: put principals in groups"
+            f"{MAX_TABLE_BYTES}: put users in groups"
         )
     return changed

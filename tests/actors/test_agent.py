@@ -677,7 +677,7 @@ def test_who_had_a_task_killed_is_remembered_with_its_end(bench: Bench) -> None:
 
     (task,) = bench.agent.workload.ended
     assert task.history[-1][1] == "KILLED"
-    assert task.history[-1][3].endswith("; killed by the order of 'ann', not of its framework")
+    assert task.history[-1][3].endswith("; killed by the order of 'ann', not of its job")
 
 
 def recalled(message: Message) -> tuple[str, str]:

@@ -103,6 +103,9 @@ def try_notebook(hosts: dict[str, Host], jupyter: Path) -> None:
 
 
 def try_ingress(hosts: dict[str, Host], traefik: Path) -> None:
+    hosts["alice"].write("web.toml", WEB)
+    hosts["alice"].cli("service", "apply", "web.toml", "--wait")
+
     operator = hosts["master"]
     operator.write("ingress.toml", INGRESS.read_text().replace("/opt/traefik", str(traefik)))
     operator.cli("service", "apply", "ingress.toml", "--wait")
@@ -112,8 +115,6 @@ def try_ingress(hosts: dict[str, Host], traefik: Path) -> None:
     def statuses(name: str) -> list[str]:
         return [http_status(operator, "-H", f"Host: {name}", address) for address in addresses]
 
-    hosts["alice"].write("web.toml", WEB)
-    hosts["alice"].cli("service", "apply", "web.toml", "--wait")
     wait_until(lambda: set(statuses("web.example.com")) == {"200"}, "the ingress has the route")
     assert set(statuses("other.example.com")) == {"404"}
 
@@ -125,6 +126,10 @@ def try_ingress(hosts: dict[str, Host], traefik: Path) -> None:
         restart.result()
     print(f"the ingress answered {answers.count('200')} of {len(answers)} requests during a rolling restart")
     assert set(answers) == {"200"}
+
+    hosts["alice"].cli("service", "scale", "web", "0")
+    wait_until(lambda: set(statuses("web.example.com")) == {"503"}, "a service without copies is unavailable")
+    assert set(statuses("ingress.invalid")) == {"200"}
 
 
 def main() -> None:

@@ -179,6 +179,11 @@ class Cluster(LocalCluster):
         rows = self.rows("tasks", task_id=task_id)
         return rows[-1] if rows else {}
 
+    def apply(self, *arguments: str) -> str:
+        """Run `service apply`, and return the id of the job whose number it has printed."""
+        (job,) = self.rows("frameworks", number=self.ok("service", "apply", *arguments).strip())
+        return str(job["framework_id"])
+
     def framework(self, framework_id: str) -> dict[str, Any]:
         """The row of a framework; empty when the master does not know it."""
         rows = self.rows("frameworks", framework_id=framework_id)

@@ -65,7 +65,7 @@ def test_parents_of_a_role_are_seen_but_not_used() -> None:
 def test_a_role_that_is_only_seen_is_refused_to_frameworks_and_tasks(role: str) -> None:
     access = Access(AccessTable((rule("wendy", users="web", roles="eng/web"),), enforced=True))
     info, task = replace(framework("wendy", "eng/web", role), user="web"), Task(TaskId("t"), SHARE, Command(("true",)))
-    refusal = f"Principal 'wendy' may not use the role {role!r}; set the role to one of: eng/web"
+    refusal = f"User 'wendy' may not use the role {role!r}; set the role to one of: eng/web"
 
     assert access.may_see_role("wendy", role)
     assert access.framework_error("wendy", info) == access.launch_error(info, role, task) == refusal
@@ -124,7 +124,7 @@ def test_an_invalid_rule_is_refused_with_its_field(bad: AccessRule, field: str) 
 
 
 def test_the_table_has_a_bound() -> None:
-    with pytest.raises(InvalidInput, match="put principals in groups"):
+    with pytest.raises(InvalidInput, match="put users in groups"):
         changed_table(AccessTable(), [rule(f"p{number}") for number in range(1_001)], (), True)
 
 

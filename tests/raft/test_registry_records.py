@@ -427,11 +427,11 @@ def test_a_client_has_its_bounds_and_is_told_which_and_what_to_do() -> None:
 
     mine, text = fill(s, BOB, max_frameworks=3)
     assert len(mine) == 3
-    assert text == ("Principal 'bob' has 3 frameworks; the bound is 3 (max_frameworks_per_principal): tear some down")
+    assert text == ("User 'bob' has 3 jobs besides batches; the bound is 3 (max_frameworks_per_principal): cancel some")
     taken = s.accounts.of[BOB].live_bytes
     _, text = fill(s, BOB, max_bytes=taken + 10)
-    assert text.startswith(f"The frameworks of 'bob' take {taken} bytes of the registry, and this would be ")
-    assert text.endswith(f"{taken + 10} (max_registry_bytes_per_principal): tear some down, or shorten their labels")
+    assert text.startswith(f"The jobs of 'bob' take {taken} bytes of the registry, and this would be ")
+    assert text.endswith(f"{taken + 10} (max_registry_bytes_per_principal): cancel some, or shorten their labels")
     apply(s, RemoveFramework(mine[0], 2), BOB)
     done(apply(s, AdmitFramework(of(BOB), OperationId("o"), 1, max_frameworks=3), BOB))
     done(apply(s, AdmitFramework(of(ALICE), OperationId("o"), 1, max_frameworks=3), ALICE))

@@ -12,7 +12,6 @@ import msgspec
 
 from ....features.jobs.shell.roles import ask_role
 from ....protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
-from ....protocol.ids import FrameworkId
 from ....protocol.messages.access import AccessRule, AccessTable, ChangeAccess
 from ....protocol.messages.values import FrameworkInfo
 from ....protocol.validation.access import changed_table
@@ -20,16 +19,17 @@ from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ...terminal.parameters import Argument, BadParameter, Option
 from ..events import Since, Until, local_time, period_us
+from ..names import resolve
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_rows, printable
 
-Name = Annotated[str, Argument(metavar="NAME", help="A principal, or @GROUP.")]
+Name = Annotated[str, Argument(metavar="NAME", help="A user, or @GROUP.")]
 DryRun = Annotated[bool, Option("--dry-run", help="Show the resulting table and change nothing.")]
 
 RULES = tuple(Column(field.upper(), field) for field in AccessRule.__struct_fields__)
 LINES = (
     Column("TIME", lambda row: local_time(row["time_us"])),
-    Column("PRINCIPAL", "principal"),
+    Column("USER", "principal"),
     Column("FROM", "source", optional=1),
     Column("ANSWER", lambda row: row["answer"].partition(":")[0] or "unknown"),
     Column("ORDER", "order", prose=True),
@@ -127,14 +127,14 @@ def _change(cluster: Connection, before: AccessTable, change: ChangeAccess, dry_
     access = Access(after)
     for row in frameworks:
         if problem := access.roles_error(row["principal"], row["roles"]):
-            note(f"{row['name']} ({row['framework_id']}) keeps its tasks but can start none: {problem}")
+            note(f"{row['name']} ({row['number']}) keeps its tasks but can start none: {problem}")
     _suggest_quotas(cluster, change.rules)
     _warn_of_agents(cluster, after)
 
 
 def set_rule(
     name: Name,
-    members: Annotated[str | None, Option(metavar="PRINCIPAL,…", help="The members of a group.")] = None,
+    members: Annotated[str | None, Option(metavar="USER,…", help="The members of a group.")] = None,
     users: Annotated[
         str | None,
         Option(metavar="USER,…", help=f"Unix users for tasks, the default first. {AGENT_USER}: the agent's own."),
@@ -191,14 +191,12 @@ def show(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None:
 
 
 def check(
-    principal: Annotated[str, Argument(metavar="PRINCIPAL")],
+    principal: Annotated[str, Argument(metavar="USER")],
     action: Annotated[str, Argument(metavar="ACTION", help=f"One of {', '.join(ACTIONS)}.")],
-    subject: Annotated[
-        str, Argument(metavar="[SUBJECT]", help="The role, the Unix user, or the id of a task or framework.")
-    ] = "",
+    subject: Annotated[str, Argument(metavar="[SUBJECT]", help="The role, the Unix user, or a task or a job.")] = "",
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Say whether a principal may do something, without doing it. Exits with 1 if it may not."""
+    """Say whether a user may do something, without doing it. Exits with 1 if it may not."""
     if action not in ACTIONS:
         raise BadParameter(f"{action!r} is not one of {', '.join(ACTIONS)}")
     if bool(subject) != (action in ("role", "user", *OF_FRAMEWORK)):
@@ -230,22 +228,14 @@ def _denial(cluster: Connection, access: Access, principal: str, action: str, su
 
 
 def _framework(cluster: Connection, subject: str) -> FrameworkInfo:
-    """The framework with this id, or that of the task with this id."""
-
-    names = sorted({row["framework_id"] for row in cluster.query("tasks", {"task_id": subject})}) or [
-        FrameworkId(subject)
-    ]
-    if len(names) > 1:
-        fail(f"task {subject!r} exists in several frameworks; give one of them: {', '.join(names)}")
-    rows = cluster.query("frameworks", {"framework_id": names[0]})
-    if not rows:
-        fail(f"there is no task or framework {subject!r}; see: mesos-actor tasks")
-    return FrameworkInfo(rows[0]["name"], roles=tuple(rows[0]["roles"]), principal=rows[0]["principal"])
+    """The job that `subject` means, or that of the task."""
+    job = cluster.ask(lambda client: resolve(client, subject, exact=True)).job
+    return FrameworkInfo(job["name"], roles=tuple(job["roles"]), principal=job["principal"])
 
 
 @listing
 def audit(
-    principal: Annotated[str, Option(help="Only the orders of this principal.")] = "",
+    principal: Annotated[str, Option("--user", "--principal", help="Only the orders of this user.")] = "",
     since: Since = "",
     until: Until = "",
     as_json: AsJson = False,
@@ -263,6 +253,4 @@ def role(cluster: Connection = CLUSTER) -> None:
     print(cluster.ask(ask_role))
 
 
-access = Group(
-    "Give principals and groups their roles, Unix users and rights.", set_rule, remove, show, check, role, off
-)
+access = Group("Give users and groups their roles, Unix users and rights.", set_rule, remove, show, check, role, off)

@@ -69,7 +69,7 @@ def _cordon(cluster: Connection, host: str, reason: str, how: Drain | None) -> l
 
 
 def _name(agent: HostRow) -> str:
-    return printable(f"{agent['hostname']} ({agent['agent_id']})")
+    return printable(agent["hostname"])
 
 
 def cordon(host: Host, reason: Reason = "", cluster: Connection = CLUSTER) -> None:
@@ -147,7 +147,7 @@ def schedule(
     duration: Annotated[str, Option(metavar="DURATION", help="Such as 30m. Without it: indefinite.")] = "",
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Announce maintenance to the frameworks that use these hosts. No task is stopped: use drain for that."""
+    """Announce maintenance to the jobs that use these hosts. No task is stopped: use drain for that."""
     period = Unavailability(
         unix_time_s(start, "--start") * 1_000_000_000,
         duration_ms(duration, "--duration") * 1_000_000 if duration else None,
@@ -165,7 +165,7 @@ def schedule(
 
 @listing
 def list_machines(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The maintenance schedule, with the frameworks' answers to its inverse offers."""
+    """The maintenance schedule, with the schedulers' answers to its inverse offers."""
 
     print_rows(cluster.query("maintenance"), MACHINES, as_json, "no maintenance")
 

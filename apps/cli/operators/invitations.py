@@ -47,7 +47,7 @@ def agent(uses: Uses = 1, expires: Expires = "1h", cluster: SecureConnection = C
 
 
 def user(
-    name: Annotated[str, Argument(metavar="NAME", help="The user's principal.")],
+    name: Annotated[str, Argument(metavar="NAME", help="The user's name in the cluster.")],
     uses: Uses = 1,
     expires: Expires = "1d",  # type: ignore[assignment]
     cluster: SecureConnection = CLUSTER,

@@ -29,7 +29,7 @@ START_OPTIONS = {
     "http-tls": ("on|optional|off", "TLS for HTTP, with tls.crt and tls.key of --key-dir. optional: plain HTTP too."),
     "http-trust": (
         "NAME=NETWORK[,…]",
-        "HTTP clients that connect from NETWORK without credentials are principal NAME. Every program there can then "
+        "HTTP clients that connect from NETWORK without credentials are the user NAME. Every program there can then "
         "run tasks.",
     ),
     "announce": (
@@ -48,7 +48,7 @@ START_OPTIONS = {
     ),
     "cgroup-root": ("DIR", "The cgroup delegated to this agent. Without it: the one it is started in."),
     "volume-roots": ("DIR[,…]", "What is in these may be a volume of containers."),
-    "docker-volumes": ("PRINCIPAL=VOLUME[,…]", "Let a principal's tasks mount a named Docker volume."),
+    "docker-volumes": ("PRINCIPAL=VOLUME[,…]", "Let a user's tasks mount a named Docker volume."),
     "registry-auth": ("FILE", "Docker's config.json with logins for image registries. Every task may use them."),
     "registry-ca": ("FILE", "Further certificates to trust for image registries, as PEM."),
     "insecure-registries": ("HOST:PORT[,…]", "Image registries that may answer in plain HTTP."),
@@ -211,9 +211,7 @@ def init(
     client: Annotated[
         bool, Option("--client", help="Make a key for a user who must not hold the cluster's own.")
     ] = False,
-    http: Annotated[
-        str | None, Option(metavar="NAME", help="Make and print the HTTP secret of principal NAME.")
-    ] = None,
+    http: Annotated[str | None, Option(metavar="NAME", help="Make and print the HTTP secret of the user NAME.")] = None,
     sasl: Annotated[
         str | None, Option(metavar="NAME", help="Make and print NAME's secret for Mesos' native driver.")
     ] = None,

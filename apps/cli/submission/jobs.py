@@ -11,7 +11,7 @@ import msgspec
 from ....features.jobs.shell import orders
 from ....features.jobs.summary import away_text
 from ....protocol.errors import InvalidInput, Unavailable
-from ....protocol.ids import FrameworkId, qualified_name
+from ....protocol.ids import FrameworkId, id_number, qualified_name
 from ....protocol.messages.jobs import JobPage, ReadJob, SubmitJob
 from ....runtime import client
 from ....runtime.connection import Connection
@@ -123,7 +123,7 @@ def is_starting(framework: JobRow) -> bool:
 def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]) -> JsonObject:
     """Send an instruction and return the answer, waiting for a scheduler that is being restarted. Raises InvalidInput
     if the instruction is refused, Unavailable if no scheduler answers."""
-    with activity(f"waiting for the scheduler of {framework_id}"):
+    with activity(f"waiting for the scheduler of job {id_number(framework_id)}"):
         return cluster.ask(lambda opened: _instruct(opened, framework_id, instruction))
 
 
@@ -132,7 +132,9 @@ async def _instruct(opened: client.Client, framework_id: str, instruction: dict[
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
     except (ValueError, RecursionError):
-        raise InvalidInput(f"{framework_id} did not answer with a JSON object; it is no built-in scheduler") from None
+        raise InvalidInput(
+            f"job {id_number(framework_id)} did not answer with a JSON object; it is no built-in scheduler"
+        ) from None
 
 
 def describe(cluster: Connection, frameworks: Sequence[JobRow]) -> list[JsonObject]:

@@ -36,7 +36,7 @@ from ....features.jobs.specs.jobs import BatchSpec
 from ....features.jobs.specs.placeholders import PLACEHOLDER
 from ....features.jobs.summary import is_over
 from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
-from ....protocol.ids import Address
+from ....protocol.ids import Address, id_number
 from ....runtime.agent_client import SandboxClient
 from ....runtime.client import Client, new_id
 from ....runtime.connection import Connection
@@ -167,7 +167,10 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
             file.write(framework_id.encode() + items_line)
 
     shared = f"tasks write to {markers[0].parent} where their host shares that directory; the other"
-    note(f"mesos-actor: {'output' if plan.fetched else shared} files are fetched by: mesos-actor wait {framework_id}")
+    note(
+        f"mesos-actor: {'output' if plan.fetched else shared} files are fetched by: "
+        f"mesos-actor wait {id_number(framework_id)}"
+    )
     return framework_id
 
 
@@ -209,7 +212,7 @@ class _Fetcher:
         receipts = _receipts(marker, self._framework_id)
         if receipts is None:
             if self._has_ended and not all(os.path.lexists(directory / part.name) for part in parts):
-                elsewhere = f"mesos-actor wait --output-dir DIR {self._framework_id}"
+                elsewhere = f"mesos-actor wait --output-dir DIR {id_number(self._framework_id)}"
                 advice = f"run `wait` where it was submitted, or: {elsewhere}"
                 note(f"mesos-actor: output files for {directory} are not fetched here; {advice}")
             return
@@ -257,7 +260,10 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -
     items = _items_of(plan, framework_id)
     if items is None:
         if has_ended:
-            note(f"mesos-actor: the files of {framework_id} are fetched only once, by `wait` where it was submitted")
+            note(
+                f"mesos-actor: the files of job {id_number(framework_id)} are fetched only once, "
+                "by `wait` where it was submitted"
+            )
         return output_dir is None
 
     parts, unknown = _parts_of(plan, items, batch, await _tasks_of(client, batch))
@@ -275,7 +281,10 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -
 
     if has_ended and problems:
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        note(f"mesos-actor: output of {framework_id} is missing: {problems[0]}{more}; `wait` tries again each time")
+        note(
+            f"mesos-actor: output of job {id_number(framework_id)} is missing: {problems[0]}{more}; "
+            "`wait` tries again each time"
+        )
         return False
     if has_ended:
         fetcher.remove_markers()
@@ -292,7 +301,9 @@ def _plan_of(batch: JobRow) -> Plan:
             and "\0" not in plan.marker
         ):
             return plan
-    raise InvalidInput(f"{batch['framework_id']}: its label {OUTPUT_LABEL} is malformed; see: mesos-actor logs")
+    raise InvalidInput(
+        f"job {id_number(batch['framework_id'])}: its label {OUTPUT_LABEL} is malformed; see: mesos-actor logs"
+    )
 
 
 async def _tasks_of(client: Client, batch: JobRow) -> list[TaskRow]:

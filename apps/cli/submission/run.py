@@ -29,7 +29,7 @@ from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
-from ....protocol.ids import Address, FrameworkId, TaskId
+from ....protocol.ids import Address, FrameworkId, TaskId, id_number
 from ....protocol.messages.values import OutputFile
 from ....protocol.task_state import Reason
 from ....runtime.connection import Connection
@@ -160,7 +160,7 @@ class Foreground(InstanceScheduler):
         elif name != NOTHING_FITS:
             super().on_timer(name)
         elif not self._has_launched and not self.abort and not self._waits.told:
-            _tell(f"waiting for a host with room; see: mesos-actor why {self.framework_id}")
+            _tell(f"waiting for a host with room; see: mesos-actor why {id_number(self.framework_id)}")
             self._ask_for_place()
 
     def _ask_for_place(self) -> None:
@@ -367,7 +367,7 @@ class Foreground(InstanceScheduler):
             tasks += f" and {len(left) - MAX_NAMED} more"
         _tell(
             f"interrupted while no master answers: {tasks} may run on; {leaving_text(self.left_for_s or 0)}; "
-            f"to end it sooner: mesos-actor cancel {self.framework_id}"
+            f"to end it sooner: mesos-actor cancel {id_number(self.framework_id)}"
         )
 
     def _tell_of_failure(self, failure: Failure) -> None:

@@ -15,7 +15,7 @@ from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.ids import FrameworkId, Principal, id_error, id_number
+from ....protocol.ids import Principal, id_error, id_number
 from ....protocol.ownership import may_act_for
 from ....runtime.connection import Connection
 from ...terminal.parameters import Argument, BadParameter, Option, Typed
@@ -73,17 +73,24 @@ def _successor(known: dict[str, JobRow], framework_id: str) -> str:
 def _ended_batch(cluster: Connection, framework_id: str, row: JobRow | None) -> tuple[dict[str, Any], dict[str, bytes]]:
     """Return the spec and the records of an ended batch. `row` is None if the cluster has forgotten the batch."""
     if not row:
-        raise NotFound(f"--again {framework_id}: the cluster knows no such batch, or it ended too long ago; submit it")
+        raise NotFound(
+            f"--again {id_number(framework_id)}: the cluster knows no such batch, or it ended too long ago; submit it"
+        )
     if (kind := row.get("job", {}).get("kind")) != "batch":
         advice = f"see mesos-actor {kind} apply" if kind else "give what submit has printed"
-        raise InvalidInput(f"--again {framework_id}: that is not a submitted batch; {advice}")
+        raise InvalidInput(f"--again {id_number(framework_id)}: that is not a submitted batch; {advice}")
     if row["state"] != "removed":
-        raise InvalidInput(f"--again {framework_id}: the batch has not ended; see: mesos-actor wait {framework_id}")
+        raise InvalidInput(
+            f"--again {id_number(framework_id)}: the batch has not ended; "
+            f"see: mesos-actor wait {id_number(framework_id)}"
+        )
     if row.get("outcome") == "finished":
-        raise InvalidInput(f"--again {framework_id}: {NOTHING_LEFT}")
+        raise InvalidInput(f"--again {id_number(framework_id)}: {NOTHING_LEFT}")
     submission, kept = jobs.read(cluster, framework_id)
     if submission.scheduler:
-        raise InvalidInput(f"--again {framework_id}: that is a job of sbatch or srun; submit it anew with those")
+        raise InvalidInput(
+            f"--again {id_number(framework_id)}: that is a job of sbatch or srun; submit it anew with those"
+        )
     return with_changes(submission.spec, kept) | {"hold": False}, kept
 
 
@@ -100,7 +107,7 @@ def unfinished(
     before = BatchState(batch_spec(data), kept)
     again = before.unfinished()
     if not again:
-        raise InvalidInput(f"--again {framework_id}: {NOTHING_LEFT}")
+        raise InvalidInput(f"--again {id_number(framework_id)}: {NOTHING_LEFT}")
     groups = [
         {**_changed(group, changes), "indexes": index_texts(again.get(group["name"], ()))} for group in data["task"]
     ]
@@ -270,7 +277,7 @@ def submit(
     given: TaskOptions,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Start a batch and return; prints its id. The cluster runs the batch's scheduler.
+    """Start a batch and return; prints its number, or in a pipe its id.
 
     Tasks write the files of --stdout and --stderr where their host shares the directory; `wait` fetches the others.
 
@@ -326,7 +333,9 @@ def submit(
         operation_id = f"again-{draft.predecessor}"
 
     submitted = _submit(cluster, spec, Submission("batch", data, labels), operation_id)
-    print(submitted, flush=True)
-    if sys.stdout.isatty():
-        number = id_number(FrameworkId(submitted))
+    if not sys.stdout.isatty():
+        print(submitted, flush=True)  # scripts compare the id with the rows of --json
+    else:
+        number = id_number(submitted)
+        print(number, flush=True)
         note(f"{spec.name} is job {number}; follow it with: mesos-actor logs -f {number}")

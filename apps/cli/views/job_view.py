@@ -267,7 +267,6 @@ def _job_fields(job: ListedJob) -> dict[str, str]:
     left_s = job.get("start_us", 0) / 1e6 - time.time()
     return {
         "job": f"{label(job)}, {kind_of(job)}",
-        "id": job["framework_id"],
         "state": ": ".join(filter(None, (state_of(job), _cause(job)))),
         "queue": queue_text(job["queue"], time.time()) if "queue" in job else "",
         "progress": (_progress(job) + live).removeprefix(", "),

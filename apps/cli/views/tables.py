@@ -107,7 +107,7 @@ def task_reason(row: TaskRow) -> str:
 
 
 AGENTS: Sequence[Column[HostRow]] = [
-    Column("AGENT", lambda host: host["agent_id"], optional=3),
+    Column("AGENT", lambda host: host["agent_id"], optional=WIDE),
     Column("HOST", lambda host: host["hostname"]),
     Column("STATE", agent_state),
     Column("TASKS", lambda host: host.get("tasks"), right=True),
@@ -125,7 +125,7 @@ FRAMEWORKS: Sequence[Column[JobRow]] = [
     Column("STATE", lambda job: job["state"]),
     Column("PROGRESS", progress_of, optional=1),
     Column("ENDS IN", ends_in, right=True, optional=3),
-    Column("PRINCIPAL", lambda job: job["principal"], optional=2),
+    Column("OWNER", lambda job: job["principal"], optional=2),
     Column("ROLES", lambda job: job["roles"], optional=3),
     Column("TASKS", lambda job: job.get("tasks"), right=True),
     Column("OFFERS", lambda job: job.get("offers"), right=True, optional=WIDE),
@@ -142,7 +142,7 @@ TASKS: Sequence[Column[TaskRow]] = [
     *resource_columns(lambda task: task["resources"], rank=1),
     Column("PORTS", lambda task: task["resources"].get("ports", ""), optional=WIDE),
     Column("ROLE", lambda task: task["role"], optional=3),
-    Column("FRAMEWORK", lambda task: task["framework_id"], optional=WIDE),
+    Column("JOB ID", lambda task: task["framework_id"], optional=WIDE),
     Column("REASON", task_reason, prose=True),
 ]
 OFFERS: Sequence[Column[OfferRow]] = [
@@ -157,7 +157,7 @@ ROLES: Sequence[Column[RoleRow]] = [
     Column("ROLE", lambda role: role["role"]),
     Column("WEIGHT", lambda role: Quantity(f"{role['weight_milli'] / 1000:g}", role["weight_milli"]), right=True),
     Column("SHARE", lambda role: percent(role["share_millionths"] / 1_000_000), right=True),
-    Column("FRAMEWORKS", lambda role: role["frameworks"], right=True),
+    Column("JOBS", lambda role: role["frameworks"], right=True),
 ]
 REFUSALS: Sequence[Column[HostRefusal]] = [
     Column("HOST", lambda row: row["hostname"]),

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from ....features.jobs.summary import away_text, count_waiting
+from ....protocol.ids import id_number
 from ...terminal.style import Style
 from ..events import event_texts, holder_text
 from ..output import age, print_rows, printable
@@ -110,20 +111,21 @@ def _sentences(row: Explanation, is_content: bool, quota: str) -> Iterator[str]:
         case "framework":
             yield from _job_sentences(row, is_content, quota)
         case "task":
-            yield f"task {row['task_id']} of {row['framework_id']} is {row['state']} on {row['hostname'] or '-'}:"
+            job = f"{row['framework_name']} ({id_number(row['framework_id'])})"
+            yield f"task {row['task_id']} of {job} is {row['state']} on {row['hostname'] or '-'}:"
             for step in row["history"]:
                 words = (f"{age(step['time_us'])} ago", step["state"], step["reason"], step["message"])
                 yield "  " + " ".join(filter(None, words))
         case "host":
             cordon = row["cordon"]
             reason = f" ({cordon['reason']})" if cordon and "reason" in cordon else ""
-            where = f"host {row['hostname']} ({row['agent_id']})"
+            where = f"host {row['hostname']}"
             tasks = row.get("tasks", 0)
             yield f"{where} is {agent_state(row)}{reason} and has {tasks} {'task' if tasks == 1 else 'tasks'}"
         case "holder":
             yield holder_text(row)
         case "refused-launch":
             when = age(row["time_us"])
-            yield f"launch of {row['task_id']} on {row['agent_id']} was refused {when} ago: {row['text']}"
+            yield f"launch of {row['task_id']} was refused {when} ago: {row['text']}"
         case _:
             pass

@@ -19,7 +19,7 @@ from ....actors.constraints import Constraint, first_unmet
 from ....actors.file_cursor import PIECE_BYTES
 from ....actors.framework import DEFAULT_REFUSE_S, Framework, executor_task
 from ....protocol.durations import FAILOVER_TIMEOUT_S
-from ....protocol.ids import AgentId, ExecutorId, FrameworkId
+from ....protocol.ids import AgentId, ExecutorId, FrameworkId, id_number
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.containers import FileData
@@ -99,7 +99,7 @@ class CallWaits:
                 "leave room with smaller `max_workers` or `cpus` for the outer ones"
             )
         else:
-            self._report(f"all hosts are in use; see: mesos-actor why {self._framework.framework_id}")
+            self._report(f"all hosts are in use; see: mesos-actor why {id_number(self._framework.framework_id)}")
 
     def _report(self, why: str) -> None:
         if why != self._told:

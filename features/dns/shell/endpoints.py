@@ -38,7 +38,7 @@ async def read_endpoints(client: Client, service: str) -> EndpointList:
         await asyncio.sleep(poll_interval_s(known))
         known = await refreshed(client, service, known)
     if not known.exists:
-        raise NotFound(f"there is no service {service!r}; see `mesos-actor service list`, or write TASK.FRAMEWORK")
+        raise NotFound(f"there is no service {service!r}; see `mesos-actor service list`, or write TASK.JOB")
     return known
 
 

@@ -47,7 +47,7 @@ def create_secret(authorized: Path, name: str, suffix: str = SUFFIX) -> str:
     Raises SecurityError for an invalid name, or if the file cannot be written.
     """
     if not _is_principal(name):
-        raise SecurityError(f"{name!r} cannot be the name of a principal: {NAME_ADVICE}")
+        raise SecurityError(f"{name!r} cannot be the name of a user: {NAME_ADVICE}")
     secret = f"{name}.{secrets.token_urlsafe(SECRET_BYTES)}"
     path = authorized / f"{name}{suffix}"
     try:
@@ -71,7 +71,7 @@ def parse_trust(where: str, rule: str) -> tuple[Principal, Network]:
             f"{where}: {rule!r} is not NAME=NETWORK; write marathon=10.0.0.7 or spark=10.1.0.0/16"
         ) from None
     if not _is_principal(name):
-        raise ConfigError(f"{where}: {name!r} cannot be the name of a principal; {NAME_ADVICE}")
+        raise ConfigError(f"{where}: {name!r} cannot be the name of a user; {NAME_ADVICE}")
     return Principal(name), parsed
 
 

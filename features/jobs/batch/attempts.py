@@ -137,6 +137,8 @@ def failure_text(name: str, record: InstanceRecord, why: str) -> str:
         return f"{name} was lost {record.losses} times in a row; last {why}"
     if record.agent_losses:
         return agents_lost(name, record.agent_losses, record.agent_id)
+    if why.startswith("FAILED: "):  # the outcome begins with that word
+        return name + why.removeprefix("FAILED")
     return f"{name} {why}"
 
 

@@ -15,7 +15,7 @@ from itertools import chain
 from msgspec.structs import replace
 
 from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
-from ....protocol.ids import FrameworkId, TaskId
+from ....protocol.ids import FrameworkId, TaskId, id_number
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec
 from ..summary import CANCELLED, state_of_outcome
@@ -232,7 +232,8 @@ class BatchOrder:
         if fate not in ("", FINISHED):
             name, condition = next(other for other in self.others if verdict((other,), results) == fate)
             event = "success" if condition == FINISHED else "failure"
-            self.abandon(f"{fate}: it was to run after the {event} of {name}, which ended as: {self.ends[name]}")
+            awaited = f"the {event} of job {id_number(name)}"
+            self.abandon(f"{fate}: it was to run after {awaited}, which ended as: {self.ends[name]}")
         return fate != FINISHED
 
     def is_met(self, other: Dependency) -> bool:

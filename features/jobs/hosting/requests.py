@@ -8,7 +8,7 @@ from ....actors.actor import Context, handles
 from ....actors.composition import after_commit
 from ....actors.leader_term import LeaderTerm
 from ....actors.registry_client import Operation, Request, request_of
-from ....protocol.ids import Address, Principal
+from ....protocol.ids import Address, Principal, id_number
 from ....protocol.messages.bounds import MAX_ALL
 from ....protocol.messages.jobs import KINDS, MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob
 from ....protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
@@ -160,14 +160,17 @@ class Jobs:
         framework_id = message.framework_id
         framework = self.cluster.frameworks.get(framework_id) or self.cluster.removed.get(framework_id)
         if framework is None or framework.job is None:
-            self.replies.refuse(ctx, sender, message, "unknown-framework", f"The cluster has no job {framework_id}")
-        elif not self.cluster.access.may_read(ctx.principal, framework.info):
             self.replies.refuse(
-                ctx, sender, message, "unauthorized", f"Job {framework_id} belongs to another principal"
+                ctx, sender, message, "unknown-framework", f"The cluster has no job {id_number(framework_id)}"
             )
+        elif not self.cluster.access.may_read(ctx.principal, framework.info):
+            text = self.cluster.access.refusal_text(ctx.principal, framework.info, "exec")
+            self.replies.refuse(ctx, sender, message, "unauthorized", text)
         elif self.registry.pending.about(("job", framework_id)) is not None:
             # A new scheduler must see the last write of its predecessor.
-            self.replies.refuse(ctx, sender, message, "unavailable", f"Job {framework_id} is being written; ask again")
+            self.replies.refuse(
+                ctx, sender, message, "unavailable", f"Job {id_number(framework_id)} is being written; ask again"
+            )
         else:
             page = msgspec.msgpack.encode(_page(framework.job, message.index))
             ctx.send(sender, OperationResult(message.operation_id, ok=True, data=page))

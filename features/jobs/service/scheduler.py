@@ -29,7 +29,7 @@ from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, Launch, Offer, Status, Task
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
-from ..placement import HostPorts, named_ports, take_from
+from ..placement import HostPorts, lowest_ports, named_ports, take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, has_zone
 from ..specs.jobs import ServiceSpec, service_spec
 from ..specs.sidecars import launches
@@ -184,6 +184,8 @@ class ServicePlan:
         taken = [port for port in spec.fixed_ports() if named_ports(free[0], (port,)) is None]
         if taken:
             self.refusals[position] = f"port {taken[0]} is in use there, or closed to this service"
+        elif lowest_ports(free[0], spec.picked_ports) is None:
+            self.refusals[position] = "it has too few free ports"
         return False
 
     def _plan(self, missing: Missing, placement: Placement) -> None:

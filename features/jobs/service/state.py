@@ -597,7 +597,9 @@ def _is_to_blame(status: Status) -> bool:
 
 
 def _describe(status: Status) -> str:
-    return f"{status.task_id} {status.state}: {status.message or status.reason}"
+    # Every text that quotes this one speaks of a failure already.
+    state = "" if status.state is TaskState.FAILED else f" {status.state}"
+    return f"{status.task_id}{state}: {status.message or status.reason}"
 
 
 def _waits_for_successor(copy: Copy) -> bool:

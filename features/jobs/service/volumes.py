@@ -217,7 +217,7 @@ class ServiceVolumes:
         if index not in self.homes or (volume_id in self._absent and not offered):
             return plans.creation(free, spec.role, volume_id, table.size_milli, table.name, root=table.disk)
         if not offered:
-            raise InvalidInput("it is in use, or on offer to another framework")
+            raise InvalidInput("it is in use, or on offer to another job")
         if offered.entries[0].details is not None and offered.entries[0].details.is_mount:
             return []  # it has the size of its disk
         return plans.resizing(free, offered.entries[0], table.size_milli)

@@ -228,7 +228,8 @@ class HttpFramework(Actor):
         if message.fatal or (message.reason, message.about) == ("malformed", "Subscribe"):
             # A driver that has moved to another gateway would abort on an error from this one.
             error = "" if message.reason == "moved" else REFUSALS.get(message.reason, message.text)
-            error = message.text if message.text.startswith("Principal ") else error  # from the access table
+            if message.text.startswith(("User ", "Principal ")):  # from the access table; 0.2.0 has the second word
+                error = "Principal " + message.text.partition(" ")[2]
             self._end(ctx, error, removed=message.reason == "removed")
         elif message.leader and self.search.follow(message.leader):
             self._lose_leader(ctx)

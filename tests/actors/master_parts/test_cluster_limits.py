@@ -23,7 +23,7 @@ def test_agents_that_register_together_stay_within_the_limit() -> None:
     sim.run(10)
 
     assert len(sim.leader.cluster.agents) == 2
-    assert titles(sim) == [("warning", "agent-limit", "The cluster refuses new agents")]
+    assert titles(sim) == [("warning", "agent-limit", "The cluster refuses new hosts")]
 
 
 def test_frameworks_and_jobs_that_arrive_together_stay_within_the_limit() -> None:
@@ -37,7 +37,7 @@ def test_frameworks_and_jobs_that_arrive_together_stay_within_the_limit() -> Non
 
     assert (len(sim.leader.cluster.frameworks), sim.leader.cluster.batch_count) == (5, 3)
     assert titles(sim) == [
-        ("critical", "framework-limit", "The cluster refuses new frameworks"),
+        ("critical", "framework-limit", "The cluster refuses new jobs other than batches"),
         ("warning", "batch-limit", "The cluster refuses new batches"),
     ]
 

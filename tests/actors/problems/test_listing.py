@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from typing import Any
 
@@ -12,11 +13,13 @@ from mesos_actor.apps.cli.services import why_blocked
 from mesos_actor.apps.cli.views.status_view import problem_lines
 from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.testing import cluster
 from tests.actors.problems.listing import rows, titles
 from tests.features.jobs.job_cluster import ask, instruct, submit
+from tests.features.page.page_scene import make_teams
 
 WEB = {"name": "web", "instances": 2, "command": ["sleep", "9000"], "cpus": 1}
 
@@ -196,3 +199,27 @@ def test_the_advice_comes_from_the_known_cause() -> None:
     (problem,) = (row for row in rows(sim, "problems") if row["title"].startswith("db "))
     assert problem["text"] == f"Its volume is on {host['hostname']}, which is drained."
     assert problem["command"] == f"mesos-actor uncordon {host['hostname']}"
+
+
+@pytest.mark.parametrize(
+    ("fields", "cause"),
+    [
+        ({"ports": {"http": 8080}}, "port 8080 is in use there, or closed"),
+        ({"ports": {"http": 31000}}, "port 31000 is in use"),
+        ({"ports": 3}, "too few free ports"),
+        ({"constraints": ["hostname:UNIQUE"]}, "hostname"),
+        ({"instances": 9}, "ann may no longer use the role 'web'"),
+    ],
+)
+def test_room_is_not_blamed_for_other_causes(fields: dict[str, Any], cause: str) -> None:
+    sim = cluster(agents=1, resources="cpus:4;mem:1024;ports:[31000-31003]")
+    make_teams(sim)
+    submit(sim, "service", WEB | {"role": "web"} | fields)
+    sim.run(2)
+    if "role" in cause:
+        ask(sim, ChangeAccess(OperationId("moves"), (AccessRule("ann", roles=(Role("ads"),)),)), "cluster")
+    sim.run(8)
+
+    said = " ".join(" ".join(problem_lines(rows(sim, "status")[0])).split())
+    assert cause in said
+    assert not re.search("add a host|framework|principal|[0-9a-f]{16}", said)

@@ -31,7 +31,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "volume create": ("name", "--host", "host", "--role", "eng", "--size", "1"),
     "volume resize": ("name", "--size", "1"),
     "volume destroy": ("name",),
-    **dict.fromkeys(("attach", "cancel", "show", "hold", "release", "requeue"), ("task",)),
+    **dict.fromkeys(("attach", "forward", "cancel", "show", "hold", "release", "requeue"), ("task",)),
     "update": ("job", "--priority", "1"),
     "signal": ("task", "HUP"),
     "actors stop": ("name",),

@@ -39,7 +39,7 @@ def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SandboxClient:
         return FileData(request.operation_id, *piece)
 
     client: Any = SimpleNamespace(ask=ask, timeout_s=1)
-    task: Any = dict.fromkeys(("task_id", "framework_id", "container_id", "agent_address"), "x")
+    task: Any = dict.fromkeys(("task_id", "framework_id", "container_id", "agent_address", "state"), "x")
     return SandboxClient(client, task)
 
 

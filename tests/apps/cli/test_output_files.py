@@ -97,9 +97,9 @@ def test_what_is_missing_is_told_and_fetched_next_time(cluster: Cluster, capsys:
 
 
 def test_a_batch_with_another_ones_label_writes_nothing(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    assert cluster.fetch(framework_id="other")
+    assert cluster.fetch(framework_id="c-0007")
     assert (cluster.files(), cluster.marker.exists()) == ({}, True)
-    assert "wait --output-dir DIR other" in capsys.readouterr().err
+    assert "wait --output-dir DIR 7" in capsys.readouterr().err
 
 
 def test_nothing_is_written_outside_the_directory(cluster: Cluster, tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from mesos_actor.features.commands.instances import INTERRUPT, MAX_FOLLOWED
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.placeholders import ITEM
 from mesos_actor.protocol.environment import INDEX, TASK_ID
-from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.ids import TaskId, id_number
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
@@ -231,7 +231,7 @@ def test_max_running_holds_and_one_failure_too_many_ends_the_rest() -> None:
     bench = Bench(lambda _: Run(duration_us=1_000_000, exit_status=4), instances=9, max_running=1, max_failures=2)
 
     assert (bench.status(), bench.launches()) == (4, 3)
-    assert bench.run.outcome == "failed: t[0] FAILED: Command exited with status 4; 3 instances failed"
+    assert bench.run.outcome == "failed: t[0]: Command exited with status 4; 3 instances failed"
 
 
 @pytest.mark.slow
@@ -319,7 +319,7 @@ def test_a_run_on_a_busy_cluster_says_how_to_find_out_why(capfd: Capture) -> Non
     bench.sim.run(10)
 
     assert capfd.readouterr().err.endswith(
-        f"waiting for a host with room; see: mesos-actor why {second.framework_id}\n"
+        f"waiting for a host with room; see: mesos-actor why {id_number(second.framework_id)}\n"
         "mesos-actor: place 1 of 1: it waits for running tasks to end; "
         "its start depends on a task without a time limit\n"
     )

@@ -83,10 +83,10 @@ def test_services_show_how_far_an_update_has_come(capsys: pytest.CaptureFixture[
 
 def test_what_holds_an_update_up_is_said_with_the_way_out() -> None:
     assert why_blocked(updating()) == why_blocked(row()) == ""
-    assert "why c-0000" in why_blocked(updating(waiting=1))
-    stopped = why_blocked(updating(stopped="web.0.2 FAILED: exit status 1"))
+    assert "why 0" in why_blocked(updating(waiting=1))
+    stopped = why_blocked(updating(stopped="web.0.2: exit status 1"))
     assert "web: version 4 did not come up" in stopped
-    assert "web.0.2 FAILED: exit status 1" in stopped
+    assert "web.0.2: exit status 1" in stopped
     assert "service rollback web" in stopped
     assert "rollback" not in why_blocked(updating(stopped="it FAILED", can_go_back=False))
 
@@ -96,7 +96,7 @@ def test_a_copy_that_is_not_there_is_explained() -> None:
     again = {"index": 0, "task_id": "web.0.4", "last_task_id": "web.0.4", "failures": 3}
 
     assert "web: 2 of 3 copies wait for a host" in why_blocked(updating(behind=0, missing=2))
-    assert "mesos-actor why c-0000" in why_blocked(updating(behind=0, missing=2))
+    assert "mesos-actor why 0" in why_blocked(updating(behind=0, missing=2))
     told = why_blocked(updating(behind=0) | {"copies": [again, failed]})
     assert told.startswith("web: copy 1 has ended 7 times in a row; see: mesos-actor logs web.1.7.")
     assert "service retry web" in told
@@ -127,7 +127,7 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
     with pytest.raises(SystemExit) as ended:
         app.run(["service", "apply", str(tmp_path / "web.toml")])
 
-    assert (ended.value.code or 0, capsys.readouterr().out) == ((0, "c-0001\n") if is_gone else (69, ""))
+    assert (ended.value.code or 0, capsys.readouterr().out) == ((0, "1\n") if is_gone else (69, ""))
 
 
 def test_a_service_whose_last_copies_end_is_shown_to_be_removed(

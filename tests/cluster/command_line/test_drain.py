@@ -21,4 +21,4 @@ def test_a_copy_stays_until_another_host_has_replaced_it(bare: Cluster) -> None:
 
     assert bare.ok("drain", "h1", "--watch", *patient).endswith(": drained\n")
     event = json.loads(bare.ok("events", "--kind", "task-killed", "--host", "h1", "--json", *patient))
-    assert event["cause"].startswith("its framework asked for it during a drain")
+    assert event["cause"].startswith("its job asked for it during a drain")

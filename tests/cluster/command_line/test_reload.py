@@ -32,7 +32,7 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
     second = bare.cli("service", "apply", *UNTIL_REFUSED, services[1])
     assert second.status != 0 and "frameworks" in second.err, second
     third = bare.cli("run", *UNTIL_REFUSED, "--", "true")
-    assert third.status == 69 and "(max_frameworks): tear one down, or raise the limit; trying" in third.err, third
+    assert third.status == 69 and "(max_frameworks): cancel one, or raise the limit; trying" in third.err, third
 
     file.write_text("[master]\nmax_framewroks = 9\n")
     for wrong in (bare.cli("reload"), bare.cli("start", *options, "--check")):

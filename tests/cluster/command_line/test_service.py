@@ -45,8 +45,9 @@ def test_a_service_is_applied_three_times_at_once_scaled_and_removed(shared: Clu
     several = [shared.spawn_cli("service", "apply", "--wait", file) for _ in range(3)]
     endings = [process.ended() for process in several]
     assert [ended.status for ended in endings] == [0] * 3, endings
-    (framework_id,) = {ended.out.strip() for ended in endings}
-    assert [row["framework_id"] for row in shared.rows("frameworks", name="web")] == [framework_id]
+    (job,) = shared.rows("frameworks", name="web")
+    assert {int(ended.out) for ended in endings} == {job["number"]}
+    framework_id = job["framework_id"]
     row = until_running(shared, framework_id, 2)
     listed = [one for one in shared.json("service", "list") if one["name"] == "web"]
     ports = [copy["ports"] for copy in row["copies"]]
@@ -62,7 +63,7 @@ def test_a_service_is_applied_three_times_at_once_scaled_and_removed(shared: Clu
 
 
 def test_a_killed_copy_and_a_killed_scheduler_are_replaced(shared: Cluster) -> None:
-    framework_id = shared.ok("service", "apply", spec(shared, "kept", "$$", instances=1)).strip()
+    framework_id = shared.apply(spec(shared, "kept", "$$", instances=1))
     (copy,) = until_running(shared, framework_id, 1)["copies"]
     pid = int(until(lambda: shared.ok("logs", copy["task_id"]), "its process id"))
     os.kill(pid, signal.SIGKILL)
@@ -79,9 +80,9 @@ def test_a_killed_copy_and_a_killed_scheduler_are_replaced(shared: Cluster) -> N
 
 
 def test_a_changed_service_is_replaced_copy_by_copy_and_never_short(shared: Cluster) -> None:
-    framework_id = shared.ok("service", "apply", "--wait", spec(shared, "rolling", "v1", instances=3)).strip()
+    framework_id = shared.apply("--wait", spec(shared, "rolling", "v1", instances=3))
     old = [copy["task_id"] for copy in shared.service(framework_id)["copies"]]
-    again = shared.ok("service", "apply", spec(shared, "rolling", "v2", instances=3)).strip()
+    again = shared.apply(spec(shared, "rolling", "v2", instances=3))
     fewest = 3
 
     def rolled() -> bool:
@@ -101,13 +102,13 @@ def test_a_changed_service_is_replaced_copy_by_copy_and_never_short(shared: Clus
 
 
 def test_a_version_that_does_not_come_up_takes_nothing_away_and_is_gone_back_from(shared: Cluster) -> None:
-    framework_id = shared.ok("service", "apply", "--wait", spec(shared, "typo", instances=2)).strip()
+    framework_id = shared.apply("--wait", spec(shared, "typo", instances=2))
     before = [copy["task_id"] for copy in shared.service(framework_id)["copies"]]
 
     ended = shared.cli("service", "apply", "--wait", spec(shared, "typo", instances=2, shell="exit 7"))
 
     assert ended.status == 1, ended
-    assert "version 1 failed: typo.0.4 FAILED" in ended.err
+    assert "version 1 failed: typo.0.4: Command exited with status 7" in ended.err
     assert "has rolled back to version 0" in ended.err
     assert [copy["task_id"] for copy in shared.service(framework_id)["copies"]] == before
     assert shared.ok("service", "rollback", "--wait", "typo") == "typo: rollback, to run version 0\n"
@@ -120,7 +121,7 @@ def test_a_version_that_does_not_come_up_takes_nothing_away_and_is_gone_back_fro
 
 def test_a_corrected_service_runs_at_once(shared: Cluster) -> None:
     """First it is too large for every agent, then it fails and waits for an hour."""
-    framework_id = shared.ok("service", "apply", spec(shared, "mended", cpus=1_000)).strip()
+    framework_id = shared.apply(spec(shared, "mended", cpus=1_000))
     until(lambda: shared.service(framework_id)["copies"][0]["failures"] == 0, "its copy waits")
     shared.ok("service", "apply", spec(shared, "mended", shell="exit 1", backoff="1h", backoff_max="1h"))
     until(lambda: shared.service(framework_id)["copies"][0]["failures"] == 1, "it has run and failed")
@@ -136,7 +137,7 @@ def test_a_copy_is_ready_once_its_sidecar_has_filled_their_volume(shared: Cluste
     check = {"command": ["test", "-e", "www/page"], "delay": 0, "interval": "500ms", "timeout": 0}
     file = spec(shared, "pod", sidecar=[sidecar], group_volumes=["www"], readiness_check=check)
 
-    framework_id = shared.ok("service", "apply", "--wait", file).strip()
+    framework_id = shared.apply("--wait", file)
 
     assert shared.task("pod.0.1")["healthy"] is True
     assert [row["task_id"] for row in shared.rows("endpoints", service="pod")[1:]] == ["pod.0.1"]
@@ -162,3 +163,12 @@ def test_a_secret_reaches_a_step_and_a_check_and_is_not_removed_while_in_use(sha
     assert refused.status == 1 and "shop would roll back" in refused.err
     shared.ok("secret", "remove", "shop-token", "--force")
     shared.ok("service", "remove", "shop")
+
+
+def test_the_logs_of_a_copy_that_has_not_started_say_so(shared: Cluster) -> None:
+    shared.apply(spec(shared, "early", instances=1, shell="echo {{ service.absent.host }}"))
+    shared.until_task("early.0.1", "STAGING")
+    ended = shared.cli("logs", "early")
+    shared.ok("cancel", "early")
+
+    assert "early.0.1 has not started yet" in ended.err

@@ -41,7 +41,7 @@ def test_a_batch_whose_task_fails_as_often_as_it_may_fails_wait(shared: Cluster,
     ended = shared.cli("wait", framework_id)
 
     assert ended.status == 1, ended
-    assert ended.out == f"{framework_id} failed: broken[0] FAILED: Command exited with status 4\n"
+    assert ended.out == f"{framework_id} failed: broken[0]: Command exited with status 4\n"
     assert (tmp_path / "tries").read_text() == "x\n" * 3
 
 
@@ -63,7 +63,10 @@ def test_what_failed_is_run_again_and_nothing_else(shared: Cluster, tmp_path: Pa
     (task,) = shared.rows("tasks", framework_id=again)
     assert task["resources"] == {"cpus": 0.1, "mem": 17}
     assert sorted((tmp_path / "ran").read_text().split()) == ["a", "b", "b", "c"]
-    assert f"{again}: every instance has finished" in shared.cli("submit", "--again", framework_id).err
+    assert (
+        f"{shared.framework(again)['number']}: every instance has finished"
+        in shared.cli("submit", "--again", framework_id).err
+    )
     assert "no job 'x'" in shared.cli("submit", "--after", "x", "--", "true").err
 
 
@@ -105,7 +108,7 @@ def test_a_task_that_shares_the_directory_writes_its_output_there_as_it_runs(sha
     until(lambda: file.exists() and file.read_text().endswith("to err\n"), "the output is there, without `wait`")
     (tmp_path / "go").touch()
 
-    assert f"fetched by: mesos-actor wait {framework_id}" in said
+    assert f"fetched by: mesos-actor wait {shared.framework(framework_id)['number']}" in said
     assert shared.cli("wait", framework_id).status == 0
     assert {path: path.read_text() for path in file.parent.iterdir()} == {file: "read where it was submitted\nto err\n"}
 

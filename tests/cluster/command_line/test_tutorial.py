@@ -51,7 +51,7 @@ def follow_the_readme(cluster: Cluster) -> None:
     assert cluster.ok(*shlex.split(line, comments=True)) == shown
 
     (service,) = re.findall(r"```toml\n(.*?)```", readme, re.DOTALL)
-    job = cluster.ok("service", "apply", cluster.write_file("readme.toml", service)).strip()
+    job = cluster.apply(cluster.write_file("readme.toml", service))
     until(lambda: len(cluster.rows("tasks", framework_id=job, state="RUNNING")) == 3, "its copies run")
     cluster.ok("teardown", job)
 

@@ -63,7 +63,7 @@ def test_a_service_moves_from_an_agent_that_is_dead(two: Cluster) -> None:
     spec = two.write_file(
         "web.toml", 'name = "web"\ncommand = ["sleep", "86408"]\ncpus = 0.1\nmem = 16\nbackoff = "50ms"\n'
     )
-    framework_id = two.ok("service", "apply", spec).strip()
+    framework_id = two.apply(spec)
     row = two.until_task("web.0.1", "RUNNING")
     process = two.members[row["hostname"]]
     process.kill()

@@ -182,4 +182,4 @@ def test_a_read_only_page_offers_and_takes_no_action() -> None:
     page = SimPage(server, "cluster", view="overview")
 
     assert act(sim, page, "cordon", sim.agents[0].agent_id) == 403
-    assert not any(page.read()["rights"].values())
+    assert [key for key, value in page.read()["rights"].items() if value] == ["name"]

@@ -266,6 +266,17 @@ def test_output_is_followed_to_its_end_and_only_for_those_who_may_read_it() -> N
     assert len(reads) == count
 
 
+def test_a_jobs_page_has_its_output_only_for_those_who_may_read_it() -> None:
+    sim = cluster(1, runs=lambda launch: Run(duration_us=1_000_000, stdout=b"hello"))
+    batch = submit(sim, "batch", {"name": "b", "task": [{"name": "t", "command": ["x"]}]})
+    gateway = page_server(sim, "gateway")
+    for reader, expected in (("ann", "hello"), ("bob", "")):
+        page = SimPage(gateway, reader, view="framework", id=batch)
+        sim.run(4)
+        assert page.read()["rights"]["name"] == reader
+        assert "".join(piece.get("text", "") for piece in page.output) == expected
+
+
 def test_the_use_before_the_server_started_is_reconstructed() -> None:
     sim = cluster(1)
     submit(sim, "batch", {"name": "b", "role": "ml", "task": [{"name": "t", "command": ["sleep", "30"], "cpus": 2}]})

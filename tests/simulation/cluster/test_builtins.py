@@ -86,8 +86,8 @@ def test_a_batch_comes_after_another_whoever_leads_meanwhile(exit_status: int, c
     assert bool(second.statuses) == runs
     if not runs and exit_status:
         assert second.framework.state.outcome == (
-            f"failed: it was to run after the success of {first.framework_id}, which ended as: failed: t[0] FAILED: "
-            + second.framework.state.outcome.rpartition("FAILED: ")[2]
+            "failed: it was to run after the success of job 0, which ended as: failed: t[0]: "
+            "Command exited with status 1"
         )
     elif not exit_status:
         assert second.framework.state.outcome.split(":")[0] == ("skipped" if condition == ":failed" else "finished")

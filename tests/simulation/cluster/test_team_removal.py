@@ -129,7 +129,7 @@ def test_forwards_have_the_rights_of_exec_and_a_bound_of_their_own() -> None:
         return ask(sim, principal, StartForward(ID, name, task.container_id, "22"), address)
 
     assert forward("wendy", "hidden").reason == "unknown-container"
-    assert forward("olga", "seen").reason == "unauthorized"
+    assert forward("olga", "seen").text.startswith("of-ads belongs to 'alice', so 'olga' needs the right 'exec'")
     assert not any(forward("alice", str(number)).error for number in range(MAX_SESSIONS_PER_PRINCIPAL))
     assert all(session.spawn.refusal_on_host for session in port.sessions.values())
     assert forward("alice", "more").reason == "full"

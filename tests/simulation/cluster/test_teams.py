@@ -483,7 +483,7 @@ def test_each_team_has_its_own_names_of_services() -> None:
     sim.until(lambda: sim.leader.cluster.access.sees_all("bob"))
     assert [resolved(who, "db") for who in ("bob", "olga")] == [{second}, set()]
     assert submit(sim, "service", spec | {"role": "ads"}, "alice") == second != first
-    assert "another principal" in ask(sim, "bob", submission(sim, "service", spec | {"role": "ads/b"})).text
+    assert "another user" in ask(sim, "bob", submission(sim, "service", spec | {"role": "ads/b"})).text
 
 
 @pytest.mark.parametrize("roles", [(), ("web",)])

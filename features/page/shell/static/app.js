@@ -172,13 +172,20 @@ function outage() {
   return model.hasLeader ? "" : `No leading master answers. Running tasks continue, but nothing new starts.${asOf}`;
 }
 
+/** Whose key this is, and which cluster's leader answers. */
+function identity() {
+  const name = model.rights?.name;
+  if (!name) return nothing;
+  return html`<span class="who" title="You, and the leading master"><b>${name === "cluster" ? "the cluster's key" : name}</b>${model.summary?.leader}</span>`;
+}
+
 function shell() {
   const isReady = model.summary && (model.view || (template === cluster.overview && !isSmall()));
   const [warning, failure] = [outage(), model.view?.failure];
   return html`<header class="top">
       <a class="home" href="#/" title="cluster ${model.summary?.cluster_id ?? ""}">mesos-actor</a>
       <nav aria-label="Pages">${Object.entries(PAGES).map(tab)}</nav>
-      ${finder(ui)}
+      ${finder(ui)}${identity()}
       <span class="live ${warning ? "off" : ""}">${sign(warning ? "away" : "running")}${warning ? "stale" : "live"}</span>
       <button class="keys" @click=${() => $("#help").showModal()} aria-label="Keys and help">?</button>
     </header>

@@ -127,6 +127,8 @@ export function take(name, data) {
     model.hasLeader = data.led_us === data.now_us;
     model.heardAt = data.led_us;
   } else if (["summary", "view", "usage", "where", "rights"].includes(name)) {
+    // A job's page goes on with another task's output.
+    if (name === "view" && data.task && model.view?.task && data.task.task_id !== model.view.task.task_id) model.output = newOutput();
     const wereFailing = String(model.summary?.failing_hosts ?? "");
     model[name] = data;
     if (name === "summary" && String(data.failing_hosts) !== wereFailing) model.hosts.forEach(settle);

@@ -57,8 +57,8 @@ function told({ kind, count, hosts, frameworks, cause, hostname, agent_id, frame
   }
   if (framework_id) {
     const outcome = { finished: "finished", removed: "was removed", "torn down": "was cancelled", cancelled: "was cancelled" }[cause];
-    const did = { removed: outcome ?? "ended", subscribed: isReturn ? "reconnected" : "started" }[what] ?? what;
-    const text = `${andOthers(framework, frameworks, "job")} ${did}${times(frameworks)}`;
+    const did = { removed: outcome ?? "ended", subscribed: isReturn ? "reconnected" : "was submitted" }[what] ?? what;
+    const text = `${andOthers(framework, frameworks, "job")} ${frameworks > 1 ? did.replace(/^was /, "were ") : did}${times(frameworks)}`;
     return [text + (what === "subscribed" || did === outcome ? "" : because), to("jobs", framework_id)];
   }
   if (subject === "leader") return [cause.replace("tcp://", ""), "#/masters"];

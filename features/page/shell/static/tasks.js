@@ -57,12 +57,12 @@ function use(ui, t, launch) {
   return now ? [fact("CPUs used", now.cpus === null ? "measuring …" : meter(now.cpus, 0)), fact("Memory used", meter(now.bytes / 2 ** 20, 1))] : nothing;
 }
 
-function output(ui, t) {
+export function output(ui, heading) {
   const { pieces, notice, ended } = model.output;
   const piece = ({ file, text, skipped }) =>
     html`${skipped ? html`<small>${bytes(skipped)} of ${file} are not shown\n</small>` : nothing}<span class=${file}>${file === "stderr" && text ? html`<b>stderr</b>` : nothing}${text}</span>`;
   const position = ended.size === 2 ? (pieces.length ? "complete" : "the task wrote nothing") : ui.following ? "following the end" : html`<button @click=${ui.toEnd}>go to the end</button>`;
-  return html`<section class="rest tall log"><header>${hasFiles(t) ? tabs(ui) : html`<h2>Output</h2>`}<p>${notice || position}</p></header>
+  return html`<section class="rest tall log"><header>${heading}<p>${notice || position}</p></header>
     <pre tabindex="0" role="log" aria-live="off" aria-label="Output of the task" @scroll=${ui.logScroll}>${repeat(pieces, (one) => one.id, piece)}</pre></section>`;
 }
 
@@ -87,6 +87,6 @@ export function task(ui) {
       <h2 class="part">States</h2>
       <ul class="events">${t.history.map(([us, state, reason, message]) => html`<li><time>${clock(us)}</time><span>${state.toLowerCase()}${message || reason ? `: ${message || reason}` : ""}</span></li>`)}</ul>
       ${isLive(t) ? logs("-f") : logs()}
-    </section>${ui.params.tab === "files" && hasFiles(t) ? files(ui, t) : output(ui, t)}`,
+    </section>${ui.params.tab === "files" && hasFiles(t) ? files(ui, t) : output(ui, hasFiles(t) ? tabs(ui) : html`<h2>Output</h2>`)}`,
   );
 }

@@ -8,6 +8,7 @@ import { number, page, plural, roleName, since, span, stateWord, table, to } fro
 import { placeFacts } from "./queue.js";
 import { measured, read, rowsOf } from "./reads.js";
 import { funnel, isLive, kinds, map, problems, problemsOf, recentEvents, resourceColumns, taskList } from "./sections.js";
+import { output } from "./tasks.js";
 
 const MAX_ADDRESSES = 12;
 const MAX_NAMESPACES = 10;
@@ -97,7 +98,7 @@ function addresses(ui, f) {
   const all = rowsOf(read(ui, { what: "addresses", id: f.id })).flatMap(({ host, ports }) =>
     ports.map((port) => [`${host.includes(":") && !host.startsWith("[") ? `[${host}]` : host}:${port.number}`, port.name]),
   );
-  const line = ([address, name]) => html`<div><code>${address}</code> <small>${name}</small></div>`;
+  const line = ([address, name]) => html`<div><a class="inline" href="http://${address}/" target="_blank" rel="noopener noreferrer"><code>${address}</code></a> <small>${name}</small></div>`;
   return all.length > 0 && html`${all.slice(0, MAX_ADDRESSES).map(line)}${all.length > MAX_ADDRESSES ? `and ${number(all.length - MAX_ADDRESSES)} more` : ""}`;
 }
 
@@ -143,7 +144,7 @@ export function actors(ui) {
 }
 
 export function job(ui) {
-  const { framework: f, funnels, tasks, stories } = model.view;
+  const { framework: f, funnels, tasks, stories, task } = model.view;
   if (!f) return page("", ui.path[1], "The leader does not know this job, or you may not see it.");
   const p = f.progress;
   const hasProblem = ["critical", "warning"].includes(judge(f)[0]);
@@ -171,6 +172,7 @@ export function job(ui) {
     <div class="detail">
       <div class="beside">${f.kind === "actors" && !f.ended ? html`<section>${actorTable(ui, f)}</section>` : definition(ui, f)}${isSmall() ? nothing : html`<section class="where"><header>${where}</header>${map(`Map of the hosts for ${f.name}`)}</section>`}</div>
       <section class="rest"><header><h2>Tasks</h2><p><a href=${filtered("tasks", `job:${f.id}`)}>filter them</a></p></header>${taskList(ui, tasks, "job")}</section>
+      ${task ? output(ui, html`<h2>Output of <a class="inline" href=${to("tasks", f.id, task.task_id)}>${task.task_id}</a></h2>`) : nothing}
     </div>`,
   );
 }

@@ -134,7 +134,7 @@ def test_a_batch_goes_on_past_failures_and_ends_as_failed() -> None:
 
     assert play(batch, t_1=FAILED, t_3=FAILED) == ["t.0", "t.1", "t.2", "t.3", "t.4"]
 
-    assert batch.outcome == "failed: t[1] FAILED: status 1; 2 instances failed"
+    assert batch.outcome == "failed: t[1]: status 1; 2 instances failed"
 
 
 def test_one_failure_more_gives_the_batch_up() -> None:
@@ -150,7 +150,7 @@ def test_one_failure_more_gives_the_batch_up() -> None:
     assert (batch.outcome, batch.unwanted) == ("", ids(tasks[2:]))
     for task in tasks[2:]:
         batch.apply_status(status(task, TaskState.KILLED))
-    assert batch.outcome == "failed: t[0] FAILED: status 1; 2 instances failed"
+    assert batch.outcome == "failed: t[0]: status 1; 2 instances failed"
 
 
 @pytest.mark.parametrize(
@@ -170,7 +170,7 @@ def test_a_group_runs_after_the_end_it_waits_for(condition: str, end: TaskState,
 
     assert play(batch, a=end) == ["a.0"] + ["b.0", "c.0"] * runs
 
-    assert batch.outcome == ("finished" if end is FINISHED else "failed: a[0] FAILED: status 1")
+    assert batch.outcome == ("finished" if end is FINISHED else "failed: a[0]: status 1")
 
 
 def test_what_waits_for_a_failure_begins_when_all_else_has_ended() -> None:
@@ -188,7 +188,7 @@ def test_what_waits_for_a_failure_begins_when_all_else_has_ended() -> None:
     batch.apply_status(status(clean_up, FINISHED))
 
     assert clean_up.task_id == "c.0"
-    assert batch.outcome == "failed: a[0] FAILED: "
+    assert batch.outcome == "failed: a[0]: "
 
 
 def test_each_instance_waits_for_the_one_of_its_index() -> None:
@@ -211,7 +211,7 @@ def test_each_instance_waits_for_the_one_of_its_index() -> None:
         batch.apply_status(status(task_id, FINISHED))  # type: ignore[arg-type]
 
     assert play(batch) == ["c.1", "c.2", "d.0"]
-    assert batch.outcome == "failed: a[0] FAILED: status 1"
+    assert batch.outcome == "failed: a[0]: status 1"
 
 
 def test_a_long_chain_by_index_is_skipped_at_once() -> None:
@@ -289,7 +289,7 @@ def test_a_failure_names_the_item() -> None:
     batch.apply_status(status(task.task_id, TaskState.FAILED))
 
     assert task.name == "b/t ('a b')"
-    assert batch.failure.startswith("failed: t[0] ('a b') FAILED")
+    assert batch.failure.startswith("failed: t[0] ('a b'): ")
 
 
 def test_what_did_not_finish_is_what_must_run_again() -> None:

@@ -81,7 +81,7 @@ def test_a_failure_is_tried_again_as_often_as_allowed() -> None:
     batch.apply_status(status(second, TaskState.FAILED, "status 2"))
 
     assert ids([first, second]) == ["t.0", "t.0.1"]
-    assert batch.outcome == "failed: t[0] FAILED: status 2"
+    assert batch.outcome == "failed: t[0]: status 2"
     assert not batch.waiting()
 
 
@@ -138,7 +138,7 @@ def test_a_batch_names_the_update_that_failed_it_not_the_first_nor_the_last() ->
     batch.apply_status(status(second, TaskState.FAILED))
     batch.apply_status(status(third, TaskState.KILLED))
 
-    assert batch.outcome == "failed: t[0] FAILED: once too often"
+    assert batch.outcome == "failed: t[0]: once too often"
 
 
 def test_a_former_attempt_that_comes_back_is_not_wanted() -> None:

@@ -59,7 +59,7 @@ def test_an_update_stops_when_its_version_does_not_come_up(order: str) -> None:
         if clock.service.trial.stopped:
             break
 
-    assert clock.service.trial.stopped == "web.0.4 FAILED: "
+    assert clock.service.trial.stopped == "web.0.4: "
     assert clock.killed == (["web.0.1"] if order == "stop-first" else [])
     clock.step(1)
     assert clock.versions() == [0, 0, 0]
@@ -268,7 +268,7 @@ def test_a_version_that_comes_up_and_fails_later_goes_no_further() -> None:
             if copy.version == 1 and copy.running_since_us and clock.now - copy.running_since_us >= 3 * S:
                 note(clock.service, copy.task_id, TaskState.FAILED, clock.now)
 
-    assert "FAILED" in clock.service.trial.failure
+    assert clock.service.trial.failure == "web.0.4: "
     assert clock.versions() == [0, 0, 0]
     assert {"web.1.1", "web.2.1"}.isdisjoint(clock.killed)
 
@@ -334,7 +334,7 @@ def test_a_stopped_update_keeps_its_first_reason() -> None:
 
     clock.step(runs=False)
 
-    assert (clock.launched, clock.service.trial.stopped) == (["web.0.2", "web.1.2"], "web.0.2 FAILED: ")
+    assert (clock.launched, clock.service.trial.stopped) == (["web.0.2", "web.1.2"], "web.0.2: ")
 
 
 def test_an_update_without_canaries_cannot_be_promoted() -> None:

@@ -188,11 +188,11 @@ def test_examples_are_specs(path: Path) -> None:
     data = tomllib.loads(path.read_text())
     tasks = batch_spec(data).task if "task" in data else (service_spec(data),)
 
-    assert all(task.to_command().container is not None for task in tasks)
+    assert all((task.to_command().container is not None) == ("container" in path.stem) for task in tasks)
 
 
 def test_there_are_examples() -> None:
-    assert [path.stem for path in EXAMPLES] == ["containers", "web_container"]
+    assert [path.stem for path in EXAMPLES] == ["containers", "ingress", "web_container"]
 
 
 def test_a_service_is_read_and_a_bad_one_refused() -> None:

@@ -17,6 +17,7 @@ ANSWERS = {
     "What needs me now?": ("CRITICAL: pay keeps failing", r"mesos-actor logs --stderr pay\.0\.", "1 cordoned"),
     "Which service is unhealthy, and why?": ("pay keeps failing", "wrong password"),
     "Why does a task wait?": ("A quota holds it back: role 'ml' consumes gpus:2 of its limit of 2",),
+    "When does my job start, and who goes first?": ("train", "ml ", "RANK"),
     "Who holds the GPUs?": ("GPUS .*train .* 32 MiB 2 .*pay ",),
     "What changed at 03:10?": ("agent-cordoned", "new memory"),
     "Which host is broken?": ("h2 disconnected,cordoned", "new memory"),
@@ -39,11 +40,11 @@ def questions_of(page: str) -> dict[str, list[str]]:
     return {question: re.findall(r"`mesos-actor ([^`]+)`", answer) for question, answer in rows}
 
 
-def test_the_terminal_has_the_ten_questions_of_the_web_page() -> None:
+def test_the_terminal_has_the_questions_of_the_web_page() -> None:
     questions = questions_of("terminal.md")
 
     assert list(questions) == list(ANSWERS)
-    assert list(questions)[:10] == list(questions_of("page.md"))
+    assert list(questions)[:11] == list(questions_of("page.md"))
     assert all(1 <= len(commands) <= 2 for commands in questions.values())
 
 

@@ -150,8 +150,8 @@ def test_diagrams_show_hosts_messages_and_faults(monkeypatch: pytest.MonkeyPatch
     text, picture = diagram.mermaid(told), diagram.svg(told)
 
     assert subjects(run.sim.world, run.broken.text)
-    assert text.startswith("sequenceDiagram\n    participant agent1\n")
-    assert "Note over agent1" in text and "->>" in text
+    assert text.startswith("sequenceDiagram\n    participant agent0\n")
+    assert "Note over agent0" in text and "->>" in text
     assert picture.startswith("<svg") and picture.rstrip().endswith("</svg>") and "#b00" in picture
 
 

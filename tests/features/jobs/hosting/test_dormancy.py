@@ -162,7 +162,7 @@ def test_a_job_that_keeps_declining_is_not_restarted_for_each_offer() -> None:
     for kind in (ReadJob, Decline):
         sim.world.listen(kind, lambda _host, message: sent.append(type(message)))
     spec = batch(instances=2, cpus=2)
-    spec["task"][0]["gang"] = True  # it needs a port
+    spec["task"][0]["ports"] = 1  # the host has none
 
     submit(sim, "batch", spec)
     sim.run(20)

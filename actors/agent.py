@@ -51,6 +51,7 @@ from .agent_parts.disk_pressure import DiskPressure
 from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
+from .agent_parts.image_lookups import ImageLookups
 from .agent_parts.launches import CONTAINERIZER
 from .agent_parts.recovery import RECOVER_TIMER, Recovery
 from .agent_parts.registration import IDENTITY_KEY, Registration
@@ -75,6 +76,7 @@ END_POLLS = 120
 """An agent that must terminate all its tasks before it exits polls every half second, for one minute."""
 
 PARTS = (
+    ImageLookups,
     Registration,
     StatusUpdates,
     Executors,
@@ -120,6 +122,7 @@ class Agent(Actor):
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
 
         self.requests = ClientRequests(self.workload)
+        self.image_lookups = ImageLookups(self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
 
@@ -265,6 +268,7 @@ class Agent(Actor):
             reports=self.reports.sent_reports(),
             time_us=ctx.now_us,
             resource_state=self.resources.state(),
+            image_types=settings.image_types,
             keys_digest=self.keys.digest,
         )
 

@@ -25,6 +25,7 @@ from .composition import Composition, Extensions
 from .inspection.journal_writer import JournalWriter
 from .master_parts.changes import Watchers
 from .master_parts.frameworks import Frameworks
+from .master_parts.image_lookups import ImageLookups
 from .master_parts.kills import Kills
 from .master_parts.launches import Launches
 from .master_parts.membership.agent_failures import AgentFailures
@@ -90,6 +91,7 @@ class LeaderTerm:
         self.operations = ResourceOperations(tables, self.offers)
         self.launches = Launches(tables, self.sessions, self.offers, self.operations, self.job_keys)
         self.kills = Kills(tables)
+        self.image_lookups = ImageLookups(tables)
 
         self.history = History(tables)
         self.failures = AgentFailures(tables, self.registry, self.portions, self.sessions, self.offers, self.history)

@@ -130,6 +130,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """The host's boot id, which the daemon fills in."""
     visible_gpus: tuple[str, ...] = ()
     """The GPUs that the agent's own environment names, which the daemon fills in; empty: those from 0 on."""
+    image_types: tuple[str, ...] = ()
+    """The built-in containerizers that it has for images, which the daemon fills in."""
     moved: bool = False
     """The work directory was moved here from another machine or disk, and is no longer used there."""
     docker_volumes: tuple[str, ...] = ()

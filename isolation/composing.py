@@ -18,6 +18,7 @@ from ..protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ContainerUsage,
+    FindDigest,
     ForgetContainer,
     KillContainer,
     LaunchContainer,
@@ -55,6 +56,7 @@ def _docker(config: ContainerizerConfig) -> Containerizer:
     """Raises ConfigError if no engine responds: an operator who enables Docker expects it to work."""
     from .docker.containerizer import DockerContainerizer
     from .docker.engine import EngineError, open_engine
+    from .images.registry import RegistryOptions
 
     try:
         with closing(open_engine()) as engine:
@@ -71,6 +73,9 @@ def _docker(config: ContainerizerConfig) -> Containerizer:
         pids_limit=config.settings.container_pids_limit,
         sources=config.sources,
         auth_file=config.registry_auth,
+        registries=RegistryOptions(
+            config.insecure_registries, config.registry_ca, closed_subnet=config.container_subnet
+        ),
     )
 
 
@@ -204,6 +209,9 @@ class ComposingContainerizer:
             self._reporter.forget(message.container_id)
         return ()
 
+    def _route_lookup(self, message: FindDigest) -> Iterable[str]:
+        return self._by_kind.keys() & {kind_of(message.launch) or self._first_for_containers}
+
     def _route_recover(self, message: RecoverContainers) -> Iterable[str]:
         self._recovery = _PendingRequest(self._by_kind)
         return self._by_kind
@@ -217,6 +225,7 @@ class ComposingContainerizer:
 
     _ROUTES: dict[type[Message], Callable[[Any, Any], Iterable[str]]] = {
         LaunchContainer: _route_launch,
+        FindDigest: _route_lookup,
         RecoverContainers: _route_recover,
         MeasureContainers: _route_measure,
         **dict.fromkeys((KillContainer, UpdateContainer, ForgetContainer, WriteFile), _route_to_owner),

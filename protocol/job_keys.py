@@ -12,7 +12,7 @@ SECRET_PREFIX = "credential/"
 DELEGATED = frozenset(
     name
     for names in (
-        "Query QueryHistory Watch SubmitJob ReadJob Instruct Teardown KillByOperator PutSecret",
+        "Query QueryHistory Watch SubmitJob ReadJob Instruct Teardown KillByOperator PutSecret ResolveImage",
         "ReadFile ListFiles WriteFile StartExec AttachContainer SignalContainer ReadExec WriteExec ControlExec",
         "Subscribe Unsubscribe Heartbeat Accept AcceptGang Decline Revive Suppress RequestDemand AnswerInverseOffer",
         "Kill SetTimeLimits Reconcile Acknowledge ReconcileOperations AcknowledgeOperation ToExecutor StopExecutor",

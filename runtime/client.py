@@ -20,6 +20,7 @@ from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFoun
 from ..protocol.ids import Address, OperationId, node_of
 from ..protocol.known_masters import KnownMasters
 from ..protocol.messages.base import Message
+from ..protocol.messages.clients import ResolveImage
 from ..protocol.messages.questions import (
     ASK_ELSEWHERE,
     CONDITIONS,
@@ -210,7 +211,7 @@ class Client:
         """Let this time pass, with or without an asyncio loop."""
         await self._channel.sleep(seconds)
 
-    async def order(self, message: Order | SubmitJob | ReadJob | Join) -> OperationResult:
+    async def order(self, message: Order | SubmitJob | ReadJob | Join | ResolveImage) -> OperationResult:
         """Run an operation and return its result. Raises InvalidInput with the reason if it is refused, Unavailable if
         it may be retried later."""
         answer = await self._ask_leader(message, message.operation_id)

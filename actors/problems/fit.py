@@ -66,7 +66,7 @@ class Fit:
             self._work_left -= work
             if self._work_left < 0:
                 return None
-            offer = _offer(host, needs.role)
+            offer = whole_offer(host, needs.role)
             if failed := next((constraint for constraint in constraints if constraint.matches(offer)), None):
                 unmet[failed] = None
                 continue
@@ -136,7 +136,7 @@ class Fit:
         return Obstacle(text, remedy, line, is_lasting=False)
 
 
-def _offer(host: Host, role: Role) -> Offer:
+def whole_offer(host: Host, role: Role) -> Offer:
     """An offer of all that `role` could get on the host."""
     info = host.info
     resources = (host.total if isinstance(host, AgentEntry) else info.resources).for_role(role)

@@ -276,6 +276,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     access_digest: str = ""
     #: the same for the users' keys; empty: the agent takes none
     keys_digest: str = ""
+    #: As in RegisterAgent.
+    image_types: tuple[str, ...] = ()
     #: another process claims this registration: (its address, since when, whether this agent answered a ping since)
     challenge: tuple[Address, int, bool] | None = None
     #: tasks that the agent came back without, until it confirms that they are missing

@@ -62,6 +62,7 @@ def apply(
     from ...features.jobs.specs.cron import cron_spec
     from ...features.jobs.specs.jobs import batch_spec
     from .submission import advice
+    from .submission.image_pins import ImagePins
     from .submission.job_file import JobFile
 
     source = JobFile(file)
@@ -78,6 +79,12 @@ def apply(
     run = batch_spec(spec.batch({}))
     advice.apply_time_limits(cluster, run, spec.batch({}))
     advice.warn(cluster, f"a run of {spec.name}", spec.role, run.task)
+
+    def read_current() -> object:
+        own = [job for job in _cron_jobs(cluster, spec.name) if jobs.is_in_team(job, spec.role)]
+        return [shown.get("spec") for shown in jobs.describe(cluster, own)]
+
+    data = ImagePins(cluster, spec.role, read_current).pin_groups(data, run.task)
 
     for job in _cron_jobs(cluster, spec.name):
         if job["name"] == spec.name and jobs.is_in_team(job, spec.role) and job.get("job", {}).get("complete"):

@@ -97,6 +97,7 @@ def apply(
     awaited: dict[str, _Wanted] = {}
     for data, spec, _ in services:
         advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances else [])
+        data = _with_pinned_images(cluster, spec, data)
         if dry_run:
             _print_plan(cluster, spec, data, _running(cluster, spec))
             continue
@@ -106,6 +107,15 @@ def apply(
         awaited[spec.name] = _apply(cluster, spec, data)
     for name, wanted in awaited.items() if wait else ():
         _wait_until_updated(cluster, name, wanted)
+
+
+def _with_pinned_images(cluster: Connection, spec: ServiceSpec, data: dict[str, Any]) -> dict[str, Any]:
+    from .submission.image_pins import ImagePins
+
+    def read_current() -> object:
+        return [shown.get("spec") for shown in jobs.describe(cluster, _running(cluster, spec))]
+
+    return ImagePins(cluster, spec.role, read_current).pin(data, spec)
 
 
 def _with_role(cluster: Connection, service: Definition, role: str) -> Definition:

@@ -181,6 +181,9 @@ class AgentAssembly:
                 location=location_of(work_dir),
                 boot_id=boot_id(),
                 visible_gpus=visible_gpus(detected.resources, os.environ),
+                image_types=tuple(
+                    name for name in self._containerizer_names(choice.name) if name in ("linux", "docker")
+                ),
                 has_keys=has_keys,
             )
             if self._has_master:
@@ -203,9 +206,12 @@ class AgentAssembly:
             text = "--allowed-devices needs root and cgroups: this agent denies no device, and gives none to images"
             self._log.event("warning", "isolation", {"text": text})
         if choice.name == "process" and (self.config.registry_ca or self.config.insecure_registries):
-            text = "--registry-ca and --insecure-registries need cgroups; Docker Engine has its own settings for both"
+            text = "--registry-ca and --insecure-registries apply to pulls only with cgroups; Docker Engine has its own"
             self._log.event("warning", "isolation", {"text": text})
         return choice
+
+    def _containerizer_names(self, isolation: str) -> tuple[str, ...]:
+        return ("linux" if isolation == "cgroups" else isolation, *self.config.containerizers)
 
     def _containerizer(self, isolation: str, work_dir: Path, resources: Resources) -> Containerizer:
         """Build the default containerizer together with any others that are configured. Raises ConfigError."""
@@ -227,7 +233,7 @@ class AgentAssembly:
             settings=settings,
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
         )
-        names = ("linux" if isolation == "cgroups" else isolation, *self.config.containerizers)
+        names = self._containerizer_names(isolation)
         try:
             made = {name: find(name)(config) for name in names}
         except CgroupError as error:

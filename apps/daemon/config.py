@@ -266,7 +266,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
 
 _AGENTS_OWN = (
     *("isolation", "isolation_warning", "unenforced", "location"),
-    *("boot_id", "visible_gpus", "has_keys", "moved", "http_endpoint", "docker_volumes"),
+    *("boot_id", "visible_gpus", "image_types", "has_keys", "moved", "http_endpoint", "docker_volumes"),
 )
 """Fields of AgentSettings that the daemon fills in itself."""
 

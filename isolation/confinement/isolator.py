@@ -39,7 +39,7 @@ from ...protocol.validation.network import BRIDGE, DEFAULT_SUBNET
 from ..images.errors import ImageError, image_failure_text
 from ..images.logins import login_of
 from ..images.manifest import run_in_image
-from ..images.registry import RegistryOptions
+from ..images.registry import RegistryOptions, look_up_digest
 from ..images.rootfs import RootfsPlan, StoredLayer, copy_rootfs, is_in, shift_owners
 from ..images.store import IMAGES_MAX_BYTES, MAX_IMAGE_BYTES, ImageCaches, ImageStore, provide
 from ..images.unpack import Unpacked, unpack_in_helper
@@ -199,6 +199,10 @@ class RootIsolator(BaseIsolator):
             yield msgspec.structs.replace(
                 self._registries, closed_subnet=closed_subnet, avoids_loopback=launch.avoids_loopback, connect=connect
             )
+
+    def find_digest(self, launch: LaunchContainer) -> str:
+        with self._registries_of(launch) as registries:
+            return look_up_digest(launch.command.image, registries, login_of(launch, self._auth_file))
 
     def _with_image(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
         store = self._caches.of(launch.team_name)

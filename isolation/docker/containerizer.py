@@ -29,6 +29,7 @@ from ...protocol.messages.containers import (
     ContainersRecovered,
     ContainerStarted,
     FileData,
+    FindDigest,
     ForgetContainer,
     KillContainer,
     LaunchContainer,
@@ -40,7 +41,10 @@ from ...protocol.messages.containers import (
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.validation.team_limits import default_pids
 from ..images.errors import FULL_ERRNOS
+from ..images.logins import login_of
+from ..images.registry import RegistryOptions, look_up_digest
 from ..pipeline.command import CommandError, as_host_user
+from ..pipeline.digests import answer_lookup
 from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, recovered_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources
 from ..pipeline.isolator import IsolatorError
@@ -159,7 +163,9 @@ class DockerContainerizer:
         pids_limit: int = 0,
         sources: Sources = DEFAULT_SOURCES,
         auth_file: Path | None = None,
+        registries: RegistryOptions | None = None,
     ) -> None:
+        self._registries = registries or RegistryOptions()
         self._work_dir = work_dir.absolute()
         self._executor_environment = executor_environment
         self._open = engine or (lambda: open_engine(url))
@@ -494,6 +500,17 @@ class DockerContainerizer:
         text = "containers of type docker have an empty standard input; run it in one of type linux, or without one"
         self._reporter.send(FileData(message.operation_id, 0, 0, error=text, closed=True))
 
+    def _on_find_digest(self, message: FindDigest) -> None:
+        answer_lookup(message.launch, self._find_digest, self._calls.threads, self._reporter.send)
+
+    def _find_digest(self, launch: LaunchContainer) -> str:
+        """The agent asks the registry itself, so that it works alike with every engine."""
+        closed_subnet = self._registries.closed_subnet if launch.team_name else ""
+        options = msgspec.structs.replace(
+            self._registries, closed_subnet=closed_subnet, avoids_loopback=launch.avoids_loopback
+        )
+        return look_up_digest(launch.command.image, options, login_of(launch, self._options.auth_file))
+
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,
         UpdateContainer: _on_update,
@@ -502,4 +519,5 @@ class DockerContainerizer:
         RecoverContainers: _on_recover,
         MeasureContainers: _on_measure,
         WriteFile: _on_write,
+        FindDigest: _on_find_digest,
     }

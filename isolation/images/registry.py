@@ -31,9 +31,9 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import NewConnectionError
 
 from ...protocol.backoff import Backoff
-from ...protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest
+from ...protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest, parse_image_reference
 from ..outlet import Connect
-from .blob import verified
+from .blob import digest_of, verified
 from .errors import ImageError, from_os_error
 from .logins import Login, login_advice
 from .manifest import (
@@ -140,6 +140,9 @@ PAUSE_S = 1.0
 """Delay before the first retry; doubles with each further retry."""
 MAX_PAUSE_S = 30.0
 """Maximum retry delay, even if Retry-After asks for more."""
+LOOKUP_TIMEOUT_S = 10.0
+LOOKUP_CONNECT_TIMEOUT_S = 3.0
+"""Somebody waits for a lookup, and can do without it."""
 MAX_REDIRECTS = 5
 MAX_TOKEN_BYTES = 1 << 20
 LOOPBACK = ("localhost", "127.0.0.1", "[::1]")
@@ -168,6 +171,8 @@ class RegistryOptions(msgspec.Struct, frozen=True):
     """Whether the pull may use the host's loopback only at the registry's own port."""
     connect: Connect | None = None
     """Opens the connections from a team's network, whose rules then replace the two above."""
+    max_tries: int = MAX_TRIES
+    connect_timeout_s: float = CONNECT_TIMEOUT_S
 
 
 class _Token(msgspec.Struct, frozen=True):
@@ -233,6 +238,24 @@ class RegistrySource:
             name = choose(document, own_platform(), self._what).digest
         raise ImageError(f"{self._what}: more than {MAX_INDEX_DEPTH} indexes inside each other")
 
+    def digest(self) -> str:
+        """The digest that the tag names: that of the index, if the image has several platforms."""
+        self._choose_scheme()
+        url = f"{self._base}/manifests/{self._reference.tag}"
+        told = ""
+        try:  # Docker Hub counts a GET as a pull
+            with contextlib.closing(self.get(url, {"Accept": _ACCEPT}, "HEAD")) as answer:
+                told = answer.headers.get("Docker-Content-Digest", "")
+        except ImageError:
+            if self._last:  # otherwise the registry has refused, and only a GET has the reason
+                raise
+        if is_digest(told):
+            return told
+
+        manifest = self._manifest(self._reference.tag)
+        parse_document(manifest, self._what)  # a proxy's page has a digest too
+        return digest_of(manifest)
+
     def _manifest(self, name: str) -> bytes:
         with self._get(f"{self._base}/manifests/{name}", {"Accept": _ACCEPT}) as answer:
             data = self._body(answer, MAX_JSON_BYTES)
@@ -264,12 +287,12 @@ class RegistrySource:
     def _get(self, url: str, headers: Mapping[str, str] | None = None) -> contextlib.closing[urllib3.BaseHTTPResponse]:
         return contextlib.closing(self.get(url, headers or {}))
 
-    def get(self, url: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse:
+    def get(self, url: str, headers: Mapping[str, str], method: str = "GET") -> urllib3.BaseHTTPResponse:
         """GET `url`, with a token if required. Returns a 200 or 206 response, body unread. Raises ImageError."""
         asked_for_token = False
         tries = 0
         while True:
-            answer = self._follow(url, headers)
+            answer = self._follow(url, headers, method)
             if answer is not None and answer.status in (200, 206):
                 return answer
             status = answer.status if answer is not None else 0
@@ -280,7 +303,7 @@ class RegistrySource:
                 self._authorization = self._authorize(challenge)
                 continue
             tries += 1
-            if tries >= MAX_TRIES or (answer is not None and status not in _AGAIN):
+            if tries >= self._options.max_tries or (answer is not None and status not in _AGAIN):
                 raise self._refusal(answer)
             asked_s = answer.headers.get("Retry-After", "") if answer is not None else ""
             if answer is not None:
@@ -303,7 +326,7 @@ class RegistrySource:
         advice = "; for plain HTTP, the agent needs --insecure-registries" if _NO_TLS(str(error)) else ""
         return ImageError(f"{self._what}: {self._host} cannot be reached or breaks off: {error}{advice}")
 
-    def _follow(self, url: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse | None:
+    def _follow(self, url: str, headers: Mapping[str, str], method: str) -> urllib3.BaseHTTPResponse | None:
         """Send a request and follow redirects; only the registry gets the token. Returns None without a response."""
         sent = dict(headers)
         if self._authorization:
@@ -312,7 +335,7 @@ class RegistrySource:
             self.check()
             self._last = ""
             try:
-                answer = self._request(url, sent)
+                answer = self._request(url, sent, method)
             except urllib3.exceptions.HTTPError as error:
                 self._last = str(error)
                 return None
@@ -330,17 +353,17 @@ class RegistrySource:
                 sent.pop("Authorization", None)
         raise ImageError(f"{self._what}: {self._host} sends us on more than {MAX_REDIRECTS} times")
 
-    def _request(self, url: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse:
+    def _request(self, url: str, headers: Mapping[str, str], method: str = "GET") -> urllib3.BaseHTTPResponse:
         try:
             return self._pool.request(
-                "GET",
+                method,
                 url,
                 headers=headers,
                 redirect=False,
                 retries=False,
                 preload_content=False,
                 decode_content=False,
-                timeout=urllib3.Timeout(connect=CONNECT_TIMEOUT_S, read=READ_TIMEOUT_S),
+                timeout=urllib3.Timeout(connect=self._options.connect_timeout_s, read=READ_TIMEOUT_S),
             )
         except urllib3.exceptions.SSLError as error:
             if isinstance(cause := error.args[0], ssl.SSLCertVerificationError):
@@ -391,6 +414,15 @@ class RegistrySource:
         if not token or not token.isascii() or not token.isprintable() or " " in token:
             raise ImageError(f"{self._what}: {realm.netloc[:200]} gives no token that could be used")
         return f"Bearer {token}"
+
+
+def look_up_digest(image: str, options: RegistryOptions, login: Login | None) -> str:
+    """Ask the registry once for the digest of the image's tag. Raises ImageError, InvalidInput."""
+    options = msgspec.structs.replace(
+        options, max_tries=1, timeout_s=LOOKUP_TIMEOUT_S, connect_timeout_s=LOOKUP_CONNECT_TIMEOUT_S
+    )
+    with contextlib.closing(RegistrySource(parse_image_reference(image), options, login)) as source:
+        return source.digest()
 
 
 class _BlobStream:

@@ -134,6 +134,10 @@ class BaseIsolator:
         Raises IsolatorError."""
         return nullcontext()
 
+    def find_digest(self, launch: LaunchContainer) -> str:
+        """The digest that the launch would pull. Called if it `makes_containers`. Blocks. Raises MesosActorError."""
+        raise IsolatorError("fetch", "this agent pulls no images")
+
     def slow(self, launch: LaunchContainer) -> bool:
         """Whether preparing this launch may wait for a disk or a network."""
         return False
@@ -210,6 +214,10 @@ class Isolation:
     def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
         """The network from which the launch downloads; None for the host's. Blocks. Raises IsolatorError."""
         return next((isolator.outlet(launch) for isolator in self._isolators if isolator.makes_networks), nullcontext())
+
+    def find_digest(self, launch: LaunchContainer) -> str:
+        self._check_container(launch)
+        return next(isolator for isolator in self._isolators if isolator.makes_containers).find_digest(launch)
 
     def slow(self, launch: LaunchContainer) -> bool:
         return bool(self._isolators) and any(isolator.slow(launch) for isolator in self._isolators)

@@ -24,6 +24,7 @@ from ...protocol.messages.containers import (
     ContainerExited,
     ContainerStarted,
     FileData,
+    FindDigest,
     ForgetContainer,
     KillContainer,
     LaunchContainer,
@@ -38,6 +39,7 @@ from ..disk.homes import Homes
 from ..disk.usage import LoopSchedule
 from ..launcher.client import IDLE_S
 from .container_table import Cleaner, Container, ContainerTable
+from .digests import answer_lookup
 from .exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter
 from .fetch import DEFAULT_SOURCES, Sources
 from .isolator import BaseIsolator, Contribution, Isolation, IsolatorError, Limitation
@@ -217,6 +219,9 @@ class ProcessContainerizer:
             if container.launch is not None and container.launch != message:
                 self._apply_update(message, container.launch)  # its limits were changed while it was prepared
 
+    def _on_find_digest(self, message: FindDigest) -> None:
+        answer_lookup(message.launch, self._isolation.find_digest, self._threads, self._reporter.send)
+
     # -- killing and forgetting -------------------------------------------------------------------------------------
 
     def _on_kill(self, message: KillContainer) -> None:
@@ -320,4 +325,5 @@ class ProcessContainerizer:
         RecoverContainers: lambda self, message: self._table.on_recover(message),
         MeasureContainers: _on_measure,
         WriteFile: _on_write,
+        FindDigest: _on_find_digest,
     }

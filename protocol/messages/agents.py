@@ -23,7 +23,7 @@ from .base import Message
 from .bounds import All, Data, Few, Id, Indexes, Many, Text
 from .history import LaunchOrigin
 from .operations import ResourceState
-from .values import AgentInfo, Condition, ExecutorReport, FrameworkInfo, Task, TaskReport
+from .values import AgentInfo, Condition, ContainerSpec, ExecutorReport, FrameworkInfo, Task, TaskReport
 
 # -- agent to master ------------------------------------------------------------------------------------------------
 
@@ -57,6 +57,8 @@ class RegisterAgent(Message, frozen=True):
     """None: no operation has changed `info.resources`."""
     keys_digest: Id[str] = ""
     """As in Pong."""
+    image_types: Few[Id[str]] = ()
+    """The types of containers for which it answers LookUpImage."""
 
 
 class RegistrationPart(Message, frozen=True):
@@ -229,6 +231,17 @@ class AcknowledgeUpdate(Message, frozen=True):
     framework_id: Id[FrameworkId]
     task_id: Id[TaskId]
     update_id: Id[UpdateId]
+
+
+class LookUpImage(Message, frozen=True):
+    """Ask the image's registry for its digest, as a launch of `principal` in `role` would. Answer: ImageLookedUp."""
+
+    term: Term
+    lookup_id: Id[str]
+    principal: Id[Principal]
+    role: Id[Role]
+    container: ContainerSpec
+    secrets: Few[SecretValue] = ()
 
 
 class ShutdownFramework(Message, frozen=True):

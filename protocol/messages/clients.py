@@ -22,6 +22,7 @@ from .questions import QueryResult as QueryResult
 from .questions import WhoLeads as WhoLeads
 from .quotas import UpdateQuotas, UpdateTimeLimit
 from .scheduler import Teardown
+from .values import ContainerSpec
 
 
 class Needs(msgspec.Struct, frozen=True):
@@ -83,6 +84,16 @@ class KillByOperator(Message, frozen=True):
     task_id: Id[TaskId]
     framework_id: Id[FrameworkId] = FrameworkId("")
     grace_ms: int = -1
+
+
+class ResolveImage(Message, frozen=True):
+    """Client: which digest does this image's tag name, for a task with this role and these constraints? Answer:
+    OperationResult, whose `data` is the digest. While that is empty, repeat the request."""
+
+    operation_id: Id[OperationId]
+    role: Id[Role]
+    container: ContainerSpec
+    constraints: Annotated[tuple[Id[str], ...], msgspec.Meta(max_length=MAX_DEMAND_CONSTRAINTS)] = ()
 
 
 class Instruct(Message, frozen=True):

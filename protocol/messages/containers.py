@@ -147,6 +147,20 @@ class MeasureContainers(Message, frozen=True):
 # -- containerizer to agent -----------------------------------------------------------------------------------------
 
 
+class FindDigest(Message, frozen=True):
+    """Find the digest that this launch would pull, and launch nothing. Answer: ImageLookedUp, with its container id."""
+
+    launch: LaunchContainer
+
+
+class ImageLookedUp(Message, frozen=True):
+    """An image's digest, or why it is not known. The agent passes it on to the leader."""
+
+    lookup_id: Id[str]
+    digest: Id[str] = ""
+    error: Text = ""
+
+
 class ContainerStarted(Message, frozen=True):
     """The command runs as this process."""
 

@@ -71,6 +71,12 @@ def is_digest(text: str) -> bool:
     return _DIGEST(text) is not None
 
 
+def is_movable(image: str) -> bool:
+    """Whether the image is named by a tag in a registry, and by no digest. Raises InvalidInput."""
+    reference = parse_image_reference(image)
+    return not reference.is_on_disk and not reference.digest
+
+
 def is_named(wanted: str, names: Iterable[str]) -> bool:
     """Whether `wanted` matches one of an image's stored `names`, literally or when expanded to its full form. A name
     without a registry expands to docker.io or to localhost, where podman puts the images it builds."""

@@ -557,6 +557,7 @@ class Agents(TermPart):
             ctx.send(sender, Ping(self.term.number, connected=False))
         entry.access_digest = self.cluster.access.digest
         entry.keys_digest = message.keys_digest
+        entry.image_types = message.image_types
         entry.send_keys(ctx, self.term.number, self.cluster.keys)
 
     def _repeat_kills(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:

@@ -560,6 +560,13 @@ def run_command(
         raise without_spec_location(error, written, "run") from None
     advice.refuse_slurm_scripts(spec.task)
 
+    # One task cannot differ from another, so it starts from the host's cache without a question to the registry.
+    if any(group.has_image() and (group.instances > 1 or group.retries) for group in spec.task):
+        from .image_pins import ImagePins
+
+        batch = ImagePins(cluster, spec.role).pin_groups(batch, spec.task)
+        spec = batch_spec(batch)
+
     batch, labels = own_variables.store(cluster, batch, own_variables.names_given(given))
     if labels:  # the batch has got the secret with the variables
         spec = batch_spec(batch)

@@ -325,6 +325,11 @@ def submit(
         raise SystemExit(Exit.DONE if advice.preview(cluster, spec, draft.by_options) else Exit.FAILED)
 
     advice.warn(cluster, spec.name, spec.role, spec.task, draft.by_options)
+    if any(group.has_image() for group in spec.task):
+        from .image_pins import ImagePins
+
+        data = ImagePins(cluster, spec.role).pin_groups(data, spec.task)
+
     data, labels = own_variables.store(cluster, data, passed)
     operation_id = ""
     if again:

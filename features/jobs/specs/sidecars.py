@@ -147,6 +147,10 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         """Return the other tasks of its group: the init steps, then the sidecars."""
         return (*(step.as_sidecar(self) for step in self.init), *self.sidecar)
 
+    def has_image(self) -> bool:
+        """Whether any task of its group runs in an image."""
+        return any(shape.container and shape.container.image for shape in (self, *self.members()))
+
     def secret_names(self) -> tuple[str, ...]:
         """Return the secrets without which its group cannot start."""
         commands = [shape.to_command() for shape in (self, *self.members())]

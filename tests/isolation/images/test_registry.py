@@ -21,7 +21,7 @@ from urllib3.exceptions import SSLError
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.logins import Login
 from mesos_actor.isolation.images.manifest import decoded
-from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource
+from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, look_up_digest
 from mesos_actor.isolation.images.store import ImageStore, StoredImage, provide
 from mesos_actor.isolation.pipeline.fetch import Reader
 from mesos_actor.protocol.messages.values import ContainerSpec
@@ -455,3 +455,18 @@ def test_a_teams_pull_reads_only_so_many_bytes_of_headers(
 
     with pytest.raises(ImageError, match="answers 404" if size_bytes < 1_000 else "more than 1000 bytes of headers"):
         pull(closed_subnet="172.30.0.0/16")
+
+
+def test_a_lookup_logs_in_and_needs_no_get_if_head_tells_the_digest(registry: Registry) -> None:
+    image = f"{registry.host}/team/app:v1"
+    digest = sha(registry.tags["v1"])
+    registry.token = "token"
+    registry.user = USER
+    assert look_up_digest(image, RegistryOptions(), Login(*USER)) == digest
+    with pytest.raises(ImageError, match="pull_secret"):
+        look_up_digest(image, RegistryOptions(), None)
+
+    registry.requests.clear()
+    handler: Any = registry.server.RequestHandlerClass
+    handler.do_HEAD = lambda self: self.tell(200, Docker_Content_Digest=digest)
+    assert (look_up_digest(image, RegistryOptions(), None), registry.requests) == (digest, [])

@@ -1,0 +1,147 @@
+"""Finds the digest that an image's tag names now, for a client that pins it in a job.
+
+An agent asks the image's registry, since the client may neither reach that nor know the login. Nothing is stored: the
+client repeats its request until there is a result, so a new leader simply begins again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+import msgspec
+
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, AgentId, OperationId, Principal
+from ...protocol.messages.access import SecretValue
+from ...protocol.messages.agents import LookUpImage
+from ...protocol.messages.clients import ResolveImage
+from ...protocol.messages.containers import ImageLookedUp
+from ...protocol.messages.scheduler import OperationResult
+from ...protocol.senders import Sender
+from ...protocol.validation.container import container_error
+from ...protocol.validation.image_reference import is_digest, is_movable
+from ..actor import SECOND_US, Context, handles
+from ..constraints import first_unmet, parse_constraint
+from ..problems.fit import whole_offer
+from ..tables.entries import AgentEntry
+from ..tables.term_tables import TermPart, TermTables
+
+MAX_LOOKUPS = 1_000
+MAX_HOSTS = 3
+"""The agents that are asked, one after the other, until one has an answer."""
+MAX_COMPARISONS = 20_000
+"""Of hosts with constraints, for one request."""
+ANSWER_US = 10 * SECOND_US
+FORGET_US = 60 * SECOND_US
+
+
+class _Lookup(msgspec.Struct):
+    order: LookUpImage
+    agents: list[AgentId]
+    """Those that have not failed. The first was asked at `asked_us`, unless that is None."""
+    began_us: int
+    asked_us: int | None = None
+    digest: str = ""
+    error: str = "no host that could run it is connected, or those are of release 0.2.0"
+
+    def give_up_agent(self, error: str) -> None:
+        del self.agents[0]
+        self.asked_us = None
+        self.error = error
+
+
+class ImageLookups(TermPart):
+    """The lookups whose clients have not fetched the result yet."""
+
+    def __init__(self, tables: TermTables) -> None:
+        super().__init__(tables)
+        self._lookups: dict[tuple[Principal, OperationId], _Lookup] = {}
+
+    @handles(ResolveImage, sender=Sender.ANYBODY)
+    def on_resolve(self, ctx: Context, sender: Address, message: ResolveImage) -> None:
+        key = (ctx.principal, message.operation_id)
+        if key not in self._lookups:
+            if self._is_full(ctx):
+                self.replies.refuse(ctx, sender, message, "full", "Too many images are being looked up; ask again")
+                return
+            try:
+                self._lookups[key] = self._begin(ctx, message)
+            except InvalidInput as error:
+                self.replies.refuse(ctx, sender, message, "invalid", str(error))
+                return
+
+        lookup = self._lookups[key]
+        if not lookup.digest:
+            self._ask_next_agent(ctx, lookup)
+        if lookup.digest or not lookup.agents:
+            del self._lookups[key]
+
+        if lookup.agents:
+            ctx.send(sender, OperationResult(message.operation_id, ok=True, data=lookup.digest.encode()))
+        else:
+            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=lookup.error))
+
+    def _is_full(self, ctx: Context) -> bool:
+        self._lookups = {
+            key: lookup for key, lookup in self._lookups.items() if ctx.now_us - lookup.began_us < FORGET_US
+        }
+        askers = (principal for principal, _ in self._lookups)
+        return self.cluster.access.is_full_for(ctx.principal, len(self._lookups), MAX_LOOKUPS, askers)
+
+    def _begin(self, ctx: Context, message: ResolveImage) -> _Lookup:
+        """Raises InvalidInput unless the asker could launch this image in this role."""
+        container = message.container
+        role = message.role
+        names = [container.pull_secret] if container.pull_secret else []
+        secrets: dict[str, SecretValue] = {}
+        problem = (
+            container_error(container)
+            or self.cluster.access.roles_error(ctx.principal, (role,))
+            or self.cluster.secrets.owner_error(ctx.principal, role, names)
+            or self.cluster.secrets.resolve(role, names, secrets)
+        )
+        if problem or not is_movable(container.image):
+            raise InvalidInput(problem or "image: names no tag in a registry")
+
+        lookup_id = f"lookup-{self.term.number}-{self.cluster.next_number()}"
+        order = LookUpImage(self.term.number, lookup_id, ctx.principal, role, container, tuple(secrets.values()))
+        return _Lookup(order, list(islice(self._suitable_agents(message), MAX_HOSTS)), ctx.now_us)
+
+    def _suitable_agents(self, message: ResolveImage) -> Iterator[AgentId]:
+        """Only a host that the task could run on gets its login."""
+        constraints = [parse_constraint(text) for text in message.constraints]
+        agents = (
+            agent for agent in self.cluster.agents.values() if agent.image_types and agent.connected and agent.ready
+        )
+        for agent in islice(agents, MAX_COMPARISONS // (1 + len(constraints))):
+            offer = whole_offer(agent, message.role)
+            has_type = message.container.type in ("", *agent.image_types)
+            if has_type and offer.resources.millicpus() and first_unmet(constraints, offer) is None:
+                yield agent.agent_id
+
+    def _ask_next_agent(self, ctx: Context, lookup: _Lookup) -> None:
+        if lookup.asked_us is not None and ctx.now_us - lookup.asked_us > ANSWER_US:
+            lookup.give_up_agent(f"no host has had an answer from its registry within {ANSWER_US // SECOND_US} s")
+
+        while lookup.agents and lookup.asked_us is None:
+            agent = self.cluster.agents.get(lookup.agents[0])
+            if agent is None or not agent.connected:
+                lookup.give_up_agent(lookup.error)
+            else:
+                agent.send_access(ctx, self.term.number, self.cluster.access)
+                ctx.send(agent.address, lookup.order)
+                lookup.asked_us = ctx.now_us
+
+    @handles(ImageLookedUp, sender=Sender.KNOWN_AGENT)
+    def on_looked_up(self, _ctx: Context, agent: AgentEntry, message: ImageLookedUp) -> None:
+        lookup = next(
+            (lookup for lookup in self._lookups.values() if lookup.order.lookup_id == message.lookup_id), None
+        )
+        if lookup is None or lookup.digest or lookup.agents[:1] != [agent.agent_id]:
+            return
+
+        if is_digest(message.digest):
+            lookup.digest = message.digest
+        else:
+            lookup.give_up_agent(f"on {agent.info.hostname}, {message.error}")

@@ -1,0 +1,120 @@
+"""Pins the images of a job: `app:1` becomes `app:1@sha256:…` in the definition that the cluster stores.
+
+So every host, restart, retry and rollback of that definition runs the same image, and a tag that has moved makes a
+service's file a new version.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from typing import Any
+
+from ....features.jobs.shell.roles import ask_role
+from ....features.jobs.specs.sidecars import GroupShape
+from ....features.jobs.specs.tables import ContainerTable
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import Role
+from ....protocol.messages.clients import ResolveImage
+from ....protocol.messages.values import ContainerSpec
+from ....protocol.validation.image_reference import is_movable
+from ....runtime.client import new_id
+from ....runtime.connection import Connection
+from ....runtime.progress import activity
+from ..output import note
+
+POLL_S = 0.05
+SHORT_DIGEST_CHARS = len("sha256:") + 12
+
+Table = dict[str, Any]
+
+
+class ImagePins:
+    """The images of one job. `read_current` returns the definition that the job has now, if it exists."""
+
+    def __init__(self, cluster: Connection, role: str, read_current: Callable[[], object] = dict) -> None:
+        self._cluster = cluster
+        self._role = role
+        self._read_current = read_current
+        #: Each image as it was written -> as it is stored.
+        self._pinned: dict[str, str] = {}
+
+    def pin_groups(self, data: Table, groups: tuple[GroupShape, ...]) -> Table:
+        """Return a batch or cron job with pinned images. `groups` are its checked tables `task`."""
+        return data | {"task": [self.pin(table, group) for table, group in zip(data["task"], groups, strict=True)]}
+
+    def pin(self, table: Table, shape: GroupShape) -> Table:
+        """Return a task's keys, of which `shape` is the checked form, with pinned images."""
+        pinned = self._pin_container(table, shape.container, shape)
+        if shape.sidecar:
+            sidecars = zip(table["sidecar"], shape.sidecar, strict=True)
+            pinned["sidecar"] = [self._pin_container(keys, sidecar.container, shape) for keys, sidecar in sidecars]
+
+        if shape.init:
+            pinned["init"] = [dict(keys) for keys in table["init"]]
+            for keys, step in zip(pinned["init"], shape.init, strict=True):
+                container = step.as_sidecar(shape).container
+                if step.image and container is not None:
+                    keys["image"] = self._pin_image(container, shape)
+        return pinned
+
+    def _pin_container(self, table: Table, container: ContainerTable | None, shape: GroupShape) -> Table:
+        if container is None or not container.image:
+            return dict(table)
+        return table | {"container": table["container"] | {"image": self._pin_image(container, shape)}}
+
+    def _pin_image(self, container: ContainerTable, shape: GroupShape) -> str:
+        image = container.image
+        if container.pull == "never" or not is_movable(image):
+            return image
+
+        if image not in self._pinned:
+            digest = self._choose_digest(container, shape)
+            self._pinned[image] = f"{image}@{digest}" if digest else image
+        return self._pinned[image]
+
+    def _choose_digest(self, container: ContainerTable, shape: GroupShape) -> str:
+        image = container.image
+        current = self._current_digests.get(image, "")
+        try:
+            digest = self._resolve(container, shape)
+        except InvalidInput as error:
+            # Hosts may have the image, so a registry's outage must neither stop a job nor replace its copies.
+            result = f"stays at {current[:SHORT_DIGEST_CHARS]}" if current else "may differ between hosts"
+            cause = "the leading master is of release 0.2.0" if "ResolveImage" in str(error) else error
+            note(f"mesos-actor: {image} {result}, because its tag cannot be looked up: {cause}")
+            return current
+
+        if current and digest != current:
+            note(f"mesos-actor: {image} has moved from {current[:SHORT_DIGEST_CHARS]} to {digest[:SHORT_DIGEST_CHARS]}")
+        return digest
+
+    def _resolve(self, container: ContainerTable, shape: GroupShape) -> str:
+        """Raises InvalidInput if the cluster cannot tell."""
+        role = Role(self._cluster.ask(lambda client: ask_role(client, self._role)))
+        wanted = ContainerSpec(
+            container.image, container.type, network=container.network, pull_secret=container.pull_secret
+        )
+        request = ResolveImage(new_id(), role, wanted, shape.needs(role).constraints)
+
+        with activity(f"looking up {container.image}"):
+            while True:  # the leader gives each of a few hosts a deadline
+                digest = self._cluster.ask(lambda client: client.order(request)).data.decode()
+                if digest:
+                    return digest
+                time.sleep(POLL_S)
+
+    @cached_property
+    def _current_digests(self) -> dict[str, str]:
+        return dict(image.rsplit("@", 1) for image in _images_in(self._read_current()) if "@" in image)
+
+
+def _images_in(definition: object) -> Iterator[str]:
+    if isinstance(definition, list):
+        for item in definition:
+            yield from _images_in(item)
+    elif isinstance(definition, dict):
+        yield str(definition.get("image", ""))
+        for key in ("task", "container", "sidecar", "init"):
+            yield from _images_in(definition.get(key))

@@ -1,0 +1,94 @@
+"""Pinning images, from the client through a simulated leader to its agents' containerizers."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from mesos_actor.apps.cli.submission import image_pins
+from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.messages.clients import ResolveImage
+from mesos_actor.protocol.messages.containers import FindDigest, ImageLookedUp
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.simulation.world.containers import FakeContainerizer
+from mesos_actor.testing import cluster
+from tests.features.jobs.job_cluster import ask
+
+OLD = "sha256:" + "a" * 64
+NEW = "sha256:" + "b" * 64
+WEB = {"name": "web", "role": "ads", "container": {"image": "app:1"}}
+
+
+class Bench:
+    """The connection and the registry. Each agent that is asked takes one of `digests`; None: silence."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.digests: list[str | None] = []
+        monkeypatch.setattr(FakeContainerizer, "_HANDLERS", {**FakeContainerizer._HANDLERS, FindDigest: self.answer})
+        monkeypatch.setattr(image_pins, "POLL_S", 0)
+        self.sim = cluster(3, agent={"image_types": ("linux",)})
+        self.sim.run(3)
+
+    def answer(self, port: Any, message: FindDigest) -> None:
+        digest = self.digests.pop(0)
+        if digest is not None:
+            port._ends.send(ImageLookedUp(message.launch.container_id, digest, "no route"))
+
+    def ask(self, question: Any) -> Any:
+        return asyncio.run(question(self))
+
+    async def order(self, request: ResolveImage) -> OperationResult:
+        answer = ask(self.sim, request)
+        self.sim.run(3)
+        if not (isinstance(answer, OperationResult) and answer.ok):
+            raise InvalidInput(answer.text)
+        return answer
+
+    def pin(self: Any, data: dict[str, Any], current: object = None) -> Any:
+        return image_pins.ImagePins(self, data["role"], lambda: current).pin(data, service_spec(data))
+
+
+@pytest.fixture
+def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
+    return Bench(monkeypatch)
+
+
+def test_each_tag_of_a_group_is_looked_up_once_by_a_host_that_can(bench: Bench) -> None:
+    containers = [{"image": "app:1"}, {"image": "app:1", "pull": "never"}, {"image": "oci:/app"}, {"image": f"a@{NEW}"}]
+    sidecars = [{"name": f"s{number}", "container": container} for number, container in enumerate(containers)]
+    bench.digests = [None, "", OLD, NEW]
+
+    pinned = service_spec(bench.pin(WEB | {"sidecar": sidecars, "init": [{"name": "first", "image": "tool"}]}))
+
+    images = [shape.to_command().image for shape in (pinned, *pinned.members())]
+    assert images == [f"app:1@{OLD}", f"tool@{NEW}", f"app:1@{OLD}", "app:1", "oci:/app", f"a@{NEW}"]
+
+
+def test_a_moved_tag_is_told_and_an_outage_changes_nothing(bench: Bench, capsys: pytest.CaptureFixture[str]) -> None:
+    bench.digests = [OLD, "", "", "", NEW]
+    first = bench.pin(WEB)
+
+    assert bench.pin(WEB, first) == first
+    assert "stays at sha256:aaaa" in capsys.readouterr().err
+    assert bench.pin(WEB, first)["container"] == {"image": f"app:1@{NEW}"}
+    assert "has moved" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "change", [{"role": "other"}, {"constraints": ["rack==none"]}, {"container": {"image": "app", "type": "docker"}}]
+)
+def test_no_host_is_asked_where_the_task_could_not_run(
+    bench: Bench, change: dict[str, Any], capsys: pytest.CaptureFixture[str]
+) -> None:
+    table = (AccessRule("ann", roles=(Role("ads"),)),)
+    bench.sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, table, enforced=True))
+    bench.digests = [OLD]
+
+    assert bench.pin(WEB | change) == WEB | change
+    assert "may differ between hosts" in capsys.readouterr().err
+    assert bench.pin(WEB) != WEB

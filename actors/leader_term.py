@@ -32,6 +32,7 @@ from .master_parts.membership.agent_failures import AgentFailures
 from .master_parts.membership.agents import Agents, RegistrationParts
 from .master_parts.membership.history import History
 from .master_parts.membership.maintenance import Drains, Hosts
+from .master_parts.membership.restores import Restores
 from .master_parts.offers import Offers
 from .master_parts.operators import Operators
 from .master_parts.portions import PortionedWork
@@ -94,6 +95,7 @@ class LeaderTerm:
         self.image_lookups = ImageLookups(tables)
 
         self.history = History(tables)
+        self.restores = Restores(tables)
         self.failures = AgentFailures(tables, self.registry, self.portions, self.sessions, self.offers, self.history)
         self.agents = Agents(
             tables,
@@ -104,6 +106,7 @@ class LeaderTerm:
             self.failures,
             self.history,
             self.operations,
+            self.restores,
         )
         self.registration_parts = RegistrationParts(tables, self.agents, self.authorizer)
 
@@ -111,7 +114,14 @@ class LeaderTerm:
         self.held = self.operators.held
         self.watchers = Watchers(tables, self.operators)
         self.frameworks = Frameworks(
-            tables, self.registry, self.portions, self.offers, self.reconciling, self.sessions, self.operators
+            tables,
+            self.registry,
+            self.portions,
+            self.offers,
+            self.reconciling,
+            self.sessions,
+            self.operators,
+            self.restores,
         )
         self.hosts = Hosts(tables, self.registry, self.offers, self.quarantine)
         self.drains = Drains(tables, self.registry, self.kills, self.failures)
@@ -160,7 +170,7 @@ class LeaderTerm:
         self.tables.timers.arm(ctx, "collect", COLLECT_INTERVAL_US)
         for record in message.records:
             recover = self.composition.records.get(type(record))
-            if recover is not None:  # facts about the cluster and its members are in the message itself
+            if recover is not None:
                 recover(ctx, record)
             if isinstance(record, FrameworkRecord):
                 yield
@@ -256,6 +266,8 @@ class LeaderTerm:
                 raise InternalError(f"agent {agent_id} is away, and nobody waits for it")
 
         for framework_id, framework in self.cluster.frameworks.items():
+            if framework_id in self.cluster.orphans:  # it stays until somebody ends it
+                continue
             is_being_written = self.registry.pending.about(("framework", framework_id)) is not None
             is_awaited = is_being_written or self.tables.timers.is_armed(f"failover:{framework_id}")
             if not (framework.is_active or is_awaited or self.portions.is_under_way(("remove", framework_id))):

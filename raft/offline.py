@@ -26,6 +26,8 @@ from .state_machine import Image, RegistryStateMachine, encode_image
 
 ID_GAP = 100_000
 """Ids skipped on import, so that those of agents and frameworks admitted after the backup are not reused."""
+MAX_RESTORES = 10
+"""Those whose skipped ids are remembered."""
 FIRST_INDEX = 2
 """The index of an imported registry's initial state: one after that of the empty log."""
 
@@ -71,15 +73,20 @@ def _read(path: Path, files: Files, now_us: int) -> tuple[Backup, str]:
     return Backup(machine.state.cluster.cluster_id, applied, Term(of_term), now_us, records), journal.lost
 
 
-def _records_for_import(records: ClusterRecords) -> ClusterRecords:
+def _records_for_import(backup: Backup) -> ClusterRecords:
     """Prepare records for import: drop the old disks, and skip the ids that may have been issued since the backup. All
     failover timeouts restart, because disconnected frameworks may have returned since."""
     kept: list[AnyClusterRecord] = []
-    for record in records:
+    for record in backup.records:
         if isinstance(record, ClusterRecord):
             numbers = {"next_agent": record.next_agent + ID_GAP, "next_framework": record.next_framework + ID_GAP}
             numbers["member_changes"] = record.member_changes and record.member_changes + ID_GAP
-            kept.append(msgspec.structs.replace(record, **numbers))
+            skipped = (*record.skipped_frameworks, (record.next_framework, record.next_framework + ID_GAP - 1))
+            kept.append(
+                msgspec.structs.replace(
+                    record, skipped_frameworks=skipped[-MAX_RESTORES:], backup_us=backup.exported_us, **numbers
+                )
+            )
         elif isinstance(record, FrameworkRecord) and not record.removed:
             kept.append(msgspec.structs.replace(record, deadline_us=0))
         elif not isinstance(record, MemberRecord):
@@ -98,11 +105,17 @@ def import_directory(path: Path, backup: Backup, member: str, members: tuple[str
         raise ConfigError(f"work_dir: {path} is not empty; a registry is imported into a new directory only")
     me, group = names_of(member, members)
     with closing(DirectoryFiles(path)) as files:
-        identity = Identity(me, group, secrets.token_hex(16), founding=True, base_digest=digest(backup))
-        term = max(1, backup.term)
-        SnapshotStore(files).save(Snapshot(FIRST_INDEX, term, encode_image(Image(_records_for_import(backup.records)))))
-        journal = Journal.create(files, identity)
-        journal.setCurrentTerm(max(term, now_us // 1_000_000), None)
-        journal.sync()
-        journal.reset(FIRST_INDEX, term)
-        write_identity(files, identity)
+        import_files(
+            files, backup, Identity(me, group, secrets.token_hex(16), founding=True, base_digest=digest(backup)), now_us
+        )
+
+
+def import_files(files: Files, backup: Backup, identity: Identity, now_us: int) -> None:
+    """Write the replica of `import_directory` into empty `files`."""
+    term = max(1, backup.term)
+    SnapshotStore(files).save(Snapshot(FIRST_INDEX, term, encode_image(Image(_records_for_import(backup)))))
+    journal = Journal.create(files, identity)
+    journal.setCurrentTerm(max(term, now_us // 1_000_000), None)
+    journal.sync()
+    journal.reset(FIRST_INDEX, term)
+    write_identity(files, identity)

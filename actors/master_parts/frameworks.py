@@ -45,6 +45,7 @@ from ..composition import after_commit, after_refusal, recovers, timer
 from ..registry_client import Operation, RegistryClient, Request, request_of
 from ..tables.entries import FrameworkEntry
 from ..tables.term_tables import TermPart, TermTables
+from .membership.restores import Restores
 from .offers import Offers
 from .operators import Operators
 from .portions import TIMED_OUT, PortionedWork, Portions
@@ -71,6 +72,7 @@ class Frameworks(TermPart):
         reconciling: Reconciling,
         sessions: Sessions,
         operators: Operators,
+        restores: Restores,
     ) -> None:
         super().__init__(tables)
         self.registry = registry
@@ -79,6 +81,7 @@ class Frameworks(TermPart):
         self.reconciling = reconciling
         self.sessions = sessions
         self.operators = operators
+        self.restores = restores
         self._new_keys_until_us = 0
 
     @recovers(FrameworkRecord)
@@ -183,7 +186,7 @@ class Frameworks(TermPart):
         else:
             what = "frameworks"
             limit = self.settings.max_frameworks
-            count = len(self.cluster.frameworks) - self.cluster.batch_count
+            count = len(self.cluster.frameworks) - self.cluster.batch_count - len(self.cluster.orphans)
 
         pending = self.registry.pending
         admissions = pending.count(AdmitFramework, CreateJob)
@@ -204,7 +207,7 @@ class Frameworks(TermPart):
         if self.portions.is_removed(message.framework_id):
             self._refuse_removed(ctx, request)
             return
-        if framework is None:
+        if framework is None or message.framework_id in self.cluster.orphans:
             # It may be known to a later leader; see Agents._register_absent.
             info = replace(message.info, principal=request.principal)
             unknown = UpdateFramework(message.framework_id, info, max_bytes=self._bounds(info.principal)[1])
@@ -350,6 +353,7 @@ class Frameworks(TermPart):
         self.offers.update_roles(ctx, framework)
         self.offers.update_eligibility(ctx, framework)
         ctx.send(sender, answer)
+        self.restores.report_tasks(ctx, framework.tasks.values())
         self.reconciling.backlog.replay(framework)
         self.reconciling.schedule_answers(ctx)
         self.offers.schedule_allocation(ctx)
@@ -493,8 +497,14 @@ class Frameworks(TermPart):
         """Remove a framework from the tables if the registry does not know it."""
         assert isinstance(operation.command, RemoveFramework)
         framework = self.cluster.frameworks.get(operation.command.framework_id)
-        if refused.reason == "unknown-framework" and framework is not None:
+        # Nobody's rights were checked if the framework was unknown at the request. It may be an orphan by now.
+        is_authorized = operation.subject == ("framework", operation.command.framework_id)
+        if refused.reason == "unknown-framework" and framework is not None and is_authorized:
             record = FrameworkRecord(framework.framework_id, framework.info, removed=True, since_us=ctx.now_us)
+            if framework.framework_id in self.cluster.orphans:
+                record = replace(record, outcome=operation.command.outcome)
+                self.portions.do(ctx, ("remove", framework.framework_id), self._end(ctx, operation, framework, record))
+                return True
             self.portions.do(ctx, ("remove", framework.framework_id), self._remove(ctx, framework, record))
         return self._refuse_if_unknown(ctx, operation, refused)
 

@@ -212,8 +212,17 @@ class Offers(TermPart):
     def allocate(self, ctx: Context, _rest: str) -> None:
         """Make the offers that the previous turn's changes allow."""
         self.cluster.flush()
-        if not self._returning:
+        if self._may_offer(ctx):
             self._send_offers(ctx, self.allocator.allocate(ctx.now_us, ctx.rng))
+
+    def _may_offer(self, ctx: Context) -> bool:
+        if self._returning:
+            return False
+        if not (self.cluster.backup_us and self.cluster.not_reregistered):
+            return True
+
+        # Just after a restore, a job would launch again what a missing agent runs already.
+        return not 0 <= ctx.now_us - self.cluster.founded_us < self.settings.reregister_window_ms * 1_000
 
     @timer("batch")
     def allocate_all(self, ctx: Context, _rest: str) -> None:
@@ -222,7 +231,7 @@ class Offers(TermPart):
         self.apply_time_limits(ctx)
         self.timers.arm(ctx, "batch", self.settings.allocation_interval_ms * 1_000)
         self.cluster.flush()
-        if not self._returning:
+        if self._may_offer(ctx):
             self._send_offers(ctx, self.allocator.allocate_all(ctx.now_us, ctx.rng))
         self.schedule_preemption(ctx)
 

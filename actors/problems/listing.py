@@ -27,6 +27,7 @@ from .addresses import of_addresses
 from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
 from .members import of_lost_role, of_root_users
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
+from .restores import of_newer_copies, of_orphan
 
 if TYPE_CHECKING:
     from ...protocol.rows.cluster import StatusRow
@@ -501,10 +502,13 @@ def problems(view: View) -> list[Problem]:
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
     found += of_root_users(view)
     live = view.viewer.frameworks()
+    found += of_newer_copies(view.cluster, live)
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
     fit = Fit(view)
     for framework in _without_repeats(live):
-        if framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:
+        if framework.framework_id in view.cluster.orphans:
+            found.append(of_orphan(framework))
+        elif framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:
             found += of_framework(view, fit, framework, names[framework.info.name] == 1)
         if framework.job is not None and framework.job.properties.has_copies:
             found += _of_loopback(framework)
@@ -528,7 +532,7 @@ def _of_limits(view: View) -> Iterator[Problem]:
     """Yield a problem for each limit at which the cluster refuses new frameworks, batches or agents."""
     cluster = view.cluster
     settings = view.cluster.settings
-    others = len(cluster.frameworks) - cluster.batch_count
+    others = len(cluster.frameworks) - cluster.batch_count - len(cluster.orphans)
     for what, plural, shown, listing, count, limit in (
         ("framework", "frameworks", "jobs other than batches", "jobs", others, settings.max_frameworks),
         ("batch", "batches", "batches", "jobs", cluster.batch_count, settings.max_batches),

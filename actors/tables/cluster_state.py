@@ -129,6 +129,11 @@ class ClusterState:
         self.awaited = UnreachableTasks()
         self.frameworks: dict[FrameworkId, FrameworkEntry] = {}
         self.removed: dict[FrameworkId, FrameworkRecord] = {}
+        #: those of `frameworks` that a restored registry lacks (membership/restores.py)
+        self.orphans: dict[FrameworkId, FrameworkEntry] = {}
+        #: when the restored backup was made, or 0; and when the oldest of the masters' disks joined, as at a restore
+        self.backup_us = 0
+        self.founded_us = 0
         #: agent -> the removed frameworks whose tasks still use their grace periods there
         self.stopping: dict[AgentId, set[FrameworkId]] = {}
         self.on_framework_state: Callable[[FrameworkId], None] = lambda _framework_id: None
@@ -399,6 +404,7 @@ class ClusterState:
             self.pop_unreachable(entry, task_id)
 
         del self.frameworks[entry.framework_id]
+        self.orphans.pop(entry.framework_id, None)
         self._leave_roles(entry)
         self.batch_count -= is_batch(entry.job)
         self.changed_frameworks[entry] = None

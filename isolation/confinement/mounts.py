@@ -153,7 +153,7 @@ def _complete_image(root: int, fields: dict[str, Any]) -> None:
     if not mapping:
         return
 
-    for volume in fields.get("volumes", ()):
+    for volume in (*fields.get("driver_mounts", ()), *fields.get("volumes", ())):
         with suppress(OSError):  # the mount reports it, unless another volume covers the path
             _make_directory(root, volume["target"].rpartition("/")[0], mapping["root"])
 

@@ -19,6 +19,7 @@ from ...protocol.messages.bounds import MAX_REASON_CHARS
 from ...protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
+    FindDigest,
     ForgetContainer,
     KillContainer,
     LaunchContainer,
@@ -41,6 +42,7 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
         WriteFile,
         MeasureContainers,
         RecoverContainers,
+        FindDigest,
         ForgetContainer,
     ),
     Sender.PORT,

@@ -33,6 +33,10 @@ class ClusterRecord(Record, frozen=True):
     """Grows whenever a master is added or removed."""
     removed_members: tuple[tuple[str, str], ...] = ()
     """The name and the disk of the masters that were removed last, oldest first."""
+    skipped_frameworks: tuple[tuple[int, int], ...] = ()
+    """For each of the latest restores, the first and the last number of the frameworks that its backup may lack."""
+    backup_us: int = 0
+    """When the backup of the latest restore was made."""
 
 
 class MemberRecord(Record, frozen=True):

@@ -735,6 +735,8 @@ class Status(Value, frozen=True):
     is_reconciled_end: bool = False
     """Whether this answers a reconciliation, although `reason` is the cause of the task's end and not
     RECONCILIATION."""
+    predates_restore: bool = False
+    """For a job: the task ran before the registry was restored from a backup, so the job's log may lack it."""
 
     @property
     def is_preempted(self) -> bool:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from ...features.jobs.service.scheduler import Service
-from ...protocol.ids import Address, AgentId, FrameworkId, TaskId, node_of
-from ...protocol.messages.agents import KillTask, RunTasks
+from ...protocol.ids import Address, AgentId, FrameworkId, TaskId, id_number, node_of
+from ...protocol.messages.agents import KillTask, RunTasks, ShutdownFramework
 from ...protocol.messages.base import Message
-from ...protocol.messages.scheduler import Subscribed, Update
+from ...protocol.messages.scheduler import Subscribed, Teardown, Update
 from ...protocol.ownership import DRAIN, TRUSTED
 from ...protocol.task_state import TaskState
 from ..cluster.cluster import SimCluster
@@ -140,3 +140,24 @@ class CordonsAreRespected(ClusterInvariant):
             ]
             if agent.drain is None or (not agent.drain.force and any(isinstance(owner, Service) for owner in owners)):
                 self.fail_later(f"{host} evicts {task.task_id}, which the drain {agent.drain} does not allow")
+
+
+class RestoresEndNoWork(ClusterInvariant):
+    """An agent is told to end a framework that a restored backup lacks only after somebody has asked for that."""
+
+    name = "restores-end-no-work"
+    looks_at = (Teardown, ShutdownFramework)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._torn_down: set[FrameworkId] = set()
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, Teardown):
+            self._torn_down.add(message.framework_id)
+        elif isinstance(message, ShutdownFramework) and message.framework_id not in self._torn_down:
+            number = id_number(message.framework_id)
+            records = filter(None, (master.replica.machine.state.cluster for master in self.sim.masters if master.up))
+            if any(first <= number <= last for record in records for first, last in record.skipped_frameworks):
+                self.fail(f"{event.host} is told to end {message.framework_id}, which is newer than the backup")

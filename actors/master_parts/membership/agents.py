@@ -44,6 +44,7 @@ from ..resource_operations import ResourceOperations
 from ..sessions import Sessions
 from .agent_failures import GONE, MACHINE_DOWN, AgentFailures
 from .history import History, shift_us, shifted
+from .restores import Restores
 
 Held = dict[tuple[FrameworkId, Role], Resources]
 """Resources found to be in use, by framework and role."""
@@ -259,6 +260,7 @@ class Agents(TermPart):
         failures: AgentFailures,
         history: History,
         operations: ResourceOperations,
+        restores: Restores,
     ) -> None:
         super().__init__(tables)
         self.registry = registry
@@ -268,6 +270,7 @@ class Agents(TermPart):
         self.failures = failures
         self.history = history
         self.operations = operations
+        self.restores = restores
         self.on_tasks: Callable[[Context], None] = lambda _ctx: None
         """Called when an agent has registered with tasks."""
 
@@ -449,6 +452,8 @@ class Agents(TermPart):
             return False
         for request in operation.requests:
             assert isinstance(request.message, RegisterAgent)
+            if refused.reason == "unknown-agent":
+                self.restores.note_unknown_agent(ctx, request.message)
             unknown = _NOT_KNOWN.format(request.message.agent_id)
             text = unknown if refused.reason == "unknown-agent" else GONE
             self._shut_down_agent(ctx, request.sender, text, end_tasks=refused.reason == "gone")
@@ -463,6 +468,7 @@ class Agents(TermPart):
         has_broken = entry.address == sender and not entry.connected and message.reports >= 0  # it has not restarted
         self._disconnect_other(ctx, sender, entry)
         self.cluster.flush()
+        self.restores.keep_orphans(ctx, message)
         self.history.on_registration(ctx, entry, message)
         by_us = shift_us(message.time_us, ctx.now_us)
         joined = Rejoined()
@@ -478,6 +484,7 @@ class Agents(TermPart):
             portion = tasks[at : at + size]
             returned, held = take_tasks(joined, self.cluster, entry, portion, ctx.now_us, by_us)
             self._add_used(ctx, entry, held)
+            self.restores.report_tasks(ctx, returned)
             self.journal.tasks_reported(ctx, entry, joined.ended)
             joined.ended.clear()
             for task in returned if entry.returns else ():

@@ -277,7 +277,7 @@ def import_(
     """Prepare the work directory of a master that begins with an exported registry.
 
     Do this on every master, with the same file and an empty work directory each, while all of them are stopped; then
-    start them as always. What came after the export is forgotten. The old disks must never be started again.
+    start them as always. Newer work runs on, and `status` names it. The old disks must never be started again.
 
     \b
     Example, on each of three hosts:

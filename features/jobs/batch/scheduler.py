@@ -14,7 +14,7 @@ from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, TaskId, id_number
 from ....protocol.messages.clients import QueryResult
-from ....protocol.messages.values import Demand, FrameworkInfo
+from ....protocol.messages.values import Demand, FrameworkInfo, Status
 from ....protocol.priorities import NICE_LABEL
 from ..specs.conversion import convert
 from ..specs.fields import Duration
@@ -147,6 +147,13 @@ class Batch(Engine):
             self._proceed()
         else:
             super().on_timer(name)
+
+    def on_update(self, status: Status) -> None:
+        if status.predates_restore and status.task_id not in self.state.running:
+            if not self.state.adopt_newer_task(status):
+                return  # it is left to finish
+            self._declared = None
+        super().on_update(status)
 
     def _finish(self) -> None:
         self.persist(OUTCOME, self.state.outcome.encode())

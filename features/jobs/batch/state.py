@@ -28,6 +28,7 @@ from ....protocol.validation.task_queue import MAX_SLOTS, is_queue_drop
 from ..scoring import Placement, Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
+from ..summary import instance_of
 from .attempts import End, InstanceRecord, after_end, counts_as_loss, end_of, end_of_gang, failure_text
 from .group import Group
 from .order import FAILURE, OVER, BatchOrder
@@ -348,6 +349,26 @@ class BatchState(BatchOrder):
             self.end_attempt(status, instance, end)
         if self.unsettled:
             self.settle()
+        return True
+
+    def adopt_newer_task(self, status: Status) -> bool:
+        """Take a task that a restored log lacks as the attempt of a waiting instance. Returns whether it is one."""
+        instance = instance_of(status.task_id)
+        name, _, digits = instance.rpartition(".")
+        attempt = status.task_id[len(instance) + 1 :] or "0"
+        group = self.groups.get(name)
+        if group is None or not (digits.isdecimal() and attempt.isdecimal()) or int(digits) not in group.ready:
+            return False
+
+        index = int(digits)
+        record = self._next_attempt((name, index), status.agent_id)
+        if int(attempt) < record.attempt:
+            return False
+
+        group.ready.remove(index)
+        self.instances.put((name, index), replace(record, attempt=int(attempt)))
+        self._count_running(group, index, status.task_id, self.sites[status.agent_id])
+        self.pending.update(group)
         return True
 
     def end_attempt(self, status: Status, instance: Instance, end: End) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
@@ -13,10 +14,13 @@ from msgspec.structs import replace
 from ....actors.constraints import Operator
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
+from ....protocol.messages.values import Status
+from ....protocol.task_state import TaskState
 from ..scoring import SPREAD
+from ..specs.fields import MAX_COPIES
 from ..specs.jobs import STOP_FIRST, ServiceSpec
-from .copies import HARMLESS_US, Copy, ServiceCopies, Trial, is_ready
-from .version import Version
+from .copies import HARMLESS_US, Copy, ServiceCopies, Successor, Trial, is_over, is_ready
+from .version import MAIN, Version
 
 MAX_REVISIONS = 10
 """The latest versions, to which `rollback --to` can return."""
@@ -212,6 +216,28 @@ class DesiredService(ServiceCopies):
         spec = replace(self.spec, instances=instances)
         spec.check()
         self._change_service(spec)
+
+    def adopt_newer_task(self, status: Status) -> None:
+        """Give a slot to a task that the log lacks, because that was restored from a backup. The task's version is
+        lost, so it counts as the desired one."""
+        if status.task_id in self.by_task or is_over(status) or status.state is TaskState.KILLING or self.removing:
+            return
+        found = re.fullmatch(rf"{re.escape(self.spec.name)}\.([0-9]{{1,9}})\.([0-9]{{1,9}})", status.task_id)
+        if found is None:
+            return
+
+        index = int(found[1])
+        generation = int(found[2])
+        if index >= MAX_COPIES or generation <= self.copies.get(index, Copy(index)).generation:
+            return
+        if index not in self.members:  # it was scaled up; new slots get the lowest free numbers
+            self._change_service(replace(self.spec, instances=len(self.members.union(range(index + 1)))))
+
+        copy = self.copies[index]
+        copy.generation = generation
+        self._drop_successor(copy)
+        self.by_task[status.task_id] = copy
+        self._take_over(copy, Successor(status.task_id, status.agent_id, unready_parts=(MAIN,)))
 
     def remove(self) -> None:
         """End every copy; `finished` is True when the last one has gone."""

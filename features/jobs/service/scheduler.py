@@ -369,6 +369,9 @@ class Service(Framework):
         self.host_ports.note(status, self.now_s)
         if status.outdated:
             self._replace_outdated(status)
+        if status.predates_restore:
+            self.state.adopt_newer_task(status)
+
         was_in_doubt = bool(self.state.unconfirmed)
         known = self.state.apply_status(status, self._now_us())
         self._persist_changes()

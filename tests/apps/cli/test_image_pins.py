@@ -87,6 +87,7 @@ def test_no_host_is_asked_where_the_task_could_not_run(
 ) -> None:
     table = (AccessRule("ann", roles=(Role("ads"),)),)
     bench.sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, table, enforced=True))
+    bench.sim.run(1)
     bench.digests = [OLD]
 
     assert bench.pin(WEB | change) == WEB | change

@@ -223,6 +223,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "volumes-are-granted",
         "volumes-have-one-owner",
         "borrowed-volumes-are-kept",
+        "restores-end-no-work",
     }
     assert {kind.name for kind in INVARIANTS} - in_other_files == {case[2] for case in cases}
 

@@ -1,0 +1,110 @@
+"""Keeps the work that is newer than the backup from which the registry was restored.
+
+A framework that the backup lacks becomes an **orphan**. It is in the leader's tables, so its tasks are counted, listed
+and found by their clients, but it has no scheduler and no deadline. Only a teardown ends it. Orphans are not stored:
+each leader derives them from what the agents report.
+
+A job that the backup has is told of its tasks, since its log lacks the newer ones. Its scheduler adopts them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from ....protocol.ids import FrameworkId, id_error, id_number
+from ....protocol.messages.agents import RegisterAgent
+from ....protocol.messages.registry import ClusterRecord, FrameworkRecord, MemberRecord
+from ....protocol.messages.scheduler import Update
+from ....protocol.task_state import TERMINAL
+from ....protocol.validation.rules import framework_error
+from ...actor import Context
+from ...composition import recovers
+from ...problems.problem import named
+from ...tables.entries import TaskEntry
+from ...tables.term_tables import TermPart, TermTables
+from ..reconciliation import known
+
+MAX_ORPHANS = 100_000
+
+
+class Restores(TermPart):
+    """Does nothing in a cluster that was never restored."""
+
+    def __init__(self, tables: TermTables) -> None:
+        super().__init__(tables)
+        self._skipped: tuple[tuple[int, int], ...] = ()
+        self._next_number = 0
+
+    @recovers(ClusterRecord)
+    def cluster_recovered(self, _ctx: Context, record: ClusterRecord) -> None:
+        self._skipped = record.skipped_frameworks
+        self._next_number = record.next_framework
+        self.cluster.backup_us = record.backup_us
+
+    @recovers(MemberRecord)
+    def member_recovered(self, _ctx: Context, record: MemberRecord) -> None:
+        self.cluster.founded_us = min(self.cluster.founded_us or record.since_us, record.since_us)
+
+    def keep_orphans(self, ctx: Context, message: RegisterAgent) -> None:
+        """Enter the agent's frameworks that a restore has lost."""
+        if not self._skipped:
+            return
+
+        cluster = self.cluster
+        unknown = {
+            name: info
+            for name, info in message.frameworks
+            if name not in cluster.frameworks and name not in cluster.removed
+        }
+        for framework_id in self._select_lost(list(unknown)):
+            info = unknown[framework_id]
+            if (
+                id_error(framework_id)
+                or framework_error(info, (), info.principal)
+                or len(cluster.orphans) >= MAX_ORPHANS
+            ):
+                ctx.warn("orphan_not_kept", framework=framework_id, orphans=len(cluster.orphans))
+                continue
+
+            cluster.orphans[framework_id] = cluster.admit_framework(
+                FrameworkRecord(framework_id, info, since_us=ctx.now_us)
+            )
+            cause = f"{info.name} is newer than the restored backup; its tasks run on until it is cancelled"
+            self.journal.add(ctx, "framework-disconnected", cause, framework_id=framework_id)
+
+    def _select_lost(self, unknown: list[FrameworkId]) -> list[FrameworkId]:
+        """Leave out the frameworks that this registry has removed, and has forgotten since."""
+        if not unknown:
+            return []
+
+        cluster = self.cluster
+        given = {id_number(name) for name in (*cluster.frameworks, *cluster.removed) if name not in cluster.orphans}
+
+        def is_lost(number: int) -> bool:
+            if any(first <= number <= last for first, last in self._skipped):
+                return True
+            # The same backup was restored before, and that cluster has given out the numbers that we do.
+            return number in given or (number >= self._next_number and number > highest)
+
+        highest = max(given, default=0)
+        return [name for name in unknown if is_lost(id_number(name))]
+
+    def note_unknown_agent(self, ctx: Context, message: RegisterAgent) -> None:
+        """Name the work of an agent that is turned away. Its launcher keeps the tasks."""
+        if self._skipped and message.frameworks:
+            jobs = named([info.name for _, info in message.frameworks])
+            ctx.warn("agent_not_in_backup", host=message.info.hostname, text=f"tasks of {jobs} run on there, unmanaged")
+
+    def report_tasks(self, ctx: Context, tasks: Iterable[TaskEntry]) -> None:
+        """Tell connected jobs of those `tasks` that have run since before the restore."""
+        if not self._skipped:
+            return
+
+        for task in tasks:
+            job = self.cluster.frameworks[task.framework_id]
+            if job.job and job.connected and task.state not in TERMINAL and task.launched_us < self.cluster.founded_us:
+                ctx.send(
+                    job.address, Update(task.framework_id, replace(known(task, ctx.now_us), predates_restore=True))
+                )

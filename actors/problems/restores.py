@@ -1,0 +1,46 @@
+"""Names the work that is newer than the backup from which the registry was restored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from ...protocol.task_state import TERMINAL
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import FrameworkEntry
+from .problem import Problem, command, counted, named
+
+
+def of_orphan(orphan: FrameworkEntry) -> Problem:
+    running = sum(task.state not in TERMINAL for task in orphan.tasks.values())
+    return Problem(
+        kind="job-newer-than-backup",
+        severity="warning",
+        title=f"{orphan.info.name} is newer than the restored backup",
+        text=f"It keeps its {counted(running, 'running task')}, but its definition is lost, so no other starts.",
+        remedy="Cancel it when that suits you, and apply or submit it again. Its volumes stay.",
+        command=command("cancel", orphan.framework_id),
+        since_us=orphan.admitted_us,
+        framework_id=orphan.framework_id,
+    )
+
+
+def of_newer_copies(cluster: ClusterState, frameworks: Iterable[FrameworkEntry]) -> Iterator[Problem]:
+    """Yield a problem for each service with copies that began between the backup and the restore."""
+    if not cluster.backup_us:
+        return
+
+    for service in frameworks:
+        tasks = service.tasks.values() if service.job and service.job.properties.has_copies else ()
+        newer = [task.task_id for task in tasks if cluster.backup_us < task.launched_us < cluster.founded_us]
+        if newer:
+            yield Problem(
+                kind="copies-newer-than-backup",
+                severity="warning",
+                title=f"{service.info.name} has copies that are newer than the restored backup",
+                text=f"They run on, but a replacement would get the definition in the backup: {named(newer)}.",
+                remedy="Apply the service's latest file. If that changes nothing, restart it.",
+                command=command("why", service.framework_id),
+                since_us=cluster.founded_us,
+                count=len(newer),
+                framework_id=service.framework_id,
+            )

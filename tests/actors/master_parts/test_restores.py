@@ -1,0 +1,115 @@
+"""A simulated cluster whose registry is restored from a backup, under running work."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.master_parts.membership.restores import Restores
+from mesos_actor.protocol.ids import OperationId, Term
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.raft.backup import Backup, digest
+from mesos_actor.raft.log import Identity
+from mesos_actor.raft.offline import import_files
+from mesos_actor.raft.open_directory import names_of
+from mesos_actor.simulation import build
+from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, rows, submit
+
+WEB: dict[str, Any] = {"name": "web", "command": ["sleep", "99999"], "instances": 2, "cpus": 0.5}
+
+
+@pytest.fixture(autouse=True)
+def allow_another_history(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A restore discards committed entries on purpose. All other invariants still hold."""
+    monkeypatch.setattr(build, "INVARIANTS", [kind for kind in build.INVARIANTS if kind.name != "one-history"])
+
+
+def start(seed: int = 0) -> SimCluster:
+    sim = cluster(2, seed=seed)
+    sim.run(3)
+    return sim
+
+
+def export(sim: SimCluster) -> Backup:
+    sim.run(10)
+    state = sim.masters[0].replica.machine.state
+    assert state.cluster is not None
+    return Backup(state.cluster.cluster_id, 1, Term(1), sim.world.now_us, state.records())
+
+
+def restore(sim: SimCluster, backup: Backup) -> None:
+    (master,) = sim.masters
+    master.wipe()
+    me, group = names_of(master.member, (master.member,))
+    identity = Identity(me, group, f"{master.wipes:032}", founding=True, base_digest=digest(backup))
+    import_files(master.host.files, backup, identity, sim.world.now_us)
+    sim.run(10)
+    master.start()
+    sim.run(30)
+
+
+def containers(sim: SimCluster) -> set[str]:
+    return {run.container_id for agent in sim.agents for run in agent.actor.workload.runs()}
+
+
+def problems(sim: SimCluster) -> list[str]:
+    return [row["kind"] for row in rows(sim, "problems")]
+
+
+@pytest.mark.parametrize("earlier_restores", [0, 1])
+def test_a_newer_job_runs_on_under_any_leader_until_its_owner_cancels_it(earlier_restores: int) -> None:
+    sim = start()
+    backup = export(sim)
+    if earlier_restores:
+        restore(sim, backup)
+    job = submit(sim, "service", WEB | {"failover_timeout": 1})
+    sim.run(10)
+    before = containers(sim)
+
+    restore(sim, backup)
+    sim.master.crash()
+    sim.agents[0].crash()
+    sim.calm()
+    sim.run(700)
+    assert ask(sim, Teardown(job, OperationId("other")), "bob").reason == "unauthorized"
+    assert (containers(sim), problems(sim)) == (before, ["job-newer-than-backup"])
+    assert sum(sim.leader.cluster.in_use(agent).millicpus() for agent in sim.leader.cluster.agents.values()) == 1_000
+
+    data_of(ask(sim, Teardown(job, OperationId("own"))))
+    sim.run(30)
+    assert (containers(sim), problems(sim)) == (set(), [])
+
+
+def test_the_planted_bug_of_ending_unknown_jobs_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Restores, "keep_orphans", lambda *_: None)
+    sim = start()
+    backup = export(sim)
+    submit(sim, "service", WEB)
+    sim.run(10)
+
+    with pytest.raises(InvariantViolation, match="restores-end-no-work"):
+        restore(sim, backup)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_older_jobs_keep_their_newer_tasks(seed: int) -> None:
+    sim = start(seed)
+    service = submit(sim, "service", WEB)
+    task = {"name": "t", "command": ["sleep", "200"], "instances": 2, "placement": "spread"}
+    batch = submit(
+        sim, "batch", {"name": "b", "hold": False, "task": [task], "start_at": sim.world.now_us // 10**6 + 20}
+    )
+    backup = export(sim)
+    latest = WEB | {"instances": 4, "env": {"VERSION": "2"}}
+    instruct(sim, service, "apply", spec=latest)
+    sim.run(40)
+    before = containers(sim)
+
+    restore(sim, backup)
+    assert (containers(sim), problems(sim)) == (before, ["copies-newer-than-backup"])
+
+    instruct(sim, service, "apply", spec=latest)
+    assert outcome(sim, batch) == "finished"
+    assert (instruct(sim, service)["ready"], problems(sim)) == (4, [])

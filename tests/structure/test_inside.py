@@ -93,6 +93,7 @@ JOINS = {
     "confinement/isolator.name_volumes": "a constant name in a directory of the agent, outside the root",
     "pipeline/command.directory_of": "entered or checked as the task's user, or entered in its own root",
     "disk/fullness.next_look_s": "a division of numbers",
+    "images/registry.digest": "a URL, no path",
     "docker/spec.engine_name": "an engine's name, no path",
     "docker/spec.create_parameters": "a port and its protocol, no path",
     "docker/container_thread._image": "an image's reference, no path",

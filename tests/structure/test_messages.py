@@ -15,7 +15,7 @@ from mesos_actor.protocol.access import ORDER_RIGHTS
 from mesos_actor.protocol.messages import MESSAGES, RECORDS
 from mesos_actor.protocol.messages.base import Message, Record
 from mesos_actor.protocol.messages.clients import Order
-from mesos_actor.protocol.messages.registry import RECORD_KINDS, ClusterRecord, MemberRecord
+from mesos_actor.protocol.messages.registry import RECORD_KINDS
 from mesos_actor.protocol.senders import Sender
 
 ALL: list[type[Message] | type[Record]] = [*MESSAGES.values(), *RECORDS.values()]
@@ -40,8 +40,7 @@ def test_it_is_declared_who_may_send_each_message() -> None:
 
 
 def test_a_new_leader_takes_in_every_kind_of_record() -> None:
-    """One that nobody recovers would be forgotten with the leader that wrote it. What the cluster's record and those
-    of its members say stands in Leading."""
+    """One that nobody recovers would be forgotten with the leader that wrote it."""
     recovered = {
         method.__recovers__
         for part in (*PARTS, *MASTER_EXTENSIONS)
@@ -49,7 +48,7 @@ def test_a_new_leader_takes_in_every_kind_of_record() -> None:
         if hasattr(method, "__recovers__")
     }
 
-    assert recovered == set(RECORD_KINDS) - {ClusterRecord, MemberRecord}
+    assert recovered == set(RECORD_KINDS)
 
 
 def test_every_order_is_authorized_as_one() -> None:

@@ -29,7 +29,8 @@ class Bench:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.digests: list[str | None] = []
-        monkeypatch.setattr(FakeContainerizer, "_HANDLERS", {**FakeContainerizer._HANDLERS, FindDigest: self.answer})
+        handlers: dict[Any, Any] = FakeContainerizer._HANDLERS
+        monkeypatch.setitem(handlers, FindDigest, self.answer)
         monkeypatch.setattr(image_pins, "POLL_S", 0)
         self.sim = cluster(3, agent={"image_types": ("linux",)})
         self.sim.run(3)

@@ -103,6 +103,7 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "cgroup_root": "/sys/fs/cgroup/mine/",
         "containerizers": "docker, mine",
         "volume_roots": "/srv/data, /scratch",
+        "allowed_devices": "/dev/fuse, /dev/infiniband",
         "docker_volumes": "airflow=dags, airflow=logs",
         "registry_auth": str(tmp_path / "auth.json"),
         "registry_ca": str(tmp_path / "ca.pem"),

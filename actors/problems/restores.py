@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from ...protocol.ids import id_number
 from ...protocol.task_state import TERMINAL
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import FrameworkEntry
@@ -18,7 +19,7 @@ def of_orphan(orphan: FrameworkEntry) -> Problem:
         title=f"{orphan.info.name} is newer than the restored backup",
         text=f"It keeps its {counted(running, 'running task')}, but its definition is lost, so no other starts.",
         remedy="Cancel it when that suits you, and apply or submit it again. Its volumes stay.",
-        command=command("cancel", orphan.framework_id),
+        command=command("cancel", str(id_number(orphan.framework_id))),
         since_us=orphan.admitted_us,
         framework_id=orphan.framework_id,
     )
@@ -39,7 +40,7 @@ def of_newer_copies(cluster: ClusterState, frameworks: Iterable[FrameworkEntry])
                 title=f"{service.info.name} has copies that are newer than the restored backup",
                 text=f"They run on, but a replacement would get the definition in the backup: {named(newer)}.",
                 remedy="Apply the service's latest file. If that changes nothing, restart it.",
-                command=command("why", service.framework_id),
+                command=command("why", str(id_number(service.framework_id))),
                 since_us=cluster.founded_us,
                 count=len(newer),
                 framework_id=service.framework_id,

@@ -49,6 +49,7 @@ because the launcher may be older than the agent.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from typing import Any
 
 from ..inside import ROOT_LINKS, closed_after, open_inside
@@ -71,9 +72,12 @@ KNOWN = frozenset(
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY
 
 
-def enter(fields: dict[str, Any]) -> None:
+def enter(fields: dict[str, Any]) -> Callable[[int, int], object]:
     """Confine this process according to `fields`. With a pid namespace, returns in a grandchild, while the calling
-    process waits and exits with the command's status. Changes the working directory. Raises SpawnError."""
+    process waits and exits with the command's status. Changes the working directory. Raises SpawnError.
+
+    Returns the function that takes the place of `os.dup2` for redirecting standard output or error.
+    """
     unknown = sorted(fields.keys() - KNOWN)
     if unknown:
         text = f"this launcher is older than its agent and cannot do {', '.join(unknown)}: restart it when it is idle"
@@ -110,6 +114,7 @@ def enter(fields: dict[str, Any]) -> None:
     privileges.reduce(fields, team_namespace)
     if cwd and not has_image:
         _change_directory(cwd)
+    return pid_namespace.redirect if pid_namespace else os.dup2
 
 
 def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None) -> None:

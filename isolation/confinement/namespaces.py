@@ -33,7 +33,7 @@ from ..launcher.cgroup_members import write_file
 from ..portable_calls import pidfd_open
 from ..spawn_errors import SpawnError, step
 from . import syscalls as linux_calls
-from .wait_loops import FAILED, PASSED_ON, OutputPipe, run_init, run_waiter
+from .wait_loops import DESCRIPTOR, FAILED, PASSED_ON, OutputPipe, run_init, run_waiter
 
 KINDS = {
     "user": linux_calls.CLONE_NEWUSER,
@@ -130,12 +130,29 @@ class PidNamespace:
         self._stop_signal = stop_signal
         self._waiters_end, self._inits_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._waiters_end.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+        #: For each stream that is a pipe, the other end of its `redirections`.
+        self._to_waiter: dict[int, socket.socket] = {}
+
+    def _make_pipe(self, stream: int) -> OutputPipe:
+        reader, writer = os.pipe()
+        self._to_waiter[stream], waiters_end = socket.socketpair()
+        return OutputPipe(stream, reader, writer, waiters_end.detach())
+
+    def redirect(self, file: int, stream: int) -> None:
+        """In the command: send the further output of a stream to `file`, once. Raises OSError."""
+        if stream not in self._to_waiter:
+            os.dup2(file, stream)
+            return
+
+        with self._to_waiter[stream] as waiter:
+            waiter.sendmsg([b"f"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, DESCRIPTOR.pack(file))])
+            waiter.recv(1)
 
     def become_init(self, launcher: int, *, pipes_output: bool) -> None:
         """Return in the new process 1. The caller stays behind as the waiter and never returns."""
         signal.pthread_sigmask(signal.SIG_BLOCK, (*PASSED_ON, signal.SIGCHLD))
         with step("fork into the pid namespace"):
-            pipes = [OutputPipe(stream, *os.pipe()) for stream in (1, 2) if pipes_output]
+            pipes = [self._make_pipe(stream) for stream in (1, 2) if pipes_output]
             init = os.fork()
         if init:
             self._wait(init, launcher, pipes)
@@ -145,6 +162,7 @@ class PidNamespace:
             os.dup2(pipe.writer, pipe.stream)
             os.close(pipe.reader)
             os.close(pipe.writer)
+            os.close(pipe.redirections)
 
         self._waiters_end.close()
         linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, signal.SIGKILL)
@@ -177,6 +195,8 @@ class PidNamespace:
     def _wait(self, init: int, launcher: int, pipes: Sequence[OutputPipe]) -> NoReturn:
         try:
             self._inits_end.close()
+            if pipes:  # root's writes could fill the blocks that a file system reserves for it
+                os.seteuid(os.fstat(pipes[0].stream).st_uid)
             of_pipes = [descriptor for pipe in pipes for descriptor in pipe]
             _drop_privileges("mesos-waiter", [self._waiters_end.fileno(), *of_pipes])
             run_waiter(init, self._waiters_end.fileno(), self._command(), launcher, self._stop_signal, pipes)

@@ -11,8 +11,9 @@ import os
 import resource
 import select
 import signal
+import socket
 import struct
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import NamedTuple, NoReturn
 
 from ..portable_calls import pidfd_open, pidfd_send_signal
@@ -38,6 +39,7 @@ MAX_LAST_READS = 256
 
 PIPE_READ_BYTES = 64 << 10
 
+DESCRIPTOR = struct.Struct("i")
 _STATUS = struct.Struct("i")
 
 
@@ -47,6 +49,8 @@ class OutputPipe(NamedTuple):
     stream: int
     reader: int
     writer: int
+    redirections: int
+    """A socket on which the command can send another file for `stream` before its exec."""
 
 
 def run_init(command: int, waiter: int) -> NoReturn:
@@ -77,10 +81,11 @@ def run_waiter(
     for pipe in pipes:
         os.set_blocking(pipe.reader, False)
         poll.register(pipe.reader, select.POLLIN)
+        poll.register(pipe.redirections, select.POLLIN)
 
     while True:
         ready = dict(poll.poll())
-        _copy_output([pipe for pipe in pipes if pipe.reader in ready], max_reads=1)
+        _serve_pipes(pipes, ready, poll)
         received = signal.sigtimedwait(awaited, 0) if signals in ready else None
         if received is None:
             continue
@@ -95,6 +100,18 @@ def run_waiter(
         elif is_stop or received.si_pid != launcher:
             with contextlib.suppress(OSError):  # the command has just exited
                 pidfd_send_signal(command, stop_signal if is_stop else received.si_signo)
+
+
+def _serve_pipes(pipes: Sequence[OutputPipe], ready: Container[int], poll: select.poll) -> None:
+    for pipe in pipes:
+        if pipe.reader in ready or pipe.redirections in ready:
+            _copy_output([pipe], max_reads=1)
+
+        if pipe.redirections in ready:
+            poll.unregister(pipe.redirections)
+            with socket.socket(fileno=pipe.redirections) as command:  # it waits until this is closed
+                for _, _, data in command.recvmsg(1, socket.CMSG_LEN(DESCRIPTOR.size))[1]:
+                    os.dup2(DESCRIPTOR.unpack(data)[0], pipe.stream)
 
 
 def _copy_output(pipes: Sequence[OutputPipe], max_reads: int) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Any
 
@@ -18,7 +19,7 @@ _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC
 
 
-def redirect(files: list[dict[str, Any]]) -> None:
+def redirect(files: list[dict[str, Any]], redirect_stream: Callable[[int, int], object] = os.dup2) -> None:
     """Redirect the streams of each OutputFile that can be created. The others stay in the sandbox, and the missing
     receipt tells the submitter to fetch them."""
     for file in files:
@@ -28,7 +29,7 @@ def redirect(files: list[dict[str, Any]]) -> None:
             for stream in file["streams"]:
                 with suppress(OSError):  # only a hint for `logs`; the sandbox's disk may be full
                     os.write(_DESCRIPTORS[stream], notice.encode())
-                os.dup2(descriptor, _DESCRIPTORS[stream])
+                redirect_stream(descriptor, _DESCRIPTORS[stream])
         if len(file["streams"]) > 1:
             os.dup2(1, 2)
 

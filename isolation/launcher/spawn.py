@@ -30,6 +30,8 @@ DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
 UMASK = 0o022
 """The file mode creation mask of tasks and exec sessions, whatever the agent's is."""
 
+_Redirect = Callable[[int, int], object]
+
 
 class Program:
     """A program to start. `out` and `err` are opened for appending, relative to `cwd`, which is also the working
@@ -301,7 +303,7 @@ def close_descriptors(*kept: int) -> None:
                 os.close(descriptor)
 
 
-def _confinement() -> Callable[[dict[str, Any]], None]:
+def _confinement() -> Callable[[dict[str, Any]], _Redirect]:
     """Import the confinement function lazily, because most launchers never need it."""
     try:
         from ..confinement.entry import enter
@@ -310,7 +312,7 @@ def _confinement() -> Callable[[dict[str, Any]], None]:
     return enter
 
 
-def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> None:
+def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> _Redirect:
     """Confine this process. The user changes last, because mounting needs privileges. That user owns the streams."""
     if identity is not None:
         groups = os.getgrouplist(identity[2], identity[1])
@@ -320,7 +322,7 @@ def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> N
         for descriptor in (0, 1, 2):
             if stat.S_ISFIFO(os.fstat(descriptor).st_mode) or descriptor:
                 os.fchown(descriptor, user[0], user[1])
-    _confinement()(fields)
+    return _confinement()(fields)
 
 
 def enter_cgroup(path: str) -> None:
@@ -367,15 +369,14 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
         _limit(program)  # after opening the streams (nofile may be low), but while root may still raise limits
         if identity is not None and not program.confine:
             os.setresuid(identity[0], identity[0], identity[0])
-        if program.confine:
-            _confine(program.confine, identity)
+        redirect_stream = _confine(program.confine, identity) if program.confine else os.dup2
         if program.chdir:
             _change_directory(program.chdir)
         file = resolve(program.argv[0], path)
         if program.output_files:
             from .output_files import redirect
 
-            redirect(program.output_files)
+            redirect(program.output_files, redirect_stream)
         try:
             execute(file, program.argv, program.env)
         except OSError as error:

@@ -27,7 +27,7 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
 from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, Volume
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, OutputFile, SecretUse, Volume
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.cluster.command_line.hiding import can_hide
 from tests.isolation.benches import FRAMEWORK, RealBench
@@ -173,6 +173,21 @@ def test_a_container_is_what_images_expect(team: TeamBench) -> None:
 
     assert team.run(script) == ["200", "1", "127.0.1.1", *map(str, range(1, 100_001))]
     assert (team.sandbox("c1") / "stderr").read_text() == "first\nsecond\n"
+
+
+def test_an_output_file_on_a_shared_directory_can_be_opened_again_too(team: TeamBench) -> None:
+    (team.shared / "marker").mkdir()
+    (team.shared / "marker/batch").touch()
+    for directory in (team.shared, team.shared / "marker"):
+        os.chown(directory, TEAM, -1)
+    log = OutputFile(streams=("stdout", "stderr"), directory="/host", name="log", marker="marker", receipt="receipt")
+    command = replace(team.command("echo first; su app -c 'echo second >/dev/stderr'"), output_files=(log,))
+
+    team.send(LaunchContainer(ContainerId("c"), FRAMEWORK, command, Resources(), private=True))
+    team.expect(ContainerExited, "c")
+
+    assert (team.shared / "log").read_text() == "first\nsecond\n"
+    assert "is in /host/log" in (team.sandbox("c") / "stderr").read_text()
 
 
 def test_the_previous_releases_launcher_gets_only_what_it_knows(

@@ -98,7 +98,7 @@ class Preparation:
         if launch.command.group_volumes:
             try:
                 make_group_volumes(launch, sandbox.path)
-            except (InvalidInput, OSError) as error:
+            except (CommandError, InvalidInput, OSError) as error:
                 raise IsolatorError("sandbox", f"group_volumes: {error}") from None
         if launch.volumes and not launch.command.image:
             try:

@@ -16,6 +16,7 @@ from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.operations import BoundVolume, VolumeDirectory
 from ...protocol.messages.values import GroupVolume
 from ..inside import open_inside
+from .command import host_identity
 from .paths import directory_name
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
@@ -28,7 +29,10 @@ def source_of(volume: GroupVolume, launch: LaunchContainer, sandbox: str) -> Pat
 
 
 def make_group_volumes(launch: LaunchContainer, sandbox: str) -> None:
-    """Create the missing directories, and the links in `sandbox`. Raises InvalidInput or OSError."""
+    """Create the missing directories, and the links in `sandbox`. Raises CommandError, InvalidInput or OSError."""
+    of_team = host_identity(launch)
+    owner = (of_team.user_id, min(of_team.groups)) if of_team else sandbox_owner(sandbox)
+
     for volume in launch.command.group_volumes:
         source = source_of(volume, launch, sandbox)
         with contextlib.suppress(FileExistsError):  # an init step comes before the first task
@@ -39,6 +43,8 @@ def make_group_volumes(launch: LaunchContainer, sandbox: str) -> None:
             os.mkdir(source.name, dir_fd=first)
             stack.callback(os.close, made := open_inside(first, source.name, _DIRECTORY))
             os.fchmod(made, 0o777)  # images have their own users; the sandbox above keeps other tasks out
+            if owner is not None:  # the root of a team's image can give away only what is the team's
+                os.fchown(made, *owner)
         if not launch.command.image:
             Path(sandbox, directory_name("path", volume.path)).symlink_to(source)
 

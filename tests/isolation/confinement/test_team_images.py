@@ -27,10 +27,10 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
 from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, OutputFile, SecretUse, Volume
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, GroupVolume, OutputFile, SecretUse, Volume
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.cluster.command_line.hiding import can_hide
-from tests.isolation.benches import FRAMEWORK, RealBench
+from tests.isolation.benches import FRAMEWORK, RealBench, launch
 from tests.isolation.exec_sessions.port_bench import DESCRIBE, RunningTask
 from tests.isolation.images.image_files import archive, link, member, write_layout
 
@@ -188,6 +188,14 @@ def test_an_output_file_on_a_shared_directory_can_be_opened_again_too(team: Team
 
     assert (team.shared / "log").read_text() == "first\nsecond\n"
     assert "is in /host/log" in (team.sandbox("c") / "stderr").read_text()
+
+
+def test_an_init_step_can_give_a_groups_volume_to_the_images_user(team: TeamBench) -> None:
+    for name, script in (("init", "chown app /www && chmod 700 /www"), ("main", "su app -c 'touch /www/index'")):
+        command = replace(team.command(script), group_volumes=(GroupVolume("www", "/www"),))
+        team.send(launch(name, command, private=True, group_container="main"))
+
+        assert team.expect(ContainerExited, name).exit_status == 0
 
 
 def test_the_previous_releases_launcher_gets_only_what_it_knows(

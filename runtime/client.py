@@ -20,7 +20,6 @@ from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFoun
 from ..protocol.ids import Address, OperationId, node_of
 from ..protocol.known_masters import KnownMasters
 from ..protocol.messages.base import Message
-from ..protocol.messages.clients import ResolveImage
 from ..protocol.messages.questions import (
     ASK_ELSEWHERE,
     CONDITIONS,
@@ -42,7 +41,7 @@ from .progress import activity, tell_once
 
 if TYPE_CHECKING:
     from ..protocol.messages.access import Join
-    from ..protocol.messages.clients import Order
+    from ..protocol.messages.clients import Order, ResolveImage
     from ..protocol.messages.history import QueryHistory
     from ..protocol.messages.jobs import ReadJob, SubmitJob
     from ..protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow

@@ -42,6 +42,7 @@ FIXED = {
     "master.max_outstanding_share_permille": "without a limit, the allocator does not count unanswered offers",
     "agent.container_pids_limit": _AT_START,
     "agent.disk_watch_interval_ms": _AT_START,
+    "agent.home_max_bytes": _AT_START,
     "agent.images_max_bytes": _AT_START,
 }
 """The other settings of `[master]` and `[agent]`, each with the reason why it needs a restart."""

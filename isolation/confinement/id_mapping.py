@@ -6,7 +6,8 @@
     groups from 65,536 up                       that user's supplementary groups
 
 An image usually starts as root. One with another USER can never become root, so that user gets the team's id instead,
-and with it the team's files. The host's root is never mapped.
+and with it the team's files. With a persistent volume it keeps its own id, which is the same in all of the team's
+images, unless the data there has only the team's. The host's root is never mapped.
 """
 
 from __future__ import annotations
@@ -14,8 +15,10 @@ from __future__ import annotations
 import os
 import stat
 import struct
+from collections import deque
 from collections.abc import Collection, Iterable
-from itertools import count
+from contextlib import suppress
+from itertools import count, islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -29,6 +32,8 @@ MAX_MAPPED_GROUPS = 200
 """A map must fit into one page. Further groups apply too, but cannot be taken again after a change of user."""
 MAX_ACCOUNTS = 200
 """The users of an image that are considered. An access control list must fit into one block."""
+MAX_SAMPLED_FILES = 1_000
+MAX_SAMPLED_DEPTH = 4
 LATER_ACCOUNTS = (*range(100, 120), *range(900, 1_100), 65_532, NOBODY)
 """The ids that entry points commonly give to a user that they create."""
 
@@ -102,12 +107,30 @@ class IdMapping(msgspec.Struct, frozen=True):
         return "".join(f"host-{group.outside}:x:{group.inside}:{names}\n" for group in self._supplementary_extents())
 
 
-def choose_mapping(owner: User, first_id: int, starts_as: ImageUser, volume_owners: Collection[int]) -> IdMapping:
-    """The mapping for an image that `starts_as` this user, and whose volumes belong to these ids on the host."""
-    # An init step or an earlier version has started as root, and given a volume to this user.
-    if 0 < starts_as.uid < RANGE_SIZE and first_id + starts_as.uid in volume_owners:
+def choose_mapping(owner: User, first_id: int, starts_as: ImageUser, volumes: Collection[set[int]]) -> IdMapping:
+    """The mapping for an image that `starts_as` this user. `volumes` has, for each persistent volume, the ids on the
+    host that own its data."""
+    data_owners = set[int]().union(*volumes)
+    needs_teams_id = owner.user_id in data_owners and first_id + starts_as.uid not in data_owners
+    if volumes and 0 < starts_as.uid < RANGE_SIZE and not needs_teams_id:
         return IdMapping(owner, User(0, 0), first_id)
     return IdMapping(owner, User(starts_as.uid, starts_as.gid), first_id)
+
+
+def owners_below(directory: Path) -> set[int]:
+    """The owners of the MAX_SAMPLED_FILES files nearest to the top of `directory`. Raises OSError."""
+    owners: list[int] = []
+    pending = deque([(str(directory), 1)])
+    while pending and len(owners) < MAX_SAMPLED_FILES:
+        path, depth = pending.popleft()
+        # A running task may remove files meanwhile.
+        with suppress(FileNotFoundError, NotADirectoryError), os.scandir(path) as entries:
+            for entry in islice(entries, MAX_SAMPLED_FILES - len(owners)):
+                with suppress(FileNotFoundError):
+                    owners.append(entry.stat(follow_symlinks=False).st_uid)
+                if depth < MAX_SAMPLED_DEPTH and entry.is_dir(follow_symlinks=False):
+                    pending.append((entry.path, depth + 1))
+    return set(owners)
 
 
 # include/uapi/linux/posix_acl_xattr.h and posix_acl.h

@@ -22,7 +22,7 @@ from ..images.rootfs import RootfsPlan, text_of
 from ..pipeline.command import as_host_user, host_identity, owner_of
 from ..pipeline.isolator import IsolatorContext
 from ..pipeline.volumes import hand_over, has_entries
-from .id_mapping import LATER_ACCOUNTS, MAX_ACCOUNTS, IdMapping, User, choose_mapping, open_to_users
+from .id_mapping import LATER_ACCOUNTS, MAX_ACCOUNTS, IdMapping, User, choose_mapping, open_to_users, owners_below
 from .id_ranges import IdRanges
 
 MAX_ACCOUNTS_BYTES = 1 << 20
@@ -73,7 +73,7 @@ class ImageIdentities:
         owner = self._team_user(launch)
         if owner is not None:
             who = resolve_user(image_user, passwd, group)
-            volume_owners = {hand_over(volume, sandbox, None).stat().st_uid for volume in launch.volumes}
+            volume_owners = [_data_owners(volume, sandbox, owner) for volume in launch.volumes]
             mapping = choose_mapping(owner, self._ranges.first_id_of(owner.user_id), who, volume_owners)
             accounts = accounts_of(passwd, MAX_ACCOUNTS)
             entries = mapping.group_entries(accounts)
@@ -140,6 +140,20 @@ class ImageIdentities:
                     )
                     self._watch.log("images_copied", level="warning", text=text)
             return self._can_map_layers
+
+
+def _data_owners(volume: BoundVolume, sandbox: str, team: User) -> set[int]:
+    """The ids on the host that own a volume's data."""
+    path = hand_over(volume, sandbox, None)
+    owners = owners_below(path)
+    if volume.shared:
+        owners.add(team.user_id)  # tasks without an image may use it at the same time
+
+    # The team's top directory says nothing if it is about to be handed over.
+    top_owner = path.stat().st_uid
+    if volume.borrowed or top_owner != team.user_id:
+        owners.add(top_owner)
+    return owners
 
 
 def layer_mapping_error(work_dir: Path) -> str:

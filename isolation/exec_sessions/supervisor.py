@@ -95,6 +95,9 @@ def _confine(plan: dict[str, Any], task: int) -> None:
     if plan["user"] and (joined_last or not plan["namespaces"] & CLONE_NEWUSER):
         for descriptor in range(3):
             os.fchown(descriptor, *plan["user"][:2])  # lets the user open /dev/stdin and the like
+    if plan["namespaces"] and not plan["terminal"]:
+        for descriptor in range(3):
+            os.fchmod(descriptor, 0o666)  # for the image's other users; unlike a terminal, a pipe has no path
     if plan["namespaces"]:
         _join(task, plan["command_pid"], plan["namespaces"], joined_last)
 

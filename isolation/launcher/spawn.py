@@ -353,6 +353,8 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         own = os.geteuid()
+        if program.confine and program.stdin >= 0:
+            os.fchmod(program.stdin, 0o644)  # every user of the container may open /dev/stdin
         if identity is not None and not program.confine:
             if program.stdin >= 0:
                 os.fchown(program.stdin, identity[0], identity[1])  # needed to open /dev/stdin

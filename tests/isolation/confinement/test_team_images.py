@@ -151,6 +151,19 @@ def test_a_volume_stays_usable_whichever_user_the_next_version_starts_as(team: T
     assert rows.read_text().split() == ["472", "0", "0", "472"]
 
 
+@pytest.mark.parametrize("order", [("root", "app"), ("app", "root")])
+def test_a_user_owns_its_data_whether_the_image_names_it_or_drops_to_it(
+    team: TeamBench, order: tuple[str, str]
+) -> None:
+    append = "umask 077; cd /var/lib/data; mkdir -p own; echo row >>own/rows"
+    scripts = {"app": append, "root": f"su app -c '{append}'"}
+
+    for starts_as in order:
+        team.run(scripts[starts_as], starts_as, volumes=(VOLUME,))
+
+    assert (team.volume / "own/rows").read_text() == "row\nrow\n"
+
+
 @pytest.mark.parametrize("starts_as", ["root", "app"])
 def test_a_session_is_confined_like_its_task_also_after_a_restart(
     team: TeamBench, starts_as: str, monkeypatch: pytest.MonkeyPatch
@@ -165,6 +178,8 @@ def test_a_session_is_confined_like_its_task_also_after_a_restart(
 
     assert "PASSWORD=swordfish" in task.output
     assert task.run(DESCRIBE) == (task.output, 0)
+    if starts_as == "root":
+        assert task.run("su app -c 'true </dev/stdin 2>/dev/stderr && echo open >/dev/stdout'") == ("open\n", 0)
 
 
 def test_a_container_is_what_images_expect(team: TeamBench) -> None:
@@ -188,6 +203,13 @@ def test_an_output_file_on_a_shared_directory_can_be_opened_again_too(team: Team
 
     assert (team.shared / "log").read_text() == "first\nsecond\n"
     assert "is in /host/log" in (team.sandbox("c") / "stderr").read_text()
+
+
+def test_the_input_can_be_opened_after_dropping_root(team: TeamBench) -> None:
+    command = replace(team.command("su app -c 'true </dev/stdin'"), input=True)
+    team.send(launch("c", command, private=True))
+
+    assert team.expect(ContainerExited, "c").exit_status == 0
 
 
 def test_an_init_step_can_give_a_groups_volume_to_the_images_user(team: TeamBench) -> None:

@@ -35,6 +35,8 @@ CONTROL_VERBS = (
     *("cancel", "requeue", "update", "trigger", "suspend", "resume"),
 )
 """The instructions that start or stop only what the owner has specified."""
+LEAVER_VERBS = ("show", "remove")
+"""What remains for the owner of a service or cron job who has lost its role."""
 
 
 class _Verb(msgspec.Struct):
@@ -48,6 +50,12 @@ class _Verb(msgspec.Struct):
 def is_read(instruction: Instruct) -> bool:
     """Whether the instruction only asks a built-in scheduler for its state."""
     return instruction.data == b'{"do": "show"}'
+
+
+def is_open_to_leaver(instruction: Instruct) -> bool:
+    """Whether the instruction only shows or ends a job."""
+    verb = _parsed(instruction)
+    return verb is not None and verb.do in LEAVER_VERBS
 
 
 def is_control(instruction: Instruct) -> bool:

@@ -13,7 +13,7 @@ from ...protocol.messages.containers import ReportCondition
 from ...protocol.messages.registry import Committed, SetWeight, WeightRecord
 from ...protocol.messages.scheduler import Instruction, InstructionDone, OperationResult
 from ...protocol.senders import Sender
-from ..access.authorizer import is_control, is_read
+from ..access.authorizer import is_control, is_open_to_leaver, is_read
 from ..access.principal_limits import frameworks_of_team
 from ..access.visibility import Viewer
 from ..actor import Context, handles
@@ -100,7 +100,7 @@ class Operators(TermPart):
             reason = "unauthorized"
             rights = ("kill",) if is_control(message) else ("kill", "exec")
             text = self.cluster.access.refusal_text(ctx.principal, framework.info, *rights)
-        elif not is_control(message) and (text := self._change_error(ctx.principal, framework)):
+        elif text := self._change_error(ctx.principal, framework, message):
             reason = "unauthorized"
         elif self._is_full(framework, len(asked)) and message.operation_id not in asked:
             reason = "full"
@@ -137,12 +137,16 @@ class Operators(TermPart):
             is_allowed_read or access.may(principal, "kill", framework.info) or framework.is_left_to(principal, access)
         )
 
-    def _change_error(self, principal: str, framework: FrameworkEntry) -> str:
-        """Why somebody who may instruct a framework may not change what it runs; empty if they may."""
+    def _change_error(self, principal: str, framework: FrameworkEntry, message: Instruct) -> str:
+        """Why somebody who may instruct a framework may not give this instruction; empty if they may."""
         access = self.cluster.access
         if principal == framework.info.principal and framework.job is not None and framework.job.can_change_owner:
+            if is_open_to_leaver(message):
+                return ""
             # A colleague who takes the job over would run what a former member has put there.
             return access.lost_role_error(principal, framework.info.roles) or ""
+        if is_control(message):
+            return ""
         if access.may(principal, "exec", framework.info) or framework.is_left_to(principal, access):
             return ""
         return access.refusal_text(principal, framework.info, "kill", "exec")

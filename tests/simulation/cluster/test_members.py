@@ -186,3 +186,18 @@ def test_the_former_owner_does_not_know_the_credential_of_a_job_that_was_taken_o
 
     before, after = launches
     assert before.secrets and before.secrets != after.secrets
+
+
+def test_an_owner_who_has_left_can_only_see_and_end_a_service_or_cron_job(team: SimCluster) -> None:
+    wiki = submit(team, "service", WIKI, "bob")
+    cron = submit(team, "cron", {"name": "c", "schedule": "0 0 1 1 *", "task": [TASK]}, "bob")
+    team.run(10)
+    set_team(team, "ann")
+
+    def order(job: FrameworkId, verb: str) -> Any:
+        return ask(team, Instruct(OperationId(verb), job, json.dumps({"do": verb}).encode()), "bob")
+
+    for job, verbs in ((wiki, "scale restart retry rollback resume"), (cron, "trigger suspend resume")):
+        assert {order(job, verb).reason for verb in verbs.split()} == {"unauthorized"}
+        assert order(job, "show").ok
+    assert order(wiki, "remove").ok

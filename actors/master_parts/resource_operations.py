@@ -20,6 +20,7 @@ from ...protocol.messages.agents import Ping, RegisterAgent
 from ...protocol.messages.bounds import MAX_NAME_CHARS
 from ...protocol.messages.operations import (
     BEING_MEASURED,
+    TOO_FULL,
     UNMEASURED,
     AcknowledgeOperation,
     ApplyOperations,
@@ -105,7 +106,7 @@ def shrink_error(agent: AgentEntry, operation: ResourceOperation) -> str | None:
     if used_bytes == UNMEASURED:
         return f"Volume '{volume.volume_id}' {BEING_MEASURED}; try again in a moment"
     if used_bytes > operation.result.volumes().disk_bytes():
-        return f"Volume '{volume.volume_id}' holds {-(-used_bytes // MIB)} MB; delete files, or leave it that large"
+        return f"Volume '{volume.volume_id}' holds {-(-used_bytes // MIB)} MB; {TOO_FULL}"
     return None
 
 

@@ -109,6 +109,8 @@ UNMEASURED = -1
 """In place of a volume's use: it may have changed since it was measured."""
 BEING_MEASURED = "is being measured after its last task"
 """Part of the error for shrinking such a volume."""
+TOO_FULL = "delete files, or leave it that large"
+"""Part of the error for shrinking a volume below its data."""
 
 
 class TendVolume(Message, frozen=True):

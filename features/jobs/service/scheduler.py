@@ -556,6 +556,7 @@ class Service(Framework):
                 }
                 for copy in copies
             ],
+            "oversized": self.volumes.oversized(),
         }
 
     # -- what follows from the state --------------------------------------------------------------------------------

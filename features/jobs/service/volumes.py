@@ -18,7 +18,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
 from ....protocol.message_sizes import MAX_TASKS_BYTES
 from ....protocol.messages.clients import QueryResult
-from ....protocol.messages.operations import BEING_MEASURED
+from ....protocol.messages.operations import BEING_MEASURED, TOO_FULL
 from ....protocol.messages.scheduler import OperationResult
 from ....protocol.messages.values import Launch, Offer
 from ....protocol.resources.bundle import Resources
@@ -31,6 +31,7 @@ from .version import Version
 ASK_AGAIN_US = 5_000_000
 """Interval of the query while a copy is missing."""
 MAX_COPIES_PER_OFFER = 100
+MAX_NOTES = 10
 _HOME = "home/"
 _FURTHER = "+"
 """In the ids of a launch's operations after the first, whose success must not hide an earlier refusal."""
@@ -63,6 +64,8 @@ class ServiceVolumes:
         self._refusals: dict[int, str] = {}
         #: index -> why a copy without a home may not create its volume
         self._doubts: dict[int, str] = {}
+        #: the ids of the volumes that stay larger than their tables say, because their data would not fit
+        self._oversized: set[str] = set()
 
     def _set_home(self, index: int, agent_id: AgentId) -> None:
         self.homes[index] = agent_id
@@ -220,7 +223,29 @@ class ServiceVolumes:
             raise InvalidInput("it is in use, or on offer to another job")
         if offered.entries[0].details is not None and offered.entries[0].details.is_mount:
             return []  # it has the size of its disk
+
+        # After a restore or a rollback, the definition may be older than the volume's growth.
+        refusal = self._refusals.get(index, "")
+        if offered.entries[0].scalar <= table.size_milli or self._is_shrunk_by_update(table):
+            self._oversized.discard(volume_id)
+        elif volume_id in self._oversized or (TOO_FULL in refusal and f"'{volume_id}'" in refusal):
+            self._oversized.add(volume_id)
+            return []
         return plans.resizing(free, offered.entries[0], table.size_milli)
+
+    def _is_shrunk_by_update(self, table: VolumeTable) -> bool:
+        """Whether the update under way asks for a smaller volume, so that a refusal must fail it."""
+        former = self._state.former
+        if former is None or self._state.is_proven:
+            return False
+        return any(old.name == table.name and old.size_milli > table.size_milli for old in former.spec.volumes)
+
+    def oversized(self) -> list[str]:
+        """A note on each of the first few volumes that could not be shrunk."""
+        return [
+            f"volume {volume_id} stays larger than defined, because its data would not fit; raise its size in the file"
+            for volume_id in sorted(self._oversized)[:MAX_NOTES]
+        ]
 
 
 def _doubt(agents: Sequence[AgentId], silent_hosts: Sequence[str]) -> str:

@@ -479,6 +479,24 @@ def test_volumes_are_resized_by_an_update_outlive_their_service_and_are_adopted_
     assert plans.after(plans.destruction(total(sim).volumes().entries[0]), total(sim)) == AGENT
 
 
+def test_data_that_outgrew_the_definition_fails_an_update_but_not_a_start() -> None:
+    sim = start(2, agent={"isolation": "cgroups"})
+    service = serve(sim)
+    for agent in sim.agents:
+        agent.volumes.update(dict.fromkeys(agent.volumes, 60 << 20))
+    small = spec(volume={"name": "data", "size": 10})
+
+    instruct(sim, service, do="apply", spec=small)
+    sim.run(120)
+    assert service.framework.state.spec.volumes[0].size_milli == 100_000
+
+    instruct(sim, service, do="remove")
+    restored = sim.add_framework(lambda: Service(service_spec(small)))
+    sim.run(60)
+    assert (total(sim).volumes().scalar("disk"), restored.framework.state.running) == (100_000, 2)
+    assert len(restored.framework.volumes.oversized()) == 2
+
+
 def test_an_update_shrinks_a_volume_whose_scan_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = start(2, agent={"isolation": "cgroups"})
     service, on_measured = serve(sim), VolumeSizes.on_measured

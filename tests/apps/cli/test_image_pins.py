@@ -12,6 +12,7 @@ from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.messages.agents import LookUpImage
 from mesos_actor.protocol.messages.clients import ResolveImage
 from mesos_actor.protocol.messages.containers import FindDigest, ImageLookedUp
 from mesos_actor.protocol.messages.scheduler import OperationResult
@@ -94,3 +95,26 @@ def test_no_host_is_asked_where_the_task_could_not_run(
     assert bench.pin(WEB | change) == WEB | change
     assert "may differ between hosts" in capsys.readouterr().err
     assert bench.pin(WEB) != WEB
+
+
+@pytest.mark.parametrize("kind", [ResolveImage, LookUpImage])
+def test_a_tag_is_pinned_although_a_message_is_lost(bench: Bench, monkeypatch: pytest.MonkeyPatch, kind: type) -> None:
+    lost: list[object] = []
+
+    def lose_first(actor_type: Any) -> None:
+        receive = actor_type.on_message
+
+        def receive_or_lose(actor: object, ctx: object, sender: object, message: object) -> None:
+            if isinstance(message, kind) and not lost:
+                lost.append(message)
+            else:
+                receive(actor, ctx, sender, message)
+
+        monkeypatch.setattr(actor_type, "on_message", receive_or_lose)
+
+    lose_first(type(bench.sim.masters[0].actor))
+    lose_first(type(bench.sim.agents[0].actor))
+    bench.digests = [OLD]
+
+    assert bench.pin(WEB)["container"] == {"image": f"app:1@{OLD}"}
+    assert lost

@@ -34,6 +34,7 @@ NOT_IN_A_CALM_RUN = {
         "lost in the tests of teams",
     ),
     **dict.fromkeys(("RegistrationPart", "RegistrationPartReceived"), "lost in the tests of large registrations"),
+    **dict.fromkeys(("ResolveImage", "LookUpImage"), "lost in the tests of image pins"),
     "TakeOverJob": "repeated in the tests of members",
     "ChangeResources": "its answer is lost in the tests of volumes",
     "AcceptGang": "lost only in random runs, which draw gangs",

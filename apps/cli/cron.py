@@ -90,7 +90,7 @@ def apply(
         if job["name"] == spec.name and jobs.is_in_team(job, spec.role) and job.get("job", {}).get("complete"):
             jobs.instruct(cluster, job["framework_id"], {"do": "apply", "spec": data})
             jobs.take_over(cluster, job)
-            print(job["framework_id"])
+            print(id_number(job["framework_id"]))
             return
     print(id_number(jobs.submit(cluster, Submission("cron", data))))
 

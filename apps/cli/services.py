@@ -143,6 +143,8 @@ def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> _Wanted:
             job = the_only(spec.name, running)
             shown = _instruct(cluster, job, {"do": "apply", "spec": data})
             jobs.take_over(cluster, job)
+            if not spec.every_host:
+                _note_if_scaled_to_zero(spec.name, shown)
             print(id_number(shown["framework_id"]), flush=True)
             return _Wanted(job["framework_id"], int(shown["version"]))
         except Unavailable:
@@ -204,6 +206,7 @@ def _notes(row: Row) -> list[str]:
             for copy in stranded
         ),
         *filter(None, [_rolled_back(row)]),
+        *(f"{row['name']}: {text}" for text in row.get("oversized", ())),
         *(f"{row['name']}: {reason}, and apply the service anew" for reason in reasons),
         *filter(None, [why_blocked(row)]),
     ]
@@ -358,10 +361,14 @@ def rollback(
 def _change(cluster: Connection, name: str, what: str, wait: bool, **more: object) -> None:
     shown = _instruct(cluster, _the_service(cluster, name), {"do": what, **more})
     print(f"{name}: {what}, to run version {shown['version']}", flush=True)
-    if not shown["instances"]:
-        note(f"mesos-actor: {name} is scaled to 0, so no copy starts; use: mesos-actor service scale {name} N")
+    _note_if_scaled_to_zero(name, shown)
     if wait:
         _wait_until_updated(cluster, name, _Wanted(shown["framework_id"], shown["version"]))
+
+
+def _note_if_scaled_to_zero(name: str, shown: Row) -> None:
+    if shown.get("instances") == 0:
+        note(f"mesos-actor: {name} is scaled to 0, so no copy starts; use: mesos-actor service scale {name} N")
 
 
 def _fail_if_given_up(name: str, row: Row, problem: str) -> None:
@@ -438,8 +445,9 @@ def _instruct(cluster: Connection, framework: JobRow, wanted: dict[str, Any]) ->
     """Send an instruction to a service and return its resulting state."""
     if framework["state"] != "active" and "job" not in framework:
         fail(
-            f"the scheduler of service {framework['name']} is {framework['state']}, and is not run by the cluster; "
-            f"start its program again, or end the service with: mesos-actor cancel {framework['number']}"
+            f"the scheduler of service {framework['name']} is {framework['state']}, and the cluster has no definition "
+            f"of it. If it is newer than a restored backup, run `mesos-actor cancel {framework['number']}` and apply "
+            "it again; its volumes stay. If a program of yours runs it, start that"
         )
     return jobs.instruct(cluster, framework["framework_id"], wanted)
 

@@ -196,6 +196,11 @@ def revoke(
     if not files or files != named:
         cluster.order(RevokeKeys(new_id(), name))
         print(f"{name} is revoked. Jobs and tasks go on until you cancel them")
+        if any(row["kind"] == "user" and row["name"] == name for row in named):
+            print(
+                f"before colleagues can take over services and cron jobs, remove {name} from the team: "
+                "mesos-actor access set @TEAM --members OTHERS"
+            )
         if guests := sorted(
             {row["name"] for row in known if row.get("invited_by") == name and row["source"] == "joined"}
         ):

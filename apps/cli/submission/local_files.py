@@ -38,9 +38,12 @@ def with_local_files(spec: Any, where: str = "") -> Any:
         return spec
     try:
         done = with_configuration(dict(spec))
-        done |= _sent_volumes(done)
+        volume_keys, renamed_files = _sent_volumes(done)
+        done |= volume_keys
         items = [values_of(item, index) for index, item in enumerate(_texts(done, "each"))]
         done |= _absolute_outputs(done, items) | _carried(_texts(done, "uris"), items)
+        if renamed_files:
+            done["files"] = [*done.get("files", []), *renamed_files]
         if packages := _texts(done, "packages"):
             done |= _carried_packages(packages, done.get("files", []))
     except InvalidInput as error:
@@ -93,27 +96,33 @@ def _absolute_outputs(table: Mapping[str, Any], items: list[dict[str, str]]) -> 
     return keys
 
 
-def _sent_volumes(table: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the keys that send the local sources of `container.volumes` along, and mount them from the sandbox."""
+def _sent_volumes(table: Mapping[str, Any]) -> tuple[dict[str, Any], list[dict[str, Any]]]:
+    """Return the keys that send the local sources of `container.volumes` along, and mount them from the sandbox;
+    and the packed files that get another name there, because theirs is taken."""
     container = table.get("container")
     uris = _texts(table, "uris")
     if not isinstance(container, Mapping) or uris != (table.get("uris") or []):
-        return {}
+        return {}, []
 
+    uris = list(uris)
     volumes = []
-    sent = []
+    renamed: dict[str, dict[str, Any]] = {}
     for text in _texts(container, "volumes"):
         source, colon, rest = text.partition(":")
         if colon and source.startswith(("./", "../")):
-            sent.append(os.path.normpath(source))
-            source = f"./{_name(source)}"
+            path = os.path.normpath(source)
+            name = _name(path)
+            if name not in map(_name, uris):
+                uris.append(path)
+            elif path not in map(os.path.normpath, uris):
+                name = f"{hashlib.sha256(os.fsencode(path)).hexdigest()[:8]}-{name}"
+                renamed[name] = _packed(path) | {"name": name}
+            source = f"./{name}"
         volumes.append(source + colon + rest)
-    if not sent:
-        return {}
 
-    known = set(map(os.path.normpath, uris))
-    added = [path for path in dict.fromkeys(sent) if path not in known]
-    return {"uris": [*uris, *added], "container": {**container, "volumes": volumes}}
+    if not any(volume.startswith("./") for volume in volumes):
+        return {}, []
+    return {"uris": uris, "container": {**container, "volumes": volumes}}, list(renamed.values())
 
 
 def _is_local(uri: str) -> bool:

@@ -146,3 +146,17 @@ def test_a_local_volume_is_sent_and_mounted_read_only(tmp_path: Path, monkeypatc
         service_spec(service("nginx", "./conf:/data:rw"))
     with pytest.raises(InvalidInput, match="needs an image"):
         service_spec(service("", "./conf:/data"))
+
+
+def test_sent_volumes_may_have_the_same_base_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in "xy":
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "config").write_text(name)
+    monkeypatch.chdir(tmp_path)
+    container = {"image": "app", "volumes": ["./x/config:/a", "./y/config:/b", "./y/config:/c"]}
+
+    command = service_spec(with_local_files({"name": "web", "container": container})).to_command()
+
+    sent = {f"./{uri.path}": uri.data for uri in command.uris}
+    assert command.container is not None
+    assert [sent[volume.host_path] for volume in command.container.volumes] == [b"x", b"y", b"y"]

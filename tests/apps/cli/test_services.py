@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,6 +19,7 @@ from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.services import SERVICES, why_blocked
 from mesos_actor.apps.cli.submission import advice, jobs
 from mesos_actor.features.jobs.shell import orders
+from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.errors import Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult
@@ -232,3 +234,20 @@ def test_access_warns_of_teams_without_a_unix_user_of_their_own(
 
     lines = [line for line in capsys.readouterr().err.splitlines() if access.SHARED_USER in line]
     assert lines == [f"warning: {named}: {access.SHARED_USER}"] * bool(named)
+
+
+def test_apply_says_why_no_copy_will_start(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    spec = service_spec({"name": "web", "shell": "run"})
+    cluster: Any = None
+    job = row(number=7, labels={})
+    monkeypatch.setattr(services, "_running", lambda *_: [job])
+    monkeypatch.setattr(jobs, "instruct", lambda *_: row(instances=0, version=1))
+    monkeypatch.setattr(jobs, "take_over", lambda *_: None)
+
+    services._apply(cluster, spec, {})
+    assert "web is scaled to 0" in capsys.readouterr().err
+
+    job["state"] = "disconnected"
+    monkeypatch.setattr(services, "fail", sys.exit)
+    with pytest.raises(SystemExit, match="restored backup, run `mesos-actor cancel 7`"):
+        services._apply(cluster, spec, {})

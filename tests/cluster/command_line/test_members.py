@@ -74,7 +74,8 @@ def test_a_team_from_its_invitations_until_a_member_leaves(cluster: Cluster) -> 
     cluster.ok("access", "set", "@ads", "--members", "bob")
     assert problem_kinds(cluster) == ["owner-left"] * 2
     for apply in applies:
-        assert "from alice" in cluster.cli(*apply, env=bob).err
+        applied = cluster.cli(*apply, env=bob)
+        assert "from alice" in applied.err and applied.out.strip().isdecimal()
 
     jobs = [job for job in cluster.rows("frameworks") if "job" in job]
     assert [(job["principal"], *job["roles"]) for job in jobs] == [("bob", "ads"), ("bob", "lab")] * 2

@@ -178,6 +178,8 @@ class Tasks(TermPart):
         if latest not in TERMINAL or not task.held:
             return False, is_next
 
+        if latest is TaskState.FINISHED:
+            self.cluster.record_run(task)
         self.cluster.release(task.agent_id, task, task.framework_id)
         if task.executor_id and latest is TaskState.DROPPED:
             self._remove_unused_executor(task)

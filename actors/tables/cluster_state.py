@@ -506,13 +506,16 @@ class ClusterState:
         task.state = state
         note(task.history, now_us, state, reason, message)
         self.changes.note(task)
-        if state is TaskState.FINISHED:
-            owner = self.frameworks[task.framework_id].info.principal
-            self.longest_runs_us[owner] = max(self.longest_runs_us.get(owner, 0), now_us - task.launched_us)
         if task.held and (state in TERMINAL or state is TaskState.UNREACHABLE):
             self.release(task.agent_id, task, task.framework_id)
             return True
         return False
+
+    def record_run(self, task: TaskEntry) -> None:
+        """Count a task that has just finished in `longest_runs_us`."""
+        owner = self.frameworks[task.framework_id].info.principal
+        run_us = task.updated_us - task.launched_us
+        self.longest_runs_us[owner] = max(self.longest_runs_us.get(owner, 0), run_us)
 
     def forget_task(self, task: TaskEntry) -> None:
         """Move a task to the history: its end was acknowledged, or its agent or framework was removed."""

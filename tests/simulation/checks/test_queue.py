@@ -194,6 +194,16 @@ def test_a_task_without_a_limit_idles_the_cluster_only_for_minutes() -> None:
     assert queue.starts(305) == {"driver": 0, "step": 300}
 
 
+def test_a_task_without_a_limit_is_awaited_if_its_owners_tasks_run_that_long(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.actors.allocator.planning.MIN_DOUBTFUL_US", 1_000_000)
+    queue = Queue("cpus:2")
+    queue.job("usual", 20, instances=2, max_running=1)
+    queue.sim.run(25)
+    queue.job("wide", 10, cpus=2)
+    queue.job("long", 99)
+    assert queue.starts(28) == {"usual": 0, "wide": 40, "long": 50}
+
+
 def test_a_long_grace_period_counts_as_running_time() -> None:
     queue = Queue("cpus:2")
     queue.job("first", 50, limit_s=60)

@@ -3,6 +3,7 @@
 A plan is made only when somebody behind the job could be offered anything, so a cluster that is simply full plans
 nothing. Once a plan has kept room from somebody, it is **firm**: its job goes first from then on. Otherwise the users
 that it keeps out would fall below it in the order by that very fact, and the room would have been idle for nothing.
+A plan whose start is only a distant guess is never firm.
 """
 
 from __future__ import annotations

@@ -130,7 +130,9 @@ class Nemesis:
             return
         host = self._world.hosts[event.host]
         is_writing = host.disk.written > host.disk.synced
-        chance = ARMING_CHANCE[host_kind] * (2 if is_writing else 0.5)
+        # A crash finds most while a write is not on disk yet.
+        weight = 2 if is_writing else 0.5
+        chance = ARMING_CHANCE[host_kind] * weight
         if self._is_due((host_kind, _subject_of(event), is_writing), chance):
             self._strike_host(host, host_kind)
 

@@ -172,6 +172,8 @@ class ProcessContainerizer:
             sandbox = self._preparation.make_sandbox(message)
             if self._preparation.is_slow(message):
                 self._prepare_slowly(message, sandbox)
+            elif message.command.uris:
+                self._launch(message, sandbox, self._preparation.fetch_and_prepare(message, sandbox, threading.Event()))
             else:
                 self._launch(message, sandbox, self._preparation.contribution(message, sandbox))
         except IsolatorError as error:
@@ -196,7 +198,7 @@ class ProcessContainerizer:
 
         def work() -> Contribution | IsolatorError:
             try:
-                return self._preparation.slowly(message, sandbox, cancelled)
+                return self._preparation.fetch_and_prepare(message, sandbox, cancelled)
             except IsolatorError as error:
                 return IsolatorError(error.reason, error.text)  # its traceback would keep all data that was read
 

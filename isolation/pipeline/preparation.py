@@ -1,8 +1,8 @@
 """Prepares a launch: creates the sandbox, fetches files, runs the isolators, and builds the launcher's fields.
 
 Most launches are prepared on the loop, with one mkdir and a few system calls by the isolators. A launch that fetches
-files or has a slow isolator uses a thread. The result is always delivered once, on the loop. If the launch was
-cancelled meanwhile, the caller must clean up.
+more than a few small files that it carries, or has a slow isolator, uses a thread. The result is always delivered once,
+on the loop. If the launch was cancelled meanwhile, the caller must clean up.
 """
 
 from __future__ import annotations
@@ -32,6 +32,24 @@ from .isolator import Contribution, Isolation, IsolatorError, context_of
 from .paths import make_sandbox, sandbox_of
 from .records import ExecContexts
 from .volumes import link_volumes, make_group_volumes
+
+MAX_QUICK_FILES = 4
+MAX_QUICK_FILE_BYTES = 64 << 10
+
+
+def _may_fetch_block(launch: LaunchContainer) -> bool:
+    """False for a few small files that came with the launch: a thread would cost more than writing them."""
+    uris = launch.command.uris
+    # Other tasks of a Unix user can hold the sandbox's locks, and its groups may have to come from a server.
+    if uris and (launch.is_of_a_team or launch.command.user):
+        return True
+
+    for uri in uris:
+        if uri.data is None or len(uri.data) > MAX_QUICK_FILE_BYTES:
+            return True
+        if uri.extract or uri.auto_extract or "/" in uri.output_file:
+            return True
+    return len(uris) > MAX_QUICK_FILES
 
 
 def queue_of(launch: LaunchContainer) -> str:
@@ -66,7 +84,7 @@ class Preparation:
 
     def is_slow(self, launch: LaunchContainer) -> bool:
         """Whether the launch must be prepared on a thread. A running task can hold a volume's lock for any time."""
-        return bool(launch.command.uris or (launch.volumes and launch.team_name)) or self._isolation.slow(launch)
+        return _may_fetch_block(launch) or bool(launch.volumes and launch.team_name) or self._isolation.slow(launch)
 
     def make_sandbox(self, launch: LaunchContainer) -> Sandbox:
         """Create the container's directory with the correct owner. Raises IsolatorError."""
@@ -119,8 +137,8 @@ class Preparation:
             raise IsolatorError("host", f"cannot prepare the task's home, secrets and privacy: {error}") from None
         return added
 
-    def slowly(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> Contribution:
-        """Fetch the files, then prepare the isolators. Runs on a thread. Raises only IsolatorError."""
+    def fetch_and_prepare(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> Contribution:
+        """Fetch the files, then prepare the isolators. Blocks if the launch `is_slow`. Raises only IsolatorError."""
         try:
             if launch.command.uris:
                 self._fetch(launch, sandbox, cancelled)

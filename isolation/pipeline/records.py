@@ -52,11 +52,16 @@ class ExecContexts:
 
     def write(self, container_id: ContainerId, context: ExecContext) -> None:
         """Store the context, unless it is empty."""
-        if context != _EMPTY:
+        if context == _EMPTY:
+            return
+
+        path = self._path(container_id)
+        content = seal(_CONTEXT_MAGIC, _CONTEXT_VERSION, msgspec.msgpack.encode(context))
+        try:
+            path.write_bytes(content)
+        except FileNotFoundError:
             self._directory.mkdir(mode=0o700, exist_ok=True)
-            self._path(container_id).write_bytes(
-                seal(_CONTEXT_MAGIC, _CONTEXT_VERSION, msgspec.msgpack.encode(context))
-            )
+            path.write_bytes(content)
 
     def read(self, container_id: ContainerId) -> ExecContext:
         """Return the context; an empty one if none is stored. Raises StorageError if the file is damaged."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 import os
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -32,6 +33,9 @@ from .secret_files import SecretFiles
 TEMPORARY = {"/tmp": ".tmp", "/var/tmp": ".var-tmp"}
 """Directory -> its name in the sandbox, where the task's disk limit counts it."""
 _EMPTY_MOUNT_POINTS = ("/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd")
+_DEVICE_DIRECTORIES = ("/dev", "/dev/mapper")
+_SETTLED_NS = 2_000_000_000
+"""File times are coarse, so a directory that changed more recently may change again and keep its time."""
 
 
 def _view_of_agents_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
@@ -198,5 +202,24 @@ def _namespace(confine: dict[str, Any]) -> dict[str, Any]:
 
 
 def _block_devices() -> list[str]:
-    nodes = (*Path("/dev").iterdir(), *Path("/dev/mapper").glob("*"))
-    return [str(node) for node in nodes if node.is_block_device() and not node.is_symlink()]
+    found: list[str] = []
+    for directory in _DEVICE_DIRECTORIES:
+        try:
+            changed_ns = os.stat(directory).st_ctime_ns  # noqa: PTH116 - once for every task
+        except FileNotFoundError:
+            continue
+
+        if time.time_ns() - changed_ns < _SETTLED_NS:
+            found += _list_block_devices(directory)
+        else:
+            found += _cached_block_devices(directory, changed_ns)
+    return found
+
+
+@functools.lru_cache(maxsize=8)
+def _cached_block_devices(directory: str, _changed_ns: int) -> tuple[str, ...]:
+    return _list_block_devices(directory)
+
+
+def _list_block_devices(directory: str) -> tuple[str, ...]:
+    return tuple(str(node) for node in Path(directory).iterdir() if node.is_block_device() and not node.is_symlink())

@@ -129,6 +129,8 @@ class PrivacyCleanup:
         self._contexts = ExecContexts(work_dir)
         #: The containers that may have files.
         self._known: set[ContainerId] = set()
+        #: Those of them that may have secrets.
+        self._with_secrets: set[ContainerId] = set()
         self.is_live = containerizer.is_live
         self.on_flush = containerizer.on_flush
         self.close = containerizer.close
@@ -141,18 +143,25 @@ class PrivacyCleanup:
         if principal != LOCAL:
             pass  # the containerizer rejects it
         elif isinstance(message, LaunchContainer):
-            if message.prefers_private and self._may_hide():
-                message = replace(message, private=True)
-            if message.private or message.secrets:
-                self._known.add(message.container_id)
+            message = self._admit(message)
         elif isinstance(message, ForgetContainer):
             if message.container_id in self._known:
                 self._remove(message.container_id)
         elif isinstance(message, RecoverContainers):
             self._known.update(message.container_ids)
-            for container_id in set(self._secrets.containers()) - self._known:
+            self._with_secrets.update(self._secrets.containers())
+            for container_id in self._with_secrets - self._known:
                 self._remove(container_id)
         self._inner.on_message(sender, cause, principal, message)
+
+    def _admit(self, launch: LaunchContainer) -> LaunchContainer:
+        if launch.prefers_private and self._may_hide():
+            launch = replace(launch, private=True)
+        if launch.private or launch.secrets:
+            self._known.add(launch.container_id)
+        if launch.secrets:
+            self._with_secrets.add(launch.container_id)
+        return launch
 
     def _may_hide(self) -> bool:
         if self._hides_from_clients is None:
@@ -166,7 +175,9 @@ class PrivacyCleanup:
     def _remove(self, container_id: ContainerId) -> None:
         self._known.discard(container_id)
         try:
-            self._secrets.remove(container_id)
+            if container_id in self._with_secrets:
+                self._with_secrets.remove(container_id)
+                self._secrets.remove(container_id)
             self._contexts.remove(container_id)
         except (OSError, InvalidInput) as error:
             self._outlet.log("not_cleaned_up", level="warning", container=container_id, text=f"secrets: {error}")

@@ -120,4 +120,4 @@ def test_downloads_and_pulls_connect_from_the_outlet(elsewhere: Elsewhere, tmp_p
     preparation = Preparation(tmp_path, isolation, None, DEFAULT_SOURCES, Homes(tmp_path, ContainerSettings(), tuple))
     launch = replace(of_team(A, "ads"), command=command)
     with pytest.raises(IsolatorError, match="418"):
-        preparation.slowly(launch, preparation.make_sandbox(launch), threading.Event())
+        preparation.fetch_and_prepare(launch, preparation.make_sandbox(launch), threading.Event())

@@ -8,6 +8,7 @@ import os
 import pwd
 import shutil
 import signal
+import stat
 import sys
 import tempfile
 import threading
@@ -262,3 +263,16 @@ def test_a_teams_task_gains_no_privileges(bench: Bench, user: str, container: Co
     output = bench.output(launch.container_id)
     assert "NoNewPrivs:\t1" in output
     assert ExecContexts(bench.work_dir).read(launch.container_id).confine["no_new_privs"]  # for sessions and checks
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_disk_that_is_plugged_in_later_is_masked_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plan, "_DEVICE_DIRECTORIES", (str(tmp_path), str(tmp_path / "missing")))
+    monkeypatch.setattr(plan, "_SETTLED_NS", 0)
+    listed_ns = tmp_path.stat().st_ctime_ns
+    assert plan._block_devices() == []
+
+    os.mknod(tmp_path / "disk", stat.S_IFBLK, os.makedev(7, 0))
+    while tmp_path.stat().st_ctime_ns == listed_ns:
+        tmp_path.touch()
+    assert plan._block_devices() == [str(tmp_path / "disk")]

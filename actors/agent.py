@@ -269,6 +269,7 @@ class Agent(Actor):
             time_us=ctx.now_us,
             resource_state=self.resources.state(),
             image_types=settings.image_types,
+            has_queue_options=True,
             keys_digest=self.keys.digest,
         )
 

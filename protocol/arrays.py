@@ -11,6 +11,7 @@ not a quick success, and every repetition, is an ordinary `Update`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
@@ -19,7 +20,7 @@ from msgspec.structs import replace
 from . import environment
 from .ids import AgentId, ContainerId, TaskId, UpdateId, run_id
 from .messages.scheduler import AcknowledgeArray, ArrayFinished
-from .messages.values import ArrayName, InstanceEnd, Launch, Status, Task
+from .messages.values import ArrayName, InstanceEnd, Launch, OutputFile, Status, Task
 from .resources.ranges import Ranges, canonical
 from .task_state import Reason, Source, TaskState
 
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from .messages.agents import RunTasks
 
 SUCCESS = "Command exited with status 0"
+_PLACEHOLDER = r"%%|%([0-9]{0,2})a"
 
 
 def ranges_of(indexes: Iterable[int]) -> Ranges:
@@ -60,7 +62,23 @@ def instance(template: Task, index: int) -> Task:
     command = template.command
     if command is not None:
         command = replace(command, env={**command.env, environment.INDEX: str(index)})
+        if command.output_files:
+            command = replace(command, output_files=tuple(file_of(file, index) for file in command.output_files))
     return replace(template, task_id=TaskId(f"{prefix_of(template)}{index}"), command=command, queued=True)
+
+
+def file_of(template: OutputFile, index: int) -> OutputFile:
+    """The output file of this index."""
+    if template.array_patterns is None:
+        return template
+
+    def expand(placeholder: re.Match[str]) -> str:
+        if placeholder[0] == "%%":
+            return "%"
+        return str(index).zfill(int(placeholder[1] or 0))
+
+    name, receipt, series = (re.sub(_PLACEHOLDER, expand, pattern) for pattern in template.array_patterns)
+    return replace(template, name=name, receipt=receipt, series=series, array_patterns=None)
 
 
 def container_of(array: ArrayName, index: int) -> ContainerId:

@@ -51,7 +51,7 @@ SAVE_AFTER_US = 500_000
 """Maximum delay before the acknowledgement of a non-terminal update is persisted."""
 
 BATCH_US = 100_000
-"""Maximum delay of RUNNING and FINISHED of a task in a queue. Meanwhile, the launcher's log keeps the exit safe."""
+"""Maximum delay of the updates of a queue that goes on. Meanwhile, the launcher's log keeps each exit safe."""
 
 MAX_UNREPORTED_ENDS = 1_000
 """Limit on ended tasks of removed frameworks that wait for a master. The next master gets older ones on request."""
@@ -59,7 +59,7 @@ MAX_UNREPORTED_ENDS = 1_000
 MAX_STREAMS_PER_TASK = 2
 """Limit on streams, as a multiple of `max_tasks`: dropped tasks have one too. Beyond it, a drop is sent only once."""
 
-_BATCHED = (TaskState.RUNNING, TaskState.FINISHED)
+_BATCHED = (TaskState.RUNNING, TaskState.FINISHED, TaskState.FAILED)
 _SUCCESS = (TaskState.FINISHED, arrays.SUCCESS)
 
 

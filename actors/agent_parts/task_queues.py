@@ -48,12 +48,19 @@ class Queue(msgspec.Struct, eq=False):
     array: Array | None = None
     tasks: dict[TaskId, TaskRecord | int] = {}
     """In order, each with its record or its index in the array."""
+    failures: int = 0
+    """How many of its commands have failed."""
 
     def record_of(self, waiting: TaskRecord | int) -> TaskRecord:
         if isinstance(waiting, TaskRecord):
             return waiting
         assert self.array is not None
         return self.array.task_record(waiting)
+
+    def awaited_by_next(self) -> str:
+        """The `queued_after` of the first waiting task; empty if there is none."""
+        waiting = next(iter(self.tasks.values()), None)
+        return waiting.task.queued_after if isinstance(waiting, TaskRecord) else ""
 
     def save_array(self, ctx: Context) -> None:
         """Persist the instances that were appended."""
@@ -125,13 +132,16 @@ class TaskQueues:
         run = self._workload.run(framework_id, task_id)
         return None if run is None or run.stream.terminal or run.executor is not None else run
 
-    def start_next(self, ctx: Context, ended: TaskRun, launch: Launcher) -> None:
+    def start_next(self, ctx: Context, ended: TaskRun, reason: Reason, launch: Launcher) -> None:
         """Give the resources of `ended` to the next task of its queue. If none follows, the master must hear soon that
         they are free."""
         queue = self.behind.pop((ended.framework_id, ended.task.task_id), None)
         if queue is not None:
             del queue.running[ended.task.task_id]
-            problem = self._problem(ended)
+            if reason is Reason.COMMAND_FAILED:
+                queue.failures += 1
+
+            problem = self._problem(queue, ended, reason)
             if queue.tasks and not problem:
                 if self._start_first(ctx, queue, launch):
                     return
@@ -166,12 +176,22 @@ class TaskQueues:
         self._workload.uncount_task(queue.order.framework_id, task_id)
         return queue.tasks.pop(task_id)
 
-    def _problem(self, ended: TaskRun) -> str:
+    def _problem(self, queue: Queue, ended: TaskRun, reason: Reason) -> str:
         """Why no task may follow. A kill may be a preemption or a drain, which needs the resources."""
         if ended.kill_grace_ms is not None:
             return f"the task before it, {ended.task.task_id}, was killed"
-        if ended.stream.state is not TaskState.FINISHED:
+
+        # Any other failure, such as that of a launch, may be this host's fault.
+        is_tolerated = reason is Reason.COMMAND_FAILED and queue.failures <= ended.task.tolerated_failures
+        has_finished = ended.stream.state is TaskState.FINISHED
+        if not (has_finished or is_tolerated):
             return f"the task before it, {ended.task.task_id}, is {ended.stream.state}"
+
+        # The task that it depends on may have been refused, or killed while it was queued.
+        awaited = queue.awaited_by_next()
+        if awaited and not (has_finished and awaited == ended.task.task_id):
+            return f"{awaited} has not finished"
+
         if not self._registration.connected:
             return "the agent has no master"
         condition = self._conditions.blocking

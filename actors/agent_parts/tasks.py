@@ -161,6 +161,8 @@ class Tasks:
                 self._reports.drop_once(ctx, master, key, Reason.TASK_INVALID, problem, TaskState.ERROR)
             elif queue_head != task.task_id:
                 self._queue_task(ctx, framework, order, task, behind=queue_head)
+            elif task.queued_after and not recorded:  # the master has refused the tasks before it
+                self._queues.report(ctx, key, NOT_STARTED)
             elif not self._admit(ctx, framework, order, task):
                 continue
             elif task.command is not None:
@@ -494,7 +496,7 @@ class Tasks:
             has_failed = outcome.state is not TaskState.FINISHED
             self.kills.kill_group(ctx, run.framework_id, run.task.group, has_failed, sidecar_failure(run, outcome))
         elif run.has_queue:
-            self._queues.start_next(ctx, run, self.run)
+            self._queues.start_next(ctx, run, outcome.reason, self.run)
 
     def on_missing(self, ctx: Context, missing: tuple[tuple[FrameworkId, TaskId], ...]) -> None:
         """Report reliably the tasks that the master expects here but that do not exist."""

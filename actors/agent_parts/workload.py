@@ -31,6 +31,7 @@ from ...protocol.ids import (
     id_number,
     node_of,
 )
+from ...protocol.messages.agents import ExecutorReport
 from ...protocol.messages.base import Message, Record
 from ...protocol.messages.containers import LaunchContainer, UpdateContainer
 from ...protocol.messages.history import LaunchOrigin
@@ -38,7 +39,6 @@ from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, S
 from ...protocol.messages.values import (
     EndCause,
     ExecutorInfo,
-    ExecutorReport,
     FrameworkInfo,
     Task,
     TaskReport,

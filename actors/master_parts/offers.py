@@ -294,7 +294,14 @@ class Offers(TermPart):
             ports = agent.unlisted_ports()[:MAX_FEW]
 
         return self.outstanding.issue(
-            allocation, agent.info, executors, ctx.now_us, agent.unavailability, shared_volumes, unlisted_ports=ports
+            allocation,
+            agent.info,
+            executors,
+            ctx.now_us,
+            agent.unavailability,
+            shared_volumes,
+            unlisted_ports=ports,
+            has_queue_options=agent.has_queue_options,
         )
 
     def _mark_whole_host(self, offer: Offer) -> Offer:

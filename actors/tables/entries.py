@@ -278,6 +278,7 @@ class AgentEntry(msgspec.Struct, eq=False):
     keys_digest: str = ""
     #: As in RegisterAgent.
     image_types: tuple[str, ...] = ()
+    has_queue_options: bool = False
     #: another process claims this registration: (its address, since when, whether this agent answered a ping since)
     challenge: tuple[Address, int, bool] | None = None
     #: tasks that the agent came back without, until it confirms that they are missing

@@ -72,6 +72,7 @@ class OfferTable:
         shared_volumes: Resources = Resources(),  # noqa: B008 - frozen
         is_accepted: bool = False,
         unlisted_ports: tuple[tuple[int, int], ...] = (),
+        has_queue_options: bool = False,
     ) -> Offer:
         """Create an offer from an allocation."""
         number = self._number
@@ -91,6 +92,7 @@ class OfferTable:
             shared_volumes=shared_volumes,
             max_queued=MAX_QUEUED,
             unlisted_ports=unlisted_ports,
+            has_queue_options=has_queue_options,
         )
         self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us, is_accepted)
         self._of_framework.setdefault(allocation.framework_id, {})[new.offer_id] = None

@@ -17,6 +17,7 @@ from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.values import Launch, Offer, Status, Task
 from ...protocol.task_state import Reason, TaskState
+from ...protocol.validation.task_queue import MAX_QUEUED_INDEXES
 from ..jobs.batch.attempts import End, InstanceRecord, counts_as_loss
 from ..jobs.batch.group import Group
 from ..jobs.batch.records import Instance
@@ -57,6 +58,9 @@ class SlurmState(BatchState):
 
     def give_up(self, failed: Group) -> None:
         """The other tasks of an array go on."""
+
+    def tolerated_failures(self, group: Group, record: InstanceRecord) -> int:
+        return MAX_QUEUED_INDEXES
 
     def dependency_reason(self) -> str:
         """As `Request.dependency_reason`."""

@@ -9,6 +9,7 @@ from msgspec import Meta
 from ..ids import (
     AgentId,
     ClusterId,
+    ContainerId,
     ExecutorId,
     FrameworkId,
     Principal,
@@ -19,13 +20,22 @@ from ..ids import (
 )
 from ..resources.bundle import Resources
 from .access import AccessTable, PublishedKeys, SecretValue
-from .base import Message
+from .base import Message, Value
 from .bounds import All, Data, Few, Id, Indexes, Many, Text
 from .history import LaunchOrigin
 from .operations import ResourceState
-from .values import AgentInfo, Condition, ContainerSpec, ExecutorReport, FrameworkInfo, Task, TaskReport
+from .values import AgentInfo, Condition, ContainerSpec, ExecutorInfo, FrameworkInfo, Task, TaskReport
 
 # -- agent to master ------------------------------------------------------------------------------------------------
+
+
+class ExecutorReport(Value, frozen=True):
+    """A custom executor as its agent knows it."""
+
+    framework_id: Id[FrameworkId]
+    executor: ExecutorInfo
+    role: Id[Role]
+    container_id: Id[ContainerId] = ContainerId("")
 
 
 class RegisterAgent(Message, frozen=True):
@@ -59,6 +69,8 @@ class RegisterAgent(Message, frozen=True):
     """As in Pong."""
     image_types: Few[Id[str]] = ()
     """The types of containers for which it answers LookUpImage."""
+    has_queue_options: bool = False
+    """As in Offer. An agent of 0.2.0 would ignore those fields."""
 
 
 class RegistrationPart(Message, frozen=True):

@@ -290,6 +290,8 @@ class OutputFile(Value, frozen=True):
     """The name of an empty file that is created in the marker if the output is redirected."""
     series: Text = ""
     """A second receipt, which several attempts share. If it exists already, the file is continued, not replaced."""
+    array_patterns: tuple[Text, Text, Text] | None = None
+    """`name`, `receipt` and `series` for the copies in an array, with `%a` or `%4a` for the index and `%%` for `%`."""
 
 
 class Template(Value, frozen=True):
@@ -538,6 +540,10 @@ class Task(Value, frozen=True):
     finished. (Kubernetes: initContainers)"""
     warning: LimitWarning | None = None
     """A signal that its command gets some time before `max_completion_ms`."""
+    queued_after: Id[TaskId] = TaskId("")
+    """The queued task starts only right after this one has finished, or is DROPPED. See `Offer.has_queue_options`."""
+    tolerated_failures: int = 0
+    """If its command fails, its queue goes on, unless more than so many of the queue's commands have then failed."""
 
     @property
     def has_checks(self) -> bool:
@@ -626,6 +632,8 @@ class Offer(Value, frozen=True):
     """The largest `Task.max_completion_ms` that the operator allows here; 0: any."""
     too_long_by_default: Many[tuple[int, int, int]] = ()
     """The thousandths of cpus, mem and gpus of the declared tasks whose default time limit is above that."""
+    has_queue_options: bool = False
+    """Whether the agent heeds `Task.queued_after`, `Task.tolerated_failures` and `OutputFile.array_patterns`."""
 
 
 class Launch(Value, frozen=True):
@@ -848,15 +856,6 @@ class TaskReport(Value, frozen=True):
     end_cause: EndCause | None = None
     """Set while the update with that end is unacknowledged."""
     max_completion_ms: int = 0
-
-
-class ExecutorReport(Value, frozen=True):
-    """A custom executor as its agent knows it."""
-
-    framework_id: Id[FrameworkId]
-    executor: ExecutorInfo
-    role: Id[Role]
-    container_id: Id[ContainerId] = ContainerId("")
 
 
 class Demand(Value, frozen=True):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from ..messages.values import Launch, Task
+from ..messages.values import Launch, OutputFile, Task
 from ..resources import ranges
 from ..task_state import Reason, TaskState
 
@@ -18,6 +18,9 @@ MAX_QUEUED_INDEXES = 1_000
 """Limit on the tasks that one `Launch.queued_indexes` stands for."""
 MAX_SLOTS = 250
 """Limit on the tasks that those are queued behind: the master launches them all in one turn."""
+MAX_PATTERN_CHARS = 4_096
+MAX_PLACEHOLDERS = 8
+"""Limits on all `OutputFile.array_patterns` of one file, which an agent expands for each index."""
 QUEUE_TIMEOUT_US = 1_000_000
 """An agent drops a task that has been queued for this long. So a queue delays the next offer of its resources by at
 most this time, beyond the one task that then runs."""
@@ -51,11 +54,28 @@ def indexes_error(indexes: ranges.Ranges) -> str | None:
     return None
 
 
+def patterns_error(files: Sequence[OutputFile]) -> str | None:
+    """Why the template of an array cannot have these output files, or None."""
+    texts = ["".join(file.array_patterns) for file in files if file.array_patterns]
+    if len(texts) > 2 or any(len(text) > MAX_PATTERN_CHARS or text.count("%") > MAX_PLACEHOLDERS for text in texts):
+        return (
+            f"At most two output files may have 'array_patterns', each of up to {MAX_PATTERN_CHARS} characters"
+            f" and {MAX_PLACEHOLDERS} percent signs"
+        )
+    return None
+
+
 def array_error(launch: Launch | RunTasks) -> str | None:
     """Why the launch cannot have its `queued_indexes`, or None."""
     tasks = launch.tasks
-    if not 0 < len(tasks) <= MAX_SLOTS or any(task.queued for task in tasks) or "." not in tasks[-1].task_id:
+    has_queued = any(task.queued or task.queued_after for task in tasks)
+    if not 0 < len(tasks) <= MAX_SLOTS or has_queued or "." not in tasks[-1].task_id:
         return f"'queued_indexes' needs 1 to {MAX_SLOTS} tasks that are not queued, the last with an id like `name.7`"
+
+    command = tasks[-1].command
+    if command is not None and (problem := patterns_error(command.output_files)):
+        return problem
+
     problems = (queue_error(tasks[-1], task, 0) for task in tasks)
     return indexes_error(launch.queued_indexes) or next(filter(None, problems), None)
 

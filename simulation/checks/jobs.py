@@ -3,6 +3,8 @@ of services."""
 
 from __future__ import annotations
 
+from collections import Counter
+
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.constraints import Operator, Site, site_of
 from ...actors.leader_term import LeaderTerm
@@ -19,6 +21,7 @@ from ...features.jobs.service.scheduler import Service
 from ...features.jobs.specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
 from ...features.jobs.specs.jobs import START_FIRST, BatchSpec
 from ...features.jobs.summary import CRON_LABEL
+from ...protocol.arrays import task_ids
 from ...protocol.environment import INDEX
 from ...protocol.ids import AgentId, ContainerId, FrameworkId
 from ...protocol.messages.agents import KillTask
@@ -26,7 +29,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.containers import KillContainer, LaunchContainer
 from ...protocol.messages.jobs import SubmitJob, WriteJob
 from ...protocol.messages.scheduler import Accept, AcceptGang, Kill, Offers, Subscribe, Update
-from ...protocol.messages.values import Task
+from ...protocol.messages.values import Launch, Task
 from ...protocol.task_state import TERMINAL, TaskState
 from ..cluster.cluster import SimCluster
 from ..cluster.frameworks import SimFramework
@@ -346,20 +349,51 @@ def _result(mine: SimFramework) -> str:
 
 class MaxRunningIsKept(ClusterInvariant):
     """A group never has more than `max_running` running instances, as far as its batch knows. Only the driver's view
-    counts, because until it reconciles, a restarted batch assumes that every task not recorded as ended runs."""
+    counts, because until it reconciles, a restarted batch assumes that every task not recorded as ended runs.
+    The tasks of a queue count at most as often as it has slots; `queued-tasks-take-turns` holds agents to that."""
 
     name = "max-running-is-kept"
-    looks_at = (Offers,)
 
-    def look(self, event: Event) -> None:
-        mine = self.framework_on(event.host)
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: Each task that was sent -> the tasks that were the first in the slots of its queue.
+        self._slots: dict[TaskKey, tuple[str, ...]] = {}
+        sim.world.listen(Accept, self._sent)
+
+    def _sent(self, host: str, message: object) -> None:
+        assert isinstance(message, Accept)
+        mine = self.framework_on(host)
         if mine is None or not mine.up or not isinstance(mine.framework, Batch):
             return
-        known = mine.driver.known.tasks
-        running = [name for task_id, (name, _) in mine.framework.state.running.items() if task_id in known]
+
+        for launch in message.operations:
+            self._note_slots(message.framework_id, launch)
         for group in mine.framework.spec.task:
-            if group.max_running and (count := running.count(group.name)) > group.max_running:
-                self.fail(f"{mine.name} has {count} of {group.name} running, and asked for {group.max_running} at most")
+            if group.max_running and (count := self._count_slots(mine, group.name)) > group.max_running:
+                self.fail_later(
+                    f"{host} has {count} of {group.name} running, and asked for {group.max_running} at most"
+                )
+
+    def _note_slots(self, framework_id: FrameworkId, launch: Launch) -> None:
+        slots: tuple[str, ...] = ()
+        if launch.queued_indexes:
+            slots = tuple(task.task_id for task in launch.tasks)
+            self._slots |= {(framework_id, task_id): slots for task_id in task_ids(launch)}
+            return
+
+        for task in launch.tasks:
+            if not task.queued:
+                slots = (task.task_id,)
+            self._slots[framework_id, task.task_id] = slots
+
+    def _count_slots(self, mine: SimFramework, group: str) -> int:
+        known = mine.driver.known.tasks
+        live = Counter(
+            self._slots.get((mine.framework_id, task_id), ())
+            for task_id, (name, _) in mine.framework.state.running.items()
+            if name == group and task_id in known
+        )
+        return sum(min(len(slots), count) for slots, count in live.items())
 
 
 class NothingRunsBeforeItsTurn(ClusterInvariant):
@@ -425,7 +459,13 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
             other = next(framework for framework in self.sim.frameworks if framework.framework_id == framework_id)
             if not other.ended or condition not in (ENDED, _result(other)):
                 self.fail(f"{mine.name} has launched {task.task_id}, and runs after {framework_id}:{condition}")
+
+        awaited = self._instance_of.get((mine.framework_id, task.queued_after))
         for dependency in spec.dependencies()[name]:
+            indexes = next(other.all_indexes() for other in spec.task if other.name == dependency.name)
+            is_awaited = len(indexes) == 1 and awaited == ((mine.framework_id, dependency.name), indexes[0])
+            if is_awaited and dependency.condition == FINISHED:
+                continue  # `queued-tasks-take-turns` holds its agent to that
             if not self._met(mine, dependency, index):
                 self.fail(f"{mine.name} has launched {task.task_id}, which runs after {':'.join(dependency)}")
 

@@ -68,7 +68,8 @@ class HealthFollowsProbes(ClusterInvariant):
 
 
 class QueuedTasksTakeTurns(ClusterInvariant):
-    """A queued task starts only in the place of a container of its queue that has exited with status 0."""
+    """A queued task starts only in the place of a container of its queue that has exited: with status 0, unless its
+    task tolerates failures. With `queued_after`, that very task has exited with status 0."""
 
     name = "queued-tasks-take-turns"
     looks_at = (RunTasks, LaunchContainer, ContainerExited)
@@ -78,6 +79,10 @@ class QueuedTasksTakeTurns(ClusterInvariant):
         #: (host, task) -> how many of its queue may run at once, and the containers of that queue which may still run
         self._started: dict[tuple[str, TaskKey], tuple[int, set[str]]] = {}
         self._succeeded: set[str] = set()
+        #: The containers whose tasks tolerate failures, and those that another may follow.
+        self._tolerant: set[str] = set()
+        self._vacated: set[str] = set()
+        self._containers: dict[tuple[str, TaskKey], str] = {}
 
     def look(self, event: Event) -> None:
         message = event.message
@@ -86,6 +91,8 @@ class QueuedTasksTakeTurns(ClusterInvariant):
         elif isinstance(message, ContainerExited):
             if self._started and message.exit_status == 0:
                 self._succeeded.add(message.container_id)
+            if message.container_id in self._succeeded or message.container_id in self._tolerant:
+                self._vacated.add(message.container_id)
         elif isinstance(message, LaunchContainer) and self._started and event.sender == AGENT:
             self._judge(event.host, message)
 
@@ -108,10 +115,17 @@ class QueuedTasksTakeTurns(ClusterInvariant):
         if not isinstance(run, TaskRun):
             return
         slots, started = self._started.get((host, (run.framework_id, run.task.task_id)), (1, set()))
-        started -= started & self._succeeded
+        started -= started & self._vacated
         if len(started) >= slots:
             self.fail(f"{host} starts {run.task.task_id}, although {min(started)} before it has not finished")
         started.add(launch.container_id)
+
+        awaited = run.task.queued_after
+        if awaited and self._containers.get((host, (run.framework_id, awaited))) not in self._succeeded:
+            self.fail(f"{host} starts {run.task.task_id}, although {awaited} has not finished")
+        self._containers[host, (run.framework_id, run.task.task_id)] = launch.container_id
+        if run.task.tolerated_failures:
+            self._tolerant.add(launch.container_id)
 
 
 class GroupsShareTheirFate(ClusterInvariant):

@@ -31,7 +31,7 @@ from mesos_actor.protocol.ids import (
     UpdateId,
     local,
 )
-from mesos_actor.protocol.messages.agents import RegisterAgent, Registered, RunTasks
+from mesos_actor.protocol.messages.agents import ExecutorReport, RegisterAgent, Registered, RunTasks
 from mesos_actor.protocol.messages.base import Message, Record
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.scheduler import Accept, Acknowledge, Offers, Subscribe, Subscribed, Update
@@ -39,7 +39,6 @@ from mesos_actor.protocol.messages.values import (
     AgentInfo,
     Command,
     Demand,
-    ExecutorReport,
     Filters,
     FrameworkInfo,
     Launch,

@@ -29,7 +29,7 @@ from mesos_actor.protocol.ids import (
     TaskId,
     UpdateId,
 )
-from mesos_actor.protocol.messages.agents import Pong, RegisterAgent
+from mesos_actor.protocol.messages.agents import ExecutorReport, Pong, RegisterAgent
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import KillByOperator, MarkAgentGone, Query, SetRoleWeight
 from mesos_actor.protocol.messages.scheduler import (
@@ -51,7 +51,6 @@ from mesos_actor.protocol.messages.values import (
     Command,
     Demand,
     ExecutorInfo,
-    ExecutorReport,
     Filters,
     FrameworkInfo,
     Launch,

@@ -11,6 +11,7 @@ import msgspec
 
 from ....protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, host_of, node_of
 from ....protocol.messages.agents import (
+    ExecutorReport,
     KillTask,
     Ping,
     RegisterAgent,
@@ -22,7 +23,7 @@ from ....protocol.messages.agents import (
 )
 from ....protocol.messages.registry import AdmitAgent, AgentRecord, Committed, ProposalRefused, UpdateAgent
 from ....protocol.messages.scheduler import OTHER_TERM, ExecutorLost
-from ....protocol.messages.values import ExecutorReport, TaskReport
+from ....protocol.messages.values import TaskReport
 from ....protocol.ownership import LOCAL
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.senders import Sender
@@ -565,6 +566,7 @@ class Agents(TermPart):
         entry.access_digest = self.cluster.access.digest
         entry.keys_digest = message.keys_digest
         entry.image_types = message.image_types
+        entry.has_queue_options = message.has_queue_options
         entry.send_keys(ctx, self.term.number, self.cluster.keys)
 
     def _repeat_kills(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:

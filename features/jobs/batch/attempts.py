@@ -72,6 +72,8 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     """Set while a rank that has ended waits for the rest of its gang."""
     why: str = ""
     """Describes that end, if the rank was the first to end so."""
+    is_chained: bool = False
+    """Whether this attempt was queued behind its dependency, which is not known to have finished."""
 
 
 def counts_as_loss(status: Status) -> bool:
@@ -123,7 +125,7 @@ def after_end(record: InstanceRecord, end: End, spec: TaskSpec) -> InstanceRecor
         runs_again = record.losses <= MAX_LOSSES and not has_lost_too_many_agents(record, spec)
 
     state = "launched" if runs_again else "failed"
-    return replace(record, state=state, awaits_retry=runs_again, end=None, why="")
+    return replace(record, state=state, awaits_retry=runs_again, end=None, why="", is_chained=False)
 
 
 def has_lost_too_many_agents(record: InstanceRecord, spec: TaskSpec) -> bool:

@@ -106,7 +106,6 @@ class Engine(Framework):
                 self.decline(offer, why=self.state.refusal(offer))
                 continue
 
-            self.state.time_launch(tasks)
             ((_, operations),) = self._prepare_launches([(offer, self.state.operations(tasks))])
             self.accept(offer, operations=operations, refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
             self.state.observer.tasks_launched(tasks, offer)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from functools import cached_property
 
 from msgspec.structs import replace
@@ -18,7 +18,7 @@ from ....protocol.resources.bundle import Resources
 from ....protocol.validation.time_limits import task_size
 from ..placement import fill, listed
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
-from ..specs.dependencies import SAME_INDEX, Dependency
+from ..specs.dependencies import FINISHED, SAME_INDEX, Dependency
 from ..specs.jobs import TaskSpec
 from ..summary import task_id_of
 from .attempts import End
@@ -112,13 +112,36 @@ class Group:
 
     @cached_property
     def sizer(self) -> QueueSizer | None:
-        """None if its tasks never wait at an agent: their number or their places matter, or they listen on ports."""
+        """None if its tasks never wait at an agent: their places matter, or they listen on ports."""
         spec = self.spec
-        if spec.gang or spec.max_running or spec.members() or self.placement.relations:
+        if spec.gang or spec.members() or self.placement.relations:
             return None
         if spec.ports or spec.fixed_ports() or spec.mounts:
             return None
         return QueueSizer()
+
+    def shape(self) -> Hashable:
+        """What an instance needs of a host. One may run in the place of another of the same shape."""
+        spec = self.spec
+        ports = (spec.picked_ports, spec.fixed_ports())
+        return (self.resources, self.constraints, spec.placement, ports, self.limit_ms, self.sizer is None)
+
+    def next_in_chain(self) -> Group | None:
+        """The group that may be queued behind this one before its end: its only dependent, which waits for nothing else
+        and can run in its place. Other dependents would have to wait for the queue's delayed updates."""
+        if len(self.dependents) != 1 or self.followers:
+            return None
+
+        (dependent,) = self.dependents
+        if dependent.dependencies != ((self.spec.name, FINISHED),):
+            return None
+        if dependent.running or dependent.given_up or not dependent.remaining:
+            return None
+        if any(group.spec.instances > 1 or group.spec.exclusive for group in (self, dependent)):
+            return None
+        if dependent.shape() != self.shape() or dependent.grace_ms != self.grace_ms:  # backfill counts the grace period
+            return None
+        return dependent
 
     def is_queued(self, task_id: TaskId) -> bool:
         """Whether the task waits at its agent, behind another."""
@@ -139,7 +162,11 @@ class Group:
         """How many instances could be launched now, if there were room for them."""
         if not self.spec.max_running:
             return len(self.ready)
-        free_slots = max(0, self.spec.max_running - self.running)
+
+        busy_slots = self.running
+        if self.sizer is not None and self.spec.instances > 1:  # otherwise it shares its sizer with other groups
+            busy_slots -= self.sizer.beyond_slots
+        free_slots = max(0, self.spec.max_running - busy_slots)
         return min(len(self.ready), free_slots)
 
     def refusal(self, offer: Offer) -> str | None:

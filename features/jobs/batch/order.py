@@ -120,9 +120,14 @@ class BatchOrder:
             results = {name: self.groups[name].result for name, _ in group.dependencies}
             fate = verdict(group.dependencies, results)
             if fate != FINISHED:
-                self._close(group, fate)
+                if not group.running:  # otherwise it is chained, and its agent is about to drop it
+                    self._close(group, fate)
                 return
             self._open(group)
+
+        # The end of a chained task can overtake that of its dependency, which runs again if its agent is lost now.
+        if group.open_dependencies and _result_of(group) == FINISHED and group.spec.chosen():
+            return
 
         # A group that was given up waits only for the tasks that are being killed.
         awaited = group.running if group.given_up else group.remaining
@@ -148,6 +153,8 @@ class BatchOrder:
         for indexes, record in ranges:
             if record is not None and record.awaits_retry and record.state not in OVER:
                 group.ready.extend(indexes)
+            elif record is not None and record.is_chained:
+                self.instances.put((group.spec.name, indexes[0]), replace(record, is_chained=False))
 
         unlaunched = chain.from_iterable(indexes for indexes, record in ranges if record is None)
         if group.same_index:

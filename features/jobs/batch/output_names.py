@@ -75,15 +75,19 @@ def split_pattern(pattern: str) -> tuple[str, str]:
 def locate(pattern: str, values: Mapping[str, str]) -> tuple[str, str]:
     """Return the directory of an absolute pattern, and the path of one task's file below it."""
     directory = split_pattern(pattern)[0]
-    parts = file_name(pattern, values).removeprefix(directory).split("/")
-    return directory, "/".join(part for part in parts if part not in ("", "."))
+    return directory, _normalize(file_name(pattern, values).removeprefix(directory))
+
+
+def _normalize(path: str) -> str:
+    return "/".join(part for part in path.split("/") if part not in ("", "."))
 
 
 def output_files(
-    stdout: str, stderr: str, marker: str, values: Mapping[str, str], failures: int = 0
+    stdout: str, stderr: str, marker: str, values: Mapping[str, str], failures: int = 0, *, for_array: bool = False
 ) -> tuple[OutputFile, ...]:
     """Return the files of one task for a group's two patterns. `values` are as for `file_name`. Attempts of an instance
-    continue each other's files while its number of `failures` stays the same."""
+    continue each other's files while its number of `failures` stays the same. With `for_array`, the task is a
+    first attempt without an item, and the template of an array."""
     streams: dict[str, list[Literal["stdout", "stderr"]]] = {stdout: ["stdout"]}
     streams.setdefault(stderr, []).append("stderr")
 
@@ -92,5 +96,20 @@ def output_files(
         if pattern not in ("", DISCARD):
             receipt = f"{values['task']}.{joined[0]}"
             series = f"{values['group']}.{values['index']}.{joined[0]}-{failures}"
-            files.append(OutputFile(tuple(joined), *locate(pattern, values), marker, receipt, series))
+            patterns = _array_patterns(pattern, values, joined[0]) if for_array else None
+            files.append(OutputFile(tuple(joined), *locate(pattern, values), marker, receipt, series, patterns))
     return tuple(files)
+
+
+def _array_patterns(pattern: str, values: Mapping[str, str], stream: str) -> tuple[str, str, str]:
+    """Return `OutputFile.array_patterns`, in which only the index is left to fill in."""
+    escaped = {key: value.replace("%", "%%") for key, value in values.items()}
+    escaped["task"] = f"{escaped['group']}.%a"
+
+    def value(part: re.Match[str]) -> str:
+        letter = part[2]
+        return part[0] if letter in ("a", "%") else escaped[LETTERS[letter]]
+
+    name = _normalize(_PART.sub(value, split_pattern(pattern)[1]))
+    receipt = f"{escaped['task']}.{stream}"
+    return name, receipt, f"{receipt}-0"

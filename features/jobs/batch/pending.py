@@ -80,8 +80,7 @@ class PendingQueues:
         if spec.gang or spec.exclusive:
             insort(self._alone, group, key=_RANK)
         elif spec.instances == 1:
-            ports = (spec.picked_ports, spec.fixed_ports())
-            key = (group.resources, group.constraints, spec.placement, ports, group.limit_ms, group.sizer is None)
+            key = group.shape()
             if group.sizer is not None:
                 group.sizer = self._sizers.setdefault(key, group.sizer)
 

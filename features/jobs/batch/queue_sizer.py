@@ -49,6 +49,9 @@ class QueueSizer:
     def __init__(self) -> None:
         #: The queued tasks that have not started.
         self.queued: set[TaskId] = set()
+        #: How many live tasks exceed the slots of their launches. So many cannot be running, whereas `queued` lags
+        #: behind the agents.
+        self.beyond_slots = 0
         self._launches: dict[TaskId, _Launch] = {}
         self._busy_slots = 0
         self._task_s = UNKNOWN_TASK_S
@@ -58,7 +61,7 @@ class QueueSizer:
         """How many tasks to queue in all behind the `slots` tasks that fit `offer`. `waiting` counts all tasks that
         could be launched, including those."""
         all_slots = slots + self._busy_slots
-        if not slots or not offer.max_queued or self._task_s >= max(SHORT_TASK_S, all_slots / BUSY_TASKS_PER_S):
+        if not slots or not offer.max_queued or not self._are_tasks_short(all_slots):
             return 0
         share = max(waiting / (2 * all_slots), LAST_QUEUE_S / self._task_s)
         count = min(waiting, int(slots * min(share, QUEUE_S / self._task_s)))
@@ -68,6 +71,15 @@ class QueueSizer:
         """Like `array_size`, for the queue behind each task."""
         return min(offer.max_queued, self.array_size(offer, slots, waiting) // max(1, slots))
 
+    def chain_size(self, offer: Offer, slots: int) -> int:
+        """Like `size`, for tasks that depend on one another. No other slot could take a share of those."""
+        if not offer.has_queue_options or not self._are_tasks_short(slots + self._busy_slots):
+            return 0
+        return max(0, min(offer.max_queued, int(QUEUE_S / self._task_s) - 1))
+
+    def _are_tasks_short(self, all_slots: int) -> bool:
+        return self._task_s < max(SHORT_TASK_S, all_slots / BUSY_TASKS_PER_S)
+
     def launched(self, tasks: Sequence[Task]) -> None:
         """Note the tasks of one launch."""
         queued = [task.task_id for task in tasks if task.queued]
@@ -75,6 +87,7 @@ class QueueSizer:
         self.queued.update(queued)
         self._launches |= {task.task_id: launch for task in tasks}
         self._busy_slots += launch.slots
+        self.beyond_slots += launch.live - launch.slots
 
     def apply_status(self, status: Status) -> None:
         """Learn from an update. Those of other tasks are ignored."""
@@ -93,6 +106,8 @@ class QueueSizer:
 
         if state in TERMINAL or state in (TaskState.UNREACHABLE, TaskState.UNKNOWN):
             del self._launches[task_id]
+            if launch.live > launch.slots:
+                self.beyond_slots -= 1
             launch.live -= 1
             if state is TaskState.FINISHED:
                 launch.finished += 1

@@ -283,8 +283,6 @@ class Batch(Engine):
         group = self.state.groups[spec.name]
         group.spec = spec
         group.forget("limit_ms")
-        if spec.max_running:  # tasks that wait at an agent would count as running
-            group.forget("sizer")
         if group.opened and not group.result:
             self.state.pending.update(group)
 

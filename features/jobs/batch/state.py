@@ -4,6 +4,9 @@ An instance goes `waiting -> ready -> launched -> done`, back to `ready` if its 
 `failed`. Exceeding `max_failures` aborts the batch: running tasks are killed, and only groups that wait for a failure
 or for any end can still start. An instance's record is persisted before its launch is sent. All other state is derived
 from these records and the spec.
+
+In a chain of short tasks, an instance goes from `waiting` to `launched`: it is queued behind its dependency, and its
+agent starts it only after that has finished. If it is dropped, it is `waiting` again.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from heapq import heappush
-from itertools import groupby, islice, product, takewhile
+from itertools import islice, takewhile
 from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
@@ -21,10 +24,10 @@ from ....actors.constraints import Site, site_of
 from ....protocol import arrays
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
-from ....protocol.messages.values import Launch, Offer, Status, Task
+from ....protocol.messages.values import Launch, Offer, OutputFile, Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TaskState, is_terminal
-from ....protocol.validation.task_queue import MAX_SLOTS, is_queue_drop
+from ....protocol.validation.task_queue import MAX_QUEUED_INDEXES, MAX_SLOTS, is_queue_drop, patterns_error
 from ..scoring import Placement, Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
@@ -215,15 +218,32 @@ class BatchState(BatchOrder):
         if head.placement.relations or has_zone(offer):
             self.sites.note(offer)
 
-        # Short tasks wait at the agent: as an array if they can, and otherwise each behind another.
+        before = len(tasks)
+        has_room = self._fill_slots(queue, offer, bundles, tasks)
+
+        # The sizer comes first, since it tells how many of the tasks count towards `max_running`.
+        if head.sizer is not None and len(tasks) > before:
+            head.sizer.launched(tasks[before:])
+        self.pending.update(head)
+        return has_room
+
+    def _fill_slots(self, queue: PendingQueue, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
+        """Short tasks wait at the agent: as an array if they can, and otherwise each behind another."""
+        head = queue.head
         array_indexes = self._array_indexes(head, offer, bundles)
         behind_each = 0
+        chain_length = 0
         if head.sizer is not None and not array_indexes:
-            behind_each = head.sizer.size(offer, len(bundles), queue.count)
+            waiting = max(queue.count, len(head.ready))  # `max_running` limits only the former
+            behind_each = head.sizer.size(offer, len(bundles), waiting)
+            chain_length = head.sizer.chain_size(offer, len(bundles)) - behind_each
 
-        for bundle, position in product(bundles, range(1 + behind_each)):
-            if not self._place_next(queue.head, offer, bundle, tasks, queued=position > 0):
-                return False
+        for bundle in bundles:
+            for position in range(1 + behind_each):
+                if not self._place_next(queue.head, offer, bundle, tasks, queued=position > 0):
+                    return False
+            self._place_chain(offer, bundle, tasks, chain_length)
+
         if array_indexes:
             tasks += self._place_array(head, offer, tasks[-len(bundles) :], array_indexes)
         return True
@@ -238,31 +258,68 @@ class BatchState(BatchOrder):
         if size_bytes > MAX_TASKS_BYTES:
             self._fail_oversized(group, record, size_bytes)
             return False
-        if size_bytes > self._room_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
+        if not self._add_to_message(tasks, task, size_bytes):
             return False
 
+        self._mark_launched(group, group.ready.popleft(), task, record)
+        if not group.ready:  # the next group of a shared queue becomes its head
+            self.pending.update(group)
+        return True
+
+    def _add_to_message(self, tasks: list[Task], task: Task, size_bytes: int) -> bool:
+        """Returns False if there is no room for the task."""
+        if size_bytes > self._room_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
+            return False
         self._room_bytes -= size_bytes
-        self._mark_launched(group, task, record, self.sites[offer.agent_id])
-        self.pending.update(group)
         tasks.append(task)
         return True
 
+    def _place_chain(self, offer: Offer, bundle: Resources, tasks: list[Task], most: int) -> None:
+        """Queue up to `most` groups behind the last of `tasks`, each of which depends on the one before it."""
+        for _ in range(most):
+            awaited = tasks[-1].task_id
+            dependency = self.group_of(awaited)
+            group = dependency.next_in_chain()
+            if group is None:
+                return
+
+            (index,) = group.spec.all_indexes()
+            record = replace(self._next_attempt((group.spec.name, index), offer.agent_id), is_chained=True)
+            task = replace(self._make_task(group, index, record, bundle, queued=True), queued_after=awaited)
+            if not self._add_to_message(tasks, task, task_bytes(task)):
+                return
+
+            group.sizer = dependency.sizer
+            self._mark_launched(group, index, task, record)
+
     def _place_array(self, group: Group, offer: Offer, slots: list[Task], indexes: list[int]) -> list[Task]:
         """Queue these instances behind the tasks `slots`, of which the last is their template."""
-        self._arrays.append(Launch(tuple(slots[-MAX_SLOTS:]), queued_indexes=arrays.ranges_of(indexes)))
+        template = slots[-1]
+        if self.spec.output_marker and template.command is not None:
+            _, index = self.running[template.task_id]
+            command = replace(template.command, output_files=self._array_files(group, index))
+            template = replace(template, command=command)
+
+            extra_bytes = task_bytes(template) - task_bytes(slots[-1])
+            if extra_bytes > self._room_bytes:
+                return []
+            self._room_bytes -= extra_bytes
+        self._arrays.append(Launch((*slots[-MAX_SLOTS:-1], template), queued_indexes=arrays.ranges_of(indexes)))
 
         record = InstanceRecord("launched", attempt=0, failures=0, agent_id=offer.agent_id)
-        site = self.sites[offer.agent_id]
-        tasks = [arrays.instance(slots[-1], index) for index in indexes]
+        tasks = [arrays.instance(template, index) for index in indexes]
         for task in tasks:
-            self._mark_launched(group, task, record, site)
-        self.pending.update(group)
+            self._mark_launched(group, group.ready.popleft(), task, record)
         return tasks
 
-    def _mark_launched(self, group: Group, task: Task, record: InstanceRecord, site: Site) -> None:
-        index = group.ready.popleft()
+    def _array_files(self, group: Group, index: int) -> tuple[OutputFile, ...]:
+        spec = group.spec
+        values = spec.name_values(index, self.framework_id, group.task_id(index, attempt=0))
+        return output_files(spec.stdout, spec.stderr, self.spec.output_marker, values, for_array=True)
+
+    def _mark_launched(self, group: Group, index: int, task: Task, record: InstanceRecord) -> None:
         self.instances.put((group.spec.name, index), record)
-        self._count_running(group, index, task.task_id, site)
+        self._count_running(group, index, task.task_id, self.sites[record.agent_id])
 
     def _count_running(self, group: Group, index: int, task_id: TaskId, site: Site) -> None:
         self.running[task_id] = (group.spec.name, index)
@@ -274,13 +331,18 @@ class BatchState(BatchOrder):
         from the last of those."""
         spec = group.spec
         slots = len(bundles)
-        if group.sizer is None or spec.each or self.spec.output_marker or bundles.count(bundles[0]) < slots:
+        if group.sizer is None or spec.each or bundles.count(bundles[0]) < slots:
             return []
         if group.task_id(1, attempt=0) != f"{spec.name}.1":  # the agent derives ids of that form
             return []
 
         slots_without_array = max(0, slots - MAX_SLOTS)
         count = group.sizer.array_size(offer, slots - slots_without_array, len(group.ready) - slots_without_array)
+
+        if count and self.spec.output_marker:
+            files = self._array_files(group, group.ready[0])
+            if not offer.has_queue_options or patterns_error(files):
+                return []
 
         # The template must be a first attempt too, so the search begins with it.
         candidates = islice(group.ready, slots - 1, slots + count)
@@ -312,6 +374,8 @@ class BatchState(BatchOrder):
         task_id = group.task_id(index, record.attempt)
         name = f"{self.spec.name}/{spec.name}{spec.which(index)}"
         task = group.task(task_id, name, bundle, index, queued, record.restarts)
+        if group.sizer is not None:
+            task = replace(task, tolerated_failures=self.tolerated_failures(group, record))
         if record.requeues < spec.requeues:
             task = replace(task, labels=task.labels | {REQUEUE_LABEL: "true"})
         if spec.mounts and task.command is not None:
@@ -323,11 +387,11 @@ class BatchState(BatchOrder):
         files = output_files(spec.stdout, spec.stderr, self.spec.output_marker, values, record.failures)
         return replace(task, command=replace(task.command, output_files=files))
 
-    def time_launch(self, tasks: Sequence[Task]) -> None:
-        """Start to time the result of `place`. Tasks are queued only once some have been timed."""
-        for sizer, timed in groupby(tasks, lambda task: self.group_of(task.task_id).sizer):
-            if sizer is not None:
-                sizer.launched(list(timed))
+    def tolerated_failures(self, group: Group, record: InstanceRecord) -> int:
+        """`Task.tolerated_failures` of an attempt: a queue stops once its own failures would abort the batch."""
+        if record.failures < group.spec.retries:
+            return MAX_QUEUED_INDEXES
+        return min(MAX_QUEUED_INDEXES, group.spec.max_failures - group.failed)
 
     # -- updates ---------------------------------------------------------------------------------------------------
 
@@ -382,6 +446,8 @@ class BatchState(BatchOrder):
         record = self.instances[instance]
         if record.state == "requeueing":
             end = End.EVICTED
+        elif record.is_chained and end is End.INVALID:  # it must not fail the batch before its turn
+            end = End.DROPPED
 
         if record.state == "cancelling" and (group.spec.gang or end is not End.FINISHED):
             self.conclude(instance, InstanceRecord("cancelled", record.attempt, record.failures))
@@ -402,7 +468,7 @@ class BatchState(BatchOrder):
         group.running -= 1
         group.placement.remove(task_id)
 
-        if group.given_up and not group.running:
+        if (group.given_up or not group.opened) and not group.running:
             heappush(self.unsettled, group.rank)
         if group.ready and group.spec.max_running:
             self.returned += 1  # there is room for another one
@@ -449,7 +515,8 @@ class BatchState(BatchOrder):
             self._end_instance(instance, record)
         else:
             self.instances.put(instance, record)
-            self._make_ready(group, index)
+            if group.opened:  # otherwise it was chained, and waits for its dependency again
+                self._make_ready(group, index)
             self.observer.instance_requeued(instance)
 
     def _forgive_agent_loss(self, status: Status) -> None:

@@ -137,6 +137,37 @@ def test_the_second_task_takes_the_place_of_an_invalid_first() -> None:
     assert ends(*begun([replace(first, kill_grace_ms=-1), *others])) == ["ERROR", "FINISHED", "FINISHED"]
 
 
+@pytest.mark.parametrize(
+    ("commands", "expected"),
+    [
+        (("false", SHORT, "false", SHORT), ["FAILED", "FINISHED", "FAILED", "DROPPED"]),
+        (("sleep 9", SHORT), ["FAILED", "DROPPED"]),
+    ],
+)
+def test_a_queue_tolerates_only_so_many_failures_of_commands(commands: tuple[str, ...], expected: list[str]) -> None:
+    tasks = [replace(task, tolerated_failures=1, max_completion_ms=100) for task in queue(*commands)]
+
+    assert ends(*begun(tasks)) == expected
+
+
+@pytest.mark.parametrize("position", [0, 1])
+@pytest.mark.parametrize("end", ["ERROR", "KILLED", "FAILED"])
+def test_no_task_starts_unless_the_one_that_it_names_has_finished(position: int, end: str) -> None:
+    first, *others = queue("sleep 0.5", SHORT, SHORT, SHORT)
+    tasks = [first, *(replace(task, queued_after=TaskId(f"t{n}")) for n, task in enumerate(others))]
+    if end == "ERROR":
+        tasks[position] = replace(tasks[position], kill_grace_ms=-1)
+    elif end == "FAILED":
+        tasks[position] = replace(tasks[position], command=Command(("false",)), tolerated_failures=9)
+
+    sim, owner = begun(tasks)
+    if end == "KILLED":
+        owner.post(f"t{position}")
+
+    assert ends(sim, owner) == ["FINISHED"] * position + [end] + ["DROPPED"] * (3 - position)
+    assert not sim.in_use()
+
+
 def test_too_long_a_queue_is_refused() -> None:
     assert Counter(ends(*begun(queue(*["true"] * (MAX_QUEUED + 2))))) == {"FINISHED": MAX_QUEUED + 1, "ERROR": 1}
 

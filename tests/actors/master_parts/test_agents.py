@@ -15,6 +15,7 @@ from mesos_actor.protocol.durations import MAX_DURATION_MS
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.agents import (
     AcknowledgeUpdate,
+    ExecutorReport,
     KillTask,
     Ping,
     Pong,
@@ -36,7 +37,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Rescind,
     Teardown,
 )
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, ExecutorReport
+from mesos_actor.protocol.messages.values import Command, ExecutorInfo
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Reason, TaskState
 from tests.actors.master_world import FOUR, ONE, World, report, task

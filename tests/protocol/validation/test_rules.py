@@ -18,7 +18,7 @@ from mesos_actor.protocol.ids import (
     Role,
     TaskId,
 )
-from mesos_actor.protocol.messages.agents import RegisterAgent
+from mesos_actor.protocol.messages.agents import ExecutorReport, RegisterAgent
 from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES
 from mesos_actor.protocol.messages.values import (
     MAX_REFUSE_MS,
@@ -26,7 +26,6 @@ from mesos_actor.protocol.messages.values import (
     Command,
     Demand,
     ExecutorInfo,
-    ExecutorReport,
     Filters,
     FrameworkInfo,
     RLimit,

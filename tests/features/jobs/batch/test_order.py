@@ -59,9 +59,7 @@ def test_most_short_tasks_are_queued_and_each_is_launched_once() -> None:
     assert not all(task.queued for task in sent[-10:])  # the last queues are short, so that both slots end together
 
 
-@pytest.mark.parametrize(
-    "group", [{"shell": "sleep 0.15"}, {"instances": 8}, {"max_running": 2}, {"ports": 1}], ids=str
-)
+@pytest.mark.parametrize("group", [{"shell": "sleep 0.15"}, {"instances": 8}, {"ports": 1}], ids=str)
 def test_long_few_or_bound_tasks_are_not_queued(group: dict[str, Any]) -> None:
     assert not any(task.queued for task in launched(**{"shell": "sleep 0.005", "instances": 30, **group}))
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import sys
+from pathlib import Path
 
 from .caches import activate, directory_of, fingerprint, hold
 
@@ -31,6 +32,8 @@ def enter(module: str) -> None:
 
                 build_as_executor(directory, description)
             python = activate(directory)
+        elif is_this_interpreter(python):
+            return
         elif "files" not in wanted:
             if os.spawnvp(os.P_WAIT, python, [python, "-c", "import mesos_actor"]):
                 raise OSError("it is missing, or lacks mesos-actor")
@@ -42,6 +45,31 @@ def enter(module: str) -> None:
         problems.append(
             f"no environment of Python {python} on {os.uname().nodename}: {error}; check python= and packages="
         )
+
+
+def is_this_interpreter(python: str) -> bool:
+    """Whether the command `python` would start the running interpreter, in the same virtual environment if any."""
+    if python == sys.executable:
+        return True
+
+    import filecmp
+    import shutil
+
+    path = shutil.which(python)
+    environment = _virtual_environment(sys.executable)
+    if path is None or _virtual_environment(path) != environment:
+        return False
+    if Path(path).samefile(sys.executable):
+        return True
+    return environment is not None and filecmp.cmp(path, sys.executable)  # `venv --copies`
+
+
+def _virtual_environment(python: str) -> Path | None:
+    """Python looks for pyvenv.cfg beside the name by which it was started, and one level up (PEP 405)."""
+    for directory in Path(python).absolute().parents[:2]:
+        if os.access(directory / "pyvenv.cfg", os.F_OK):
+            return directory.resolve()
+    return None
 
 
 def missing_module_hint() -> str:

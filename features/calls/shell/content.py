@@ -8,7 +8,7 @@ from itertools import accumulate
 
 import msgspec
 
-from .wire import INLINE_CALL_BYTES, MODULES, PIECE, CallData, Piece, Wanted
+from .wire import INLINE_CALL_BYTES, MODULES, PIECE, CallData, Part, Piece, Wanted
 
 PIECE_BYTES = 256 << 10
 """Bytes sent in one message."""
@@ -20,6 +20,7 @@ class Content:
     """Holds bytes as immutable pieces without copying them. The pieces may be the caller's own objects."""
 
     __slots__ = ("_begins", "_pieces", "needs_credential", "size_bytes")
+    parts: tuple[Part, ...] = ()
 
     def __init__(self, pieces: Iterable[bytes] = (), needs_credential: bool = False) -> None:
         self.needs_credential = needs_credential
@@ -78,6 +79,11 @@ class CallContent:
         """Whether the call holds a `ClusterHandle`."""
         return self._call.needs_credential
 
+    @property
+    def parts(self) -> tuple[Part, ...]:
+        """The parts of a large pickle, which other calls may share."""
+        return self._call.parts
+
     def with_arguments(self, arguments: bytes) -> CallContent:
         """Return the same call with other pickled arguments, without copying the rest."""
         return CallContent(self._call, self._modules, self.modules_name, self.function_name, arguments, self.shared)
@@ -90,7 +96,7 @@ class CallContent:
     def _encoded(self, arguments: bytes = b"") -> bytes:
         call = self._call
         pickled, size_bytes = (call.read(0, call.size_bytes), 0) if self.inline else (b"", call.size_bytes)
-        data = CallData(pickled, size_bytes, self.modules_name, self._modules.size_bytes, arguments)
+        data = CallData(pickled, size_bytes, self.modules_name, self._modules.size_bytes, arguments, parts=call.parts)
         return msgspec.msgpack.encode(data)
 
     def answers(self, wanted: Wanted) -> Iterator[bytes]:

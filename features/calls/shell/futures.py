@@ -14,6 +14,7 @@ import os
 import socket
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Future
 from concurrent.futures._base import PENDING, RUNNING
@@ -31,7 +32,7 @@ from .content import CallContent
 from .framework import Broken, CallableFramework, Cancelled, Closing, Submitted, Terminate
 from .results import InitializerFailed, WorkerLost, opened
 from .state import UNREAD, Call, Returned
-from .wire import ENDED, FAILURE, VALUE, FileNote, LaneAddress, channel_name, framed, read_framed
+from .wire import ENDED, FAILURE, VALUE, FileNote, LaneAddress, Part, channel_name, framed, read_framed
 
 MAX_LOCAL_CALL_BYTES = 32 << 10
 """Limit on a call that takes the channel. It fits into the socket's buffer, so `submit` never waits for the process."""
@@ -261,30 +262,48 @@ class CallFuture(Future[R]):
 
 
 class _Capacity:
-    """Bounds the unfinished calls, in number and in bytes."""
+    """Bounds the unfinished calls, in number and in bytes. A part that several of them have counts once."""
 
     def __init__(self, max_calls: int) -> None:
         self._max_calls = max_calls
         self._calls = 0
         self._size_bytes = 0
+        self._holders: Counter[Part] = Counter()
         self._lock = threading.RLock()  # entered directly, which is faster than through the condition
         self._changed = threading.Condition(self._lock)
 
-    def take(self, size_bytes: int, wait: bool) -> bool:
-        """Reserve capacity for one call. Without `wait`, return False if there is none."""
+    def take(self, own_bytes: int, parts: Sequence[Part], wait: bool) -> bool:
+        """Reserve capacity for a call with `own_bytes` beside its parts. Without `wait`, return False if it is full."""
         with self._lock:
-            while self._calls >= self._max_calls or (self._calls and self._size_bytes + size_bytes > MAX_PENDING_BYTES):
+            while self._calls and not self._fits(own_bytes, parts):
                 if not wait:
                     return False
                 self._changed.wait()
+
             self._calls += 1
-            self._size_bytes += size_bytes
+            self._size_bytes += own_bytes
+            for part in parts:
+                if part not in self._holders:
+                    self._size_bytes += part.size_bytes
+                self._holders[part] += 1
             return True
 
-    def leave(self, size_bytes: int) -> None:
+    def _fits(self, own_bytes: int, parts: Sequence[Part]) -> bool:
+        size_bytes = self._size_bytes + own_bytes
+        for part in parts:
+            if part not in self._holders:
+                size_bytes += part.size_bytes
+        return self._calls < self._max_calls and size_bytes <= MAX_PENDING_BYTES
+
+    def leave(self, own_bytes: int, parts: Sequence[Part]) -> None:
         with self._lock:
             self._calls -= 1
-            self._size_bytes -= size_bytes
+            self._size_bytes -= own_bytes
+            for part in parts:
+                self._holders[part] -= 1
+                if not self._holders[part]:
+                    del self._holders[part]
+                    self._size_bytes -= part.size_bytes
             self._changed.notify_all()
 
 
@@ -332,9 +351,11 @@ class Calls:
     def submit(self, content: CallContent) -> CallFuture[Any]:
         """Waits while there are too many unfinished calls. Raises RuntimeError after `close`, and BrokenExecutor when
         the scheduler has failed."""
-        size_bytes = content.size_bytes
+        parts = content.parts
+        own_bytes = len(content.arguments) if parts else content.size_bytes
         if not (
-            self._room.take(size_bytes, wait=False) or self._room.take(size_bytes, wait=not self._blocks_other_calls())
+            self._room.take(own_bytes, parts, wait=False)
+            or self._room.take(own_bytes, parts, wait=not self._blocks_other_calls())
         ):
             raise RuntimeError("too many calls are unfinished, and a done-callback cannot wait for them")
         future: CallFuture[Any] = CallFuture()
@@ -351,9 +372,9 @@ class Calls:
                 self._futures[number] = future
                 future._owner = (self, number)
         except BaseException:
-            self._room.leave(size_bytes)
+            self._room.leave(own_bytes, parts)
             raise
-        future.add_done_callback(partial(self._forget, number, size_bytes))
+        future.add_done_callback(partial(self._forget, number, own_bytes, parts))
         if len(self._futures) % YIELD_CALLS == YIELD_CALLS - 1:
             time.sleep(0)
         return future
@@ -404,13 +425,13 @@ class Calls:
                 "the scheduler does not run in this process; make an executor after the fork, not before"
             )
 
-    def _forget(self, number: int, size_bytes: int, future: Any) -> None:
+    def _forget(self, number: int, own_bytes: int, parts: Sequence[Part], future: Any) -> None:
         cancelled = future.cancelled()
         future._owner = None
         with self._lock:
             if self._futures.pop(number, None) is not None and cancelled:
                 future.set_running_or_notify_cancel()  # notifies wait() and as_completed() at once
-        self._room.leave(size_bytes)
+        self._room.leave(own_bytes, parts)
         if cancelled:
             with contextlib.suppress(LocalError):  # the run is over or busy; `claim` also refuses a cancelled call
                 self.framework.post(Cancelled(number))

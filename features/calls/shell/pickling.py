@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import pickle
 import sys
 import time
-from collections import ChainMap
+from collections import ChainMap, deque
 from collections.abc import Callable, Iterable
 from functools import cache, lru_cache, partial
 from operator import attrgetter, is_
-from types import BuiltinFunctionType, CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
+from types import BuiltinFunctionType, CellType, CodeType, FunctionType, GenericAlias, MethodType, ModuleType, UnionType
 from typing import Any, NamedTuple, TypeVar
 
 import cloudpickle
@@ -20,7 +21,8 @@ from ....protocol.errors import InvalidInput
 from .content import CallContent, Content
 from .handles import ClusterHandle
 from .modules import OwnModules
-from .wire import MAX_CALL_BYTES, SCALARS, SCRIPT_MARK
+from .sharing import PART_BYTES, SharedContent
+from .wire import INLINE_CALL_BYTES, MAX_CALL_BYTES, SCALARS, SCRIPT_MARK
 
 # -- whether a function would still be pickled as before, at a fraction of the cost of pickling it ---------------------
 
@@ -249,22 +251,29 @@ def _is_script(namespace: dict[str, Any]) -> bool:
     return namespace is vars(sys.modules["__main__"]) or SCRIPT_MARK in namespace
 
 
+class _NotInline(Exception):
+    """Stops the pickling of a call that turns out to be large."""
+
+
 class _Pieces(io.RawIOBase):
     """Collects a pickle. Large `bytes` objects are referenced, not copied."""
 
-    def __init__(self) -> None:
+    def __init__(self, inline: bool) -> None:
         self.pieces: list[bytes] = []
+        self._inline = inline
         self._size_bytes = 0
 
     def writable(self) -> bool:
         return True
 
     def write(self, data: Any) -> int:
-        piece = bytes(data)
-        self._size_bytes += len(piece)
+        size_bytes = memoryview(data).nbytes
+        self._size_bytes += size_bytes
         check_size(self._size_bytes)
-        self.pieces.append(piece)
-        return len(piece)
+        if self._inline and self._size_bytes > INLINE_CALL_BYTES:
+            raise _NotInline
+        self.pieces.append(bytes(data))
+        return size_bytes
 
 
 def check_size(size_bytes: int) -> None:
@@ -278,10 +287,68 @@ def check_size(size_bytes: int) -> None:
 
 def _pickled(call: Any) -> Content:
     """Pickle a call. Raises pickling errors and InvalidInput."""
-    file = _Pieces()
+    file = _Pieces(inline=True)
     pickler = CallPickler(file, protocol=5)
+    with contextlib.suppress(_NotInline):
+        pickler.dump(call)
+        return Content(file.pieces, pickler.has_handle)
+    return _pickled_in_parts(call)
+
+
+MAX_SEARCHED = 20_000
+"""Limit on the objects of a large call among which its large values are sought."""
+_CONTAINERS = (tuple, list, dict, set, frozenset)
+_WRAPPERS = (FunctionType, MethodType, CellType, partial)
+
+
+class _ValueFinder(CallPickler):
+    """Finds the values of a call that may be large: long containers, and instances. It goes the pickler's way through
+    functions and short containers, so it finds nothing that would not be sent, and runs none of the user's code."""
+
+    def __init__(self) -> None:
+        super().__init__(io.BytesIO(), protocol=5)
+        self.values: list[Any] = []
+        self._searched = 0
+
+    def persistent_id(self, obj: Any) -> int | None:
+        """Return None to look inside `obj`."""
+        kind = type(obj)
+        self._searched += 1
+        if kind in SCALARS or kind is CodeType or self._searched > MAX_SEARCHED:
+            return 0
+        if kind in _WRAPPERS or (kind in _CONTAINERS and len(obj) <= MAX_OBJECTS):
+            return None
+
+        self.values.append(obj)
+        return 0
+
+
+def _pickled_in_parts(call: Any) -> Content:
+    """Pickle a large call so that a value gives the same bytes as in other calls.
+
+    What precedes a value shifts its frames, and the numbers by which it refers to its own objects. So the values come
+    first, and each starts a frame. The call then finds them in the pickle's memo, which keeps all identities. They stay
+    in their order, since some cycles can be unpickled only from one side.
+    """
+    finder = _ValueFinder()
+    finder.dump(call)
+
+    file = _Pieces(inline=False)
+    pickler = CallPickler(file, protocol=5)
+    sections: list[deque[bytes]] = [deque()]
+    for value in finder.values:
+        pickler.dump(value)
+        file.pieces[-1] = file.pieces[-1].removesuffix(pickle.STOP) + pickle.POP  # the pickle goes on
+        if sum(map(len, file.pieces)) >= PART_BYTES:
+            sections += [deque(file.pieces), deque()]
+        else:
+            sections[-1].extend(file.pieces)
+        file.pieces.clear()
+
     pickler.dump(call)
-    return Content(file.pieces, pickler.has_handle)
+    sections.append(deque(file.pieces))
+    file.pieces.clear()
+    return SharedContent(sections, pickler.has_handle)
 
 
 def pickled_initializer(initializer: Callable[..., object] | None, args: Iterable[Any]) -> CallContent:

@@ -16,8 +16,8 @@ import select
 import socket
 import sys
 import time
-from collections.abc import Iterator
-from functools import cache
+from collections.abc import Callable, Iterator
+from functools import cache, partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 from types import FunctionType
@@ -38,6 +38,9 @@ _CALLS = msgspec.msgpack.Decoder(CallData)
 _BATCHES = msgspec.msgpack.Decoder(list[Payload])
 _LOCAL_CALLS = msgspec.msgpack.Decoder(tuple[int, bytes, bytes])
 
+Source = bytes | Callable[[], BinaryIO]
+"""A pickle, or a function that opens one."""
+
 
 class Setup(msgspec.Struct, frozen=True):
     """The first message of the worker."""
@@ -51,11 +54,20 @@ class Setup(msgspec.Struct, frozen=True):
 def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) -> tuple[bytes, str]:
     """Run a task's call. Returns its encoded result and a summary of its exception, empty if there was none."""
     call = _CALLS.decode(data)
-    source = call_path(sandbox, task_id) if call.size_bytes else call.pickled
+    source = partial(_open_large_call, call, call_path(sandbox, task_id)) if call.size_bytes else call.pickled
     return _outcome(source, call.arguments, str(sandbox / wire.RESULTS / Path(task_id).name), settings)
 
 
-def _outcome(source: bytes | Path, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
+def _open_large_call(call: CallData, path: Path) -> BinaryIO:
+    """Open a call's pickle, and delete the call's own file."""
+    from .sharing import open_parts  # hashlib would slow the start of every process
+
+    file = open_parts(path) if call.parts else path.open("rb")
+    path.unlink()
+    return file
+
+
+def _outcome(source: Source, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
     try:
         state = _initialized(path.rpartition(f"/{wire.RESULTS}/")[0]) if settings.initializer_bytes else None
         # Unpickled for every call, so that no call sees the changes of another in the function's state.
@@ -74,12 +86,11 @@ def _initialized(sandbox: str) -> Initialized:
     return Initialized(Path(sandbox, wire.INITIALIZER))
 
 
-def _opened(source: bytes | Path, state: Initialized | None = None) -> Any:
-    """Unpickle the submitter's data, which may run arbitrary code. A file is deleted."""
+def _opened(source: Source, state: Initialized | None = None) -> Any:
+    """Unpickle the submitter's data, which may run arbitrary code."""
     if isinstance(source, bytes):
         return state.load(io.BytesIO(source)) if state else pickle.loads(source)  # noqa: S301
-    with source.open("rb") as file:
-        source.unlink()
+    with source() as file:
         return state.load(file) if state else pickle.load(file)  # noqa: S301
 
 

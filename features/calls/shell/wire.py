@@ -114,6 +114,13 @@ class LaneAddress(msgspec.Struct, frozen=True):
     error: str = ""
 
 
+class Part(msgspec.Struct, frozen=True, array_like=True):
+    """A stretch of a large call's pickle, named by its content, which other calls may have too."""
+
+    digest: bytes
+    size_bytes: int
+
+
 class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
     """The data of a call's task."""
 
@@ -128,6 +135,9 @@ class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
     """Pickled positional and keyword arguments that replace those in `pickled`."""
     lease: bool = False
     """The task is a lease: its calls arrive over the lane."""
+    parts: tuple[Part, ...] = ()
+    """What a pickle of `size_bytes` consists of. The worker requests only those that it lacks. Without them, as in
+    release 0.2.0, it requests the whole pickle."""
 
 
 class Wanted(msgspec.Struct, frozen=True):
@@ -180,5 +190,5 @@ def channel_name(task_id: str) -> str:
 
 
 def call_path(sandbox: Path, task_id: str) -> Path:
-    """Return the path of a large call's file."""
+    """Return the path of a large call's file: the places of its parts if it has any, or else its pickle."""
     return sandbox / CALLS / Path(task_id).name

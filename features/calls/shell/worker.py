@@ -43,6 +43,7 @@ from .bootstrap import problems
 from .code_cache import CodeCache
 from .output import OutputTail
 from .process import Setup
+from .sharing import Gap, PartCache
 from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
 
 AHEAD_BYTES = 4 << 20
@@ -57,14 +58,16 @@ Ready = Callable[[TaskId, str], None]
 
 
 class _Fetch(msgspec.Struct, eq=False):
-    """The transfer of one file of a call. `asked_bytes` is the end of the range requested so far."""
+    """The transfer of one file of a call. `asked_bytes` is the end of the range requested so far, and
+    `taken_bytes` of that received. Both count from the start of the pickle, also if only a `gap` in it is fetched."""
 
     what: str
-    size_bytes: int
+    end_bytes: int
     file: BinaryIO
     digest: str = ""
     asked_bytes: int = 0
     taken_bytes: int = 0
+    gap: Gap | None = None
 
 
 class CallFiles:
@@ -78,39 +81,84 @@ class CallFiles:
         self.initializer_bytes = 0
         self._fetches: dict[TaskId, _Fetch] = {}
         self._cache = CodeCache()
-        #: The calls whose modules are being fetched for another call on this host.
+        self.parts = PartCache(sandbox)
+        #: The calls whose modules or parts are being fetched for another call on this host.
         self._waiting: dict[TaskId, CallData] = {}
 
     def want(self, task_id: TaskId, call: CallData) -> None:
         """Call `ready` once this call's files are available, which may be immediately."""
-        part = self._sandbox / wire.CALLS / f"{task_id}.part"
         try:
-            target = modules_path(self._sandbox, call)
-            if call.modules and not target.exists():
-                if (archive := self._cache.get(call.modules)) is None:
-                    self._waiting[task_id] = call
-                    self._executor.set_timer(FETCH + task_id, LOOK_AGAIN_S)
-                    return
-                if archive:
-                    _unpack(archive, target)
-            if call.modules and not target.exists():
-                file = (self._sandbox / wire.MODULES / f"{task_id}.zip").open("wb")
-                fetch = _Fetch(wire.MODULES, call.modules_bytes, file, call.modules)
-            elif self.initializer_bytes and not (self._sandbox / wire.INITIALIZER).exists():
-                fetch = _Fetch(wire.INITIALIZER, self.initializer_bytes, part.open("wb"))
-            elif call.size_bytes and not call_path(self._sandbox, task_id).exists():
-                fetch = _Fetch(wire.CALLS, call.size_bytes, part.open("wb"))
-            else:
-                self._ready(task_id, "")
-                return
+            is_ready = (
+                self._want_modules(task_id, call)
+                and self._want_initializer(task_id)
+                and self._want_pickle(task_id, call)
+            )
         except OSError as error:
             self._ready(task_id, f"the call's files cannot be written: {error}")
             return
+        if is_ready:
+            self._ready(task_id, "")
+
+    # Each of these returns whether its file is there. If not, it arranges that `want` is called again.
+
+    def _want_modules(self, task_id: TaskId, call: CallData) -> bool:
+        target = modules_path(self._sandbox, call)
+        if not call.modules or target.exists():
+            return True
+
+        archive = self._cache.get(call.modules)
+        if archive is None:
+            self._wait(task_id, call)
+        elif archive:
+            _unpack(archive, target)
+        else:
+            file = (self._sandbox / wire.MODULES / f"{task_id}.zip").open("wb")
+            self._begin(task_id, _Fetch(wire.MODULES, call.modules_bytes, file, call.modules))
+        return bool(archive)
+
+    def _want_initializer(self, task_id: TaskId) -> bool:
+        if not self.initializer_bytes or (self._sandbox / wire.INITIALIZER).exists():
+            return True
+        self._begin(task_id, _Fetch(wire.INITIALIZER, self.initializer_bytes, self._create_file(task_id)))
+        return False
+
+    def _want_pickle(self, task_id: TaskId, call: CallData) -> bool:
+        if call.parts:
+            return self._want_parts(task_id, call)
+        if not call.size_bytes or call_path(self._sandbox, task_id).exists():
+            return True
+        self._begin(task_id, _Fetch(wire.CALLS, call.size_bytes, self._create_file(task_id)))
+        return False
+
+    def _want_parts(self, task_id: TaskId, call: CallData) -> bool:
+        self.parts.pin(task_id, call.parts)
+        gap = self.parts.first_gap(call.parts)
+        if gap is None:
+            self.parts.write_extents(task_id)
+            return True
+
+        under_way = {part for fetch in self._fetches.values() if fetch.gap for part in fetch.gap.parts}
+        if under_way.isdisjoint(gap.parts):
+            fetch = _Fetch(wire.CALLS, gap.end_bytes, self._create_file(task_id), gap=gap)
+            fetch.asked_bytes = fetch.taken_bytes = gap.begin_bytes
+            self._begin(task_id, fetch)
+        else:
+            self._wait(task_id, call)
+        return False
+
+    def _create_file(self, task_id: TaskId) -> BinaryIO:
+        return (self._sandbox / wire.CALLS / f"{task_id}.part").open("wb")
+
+    def _wait(self, task_id: TaskId, call: CallData) -> None:
+        self._waiting[task_id] = call
+        self._executor.set_timer(FETCH + task_id, LOOK_AGAIN_S)
+
+    def _begin(self, task_id: TaskId, fetch: _Fetch) -> None:
         self._fetches[task_id] = fetch
         self._ask(task_id, fetch)
 
     def _ask(self, task_id: TaskId, fetch: _Fetch) -> None:
-        end = min(fetch.size_bytes, fetch.taken_bytes + AHEAD_BYTES)
+        end = min(fetch.end_bytes, fetch.taken_bytes + AHEAD_BYTES)
         self._executor.message(msgspec.msgpack.encode(Wanted(task_id, fetch.what, fetch.asked_bytes, end)))
         fetch.asked_bytes = end
         self._executor.set_timer(FETCH + task_id, ASK_AGAIN_S)
@@ -125,9 +173,9 @@ class CallFiles:
         try:
             fetch.file.write(piece.data)
             fetch.taken_bytes += len(piece.data)
-            if fetch.taken_bytes == fetch.size_bytes:
+            if fetch.taken_bytes == fetch.end_bytes:
                 self._finish(task_id, fetch)
-            elif fetch.taken_bytes >= fetch.asked_bytes - AHEAD_BYTES // 2 and fetch.asked_bytes < fetch.size_bytes:
+            elif fetch.taken_bytes >= fetch.asked_bytes - AHEAD_BYTES // 2 and fetch.asked_bytes < fetch.end_bytes:
                 self._ask(task_id, fetch)
         except OSError as error:
             self.drop(task_id)
@@ -143,6 +191,8 @@ class CallFiles:
             _unpack(archive, modules_path(self._sandbox, call))
         elif fetch.what == wire.INITIALIZER:
             Path(fetch.file.name).rename(self._sandbox / wire.INITIALIZER)
+        elif fetch.gap is not None:
+            self.parts.add(fetch.gap, Path(fetch.file.name))
         else:
             Path(fetch.file.name).rename(call_path(self._sandbox, task_id))
         self._forget(task_id)
@@ -574,6 +624,7 @@ class CallableExecutor(Executor):
                 self.update(value.task_id, TaskState.RUNNING)
             return
         task_id, result, line, statistics = value
+        self.files.parts.release(task_id)
         self._report_output()
         if self.lane is not None and task_id in self.lane.leases:
             self.lane.leases.pop(task_id).close()
@@ -691,5 +742,6 @@ def main() -> None:
     try:
         run_executor(worker)
     finally:
+        worker.files.parts.clear()
         if worker.lane is not None:
             worker.lane.close()

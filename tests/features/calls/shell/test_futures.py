@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from mesos_actor.features.calls.shell import futures as call_futures
 from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.futures import OPENED_APART_BYTES, CallFuture, Calls
-from mesos_actor.features.calls.shell.wire import VALUE, FileNote, LaneAddress
+from mesos_actor.features.calls.shell.wire import VALUE, FileNote, LaneAddress, Part
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.logs import MemoryLog
@@ -103,6 +103,18 @@ def test_large_calls_wait_for_room_and_one_alone_never_does(idle: Idle, monkeypa
     submitter.join(PATIENCE_S)
 
     assert len(second) == 1
+
+
+def test_a_shared_part_takes_room_once_until_its_last_call_ends() -> None:
+    room = call_futures._Capacity(10)
+    shared, other = ([Part(digest, call_futures.MAX_PENDING_BYTES - 10)] for digest in (b"a", b"b"))
+    assert all(room.take(1, parts, wait=False) for parts in ([], shared, shared))
+
+    for _ in range(2):
+        assert not room.take(1, other, wait=False)
+        room.leave(1, shared)
+
+    assert room.take(1, other, wait=False)
 
 
 def test_a_callback_that_submits_cannot_hold_up_the_end(idle: Idle) -> None:

@@ -6,11 +6,13 @@ import asyncio
 import io
 import multiprocessing
 import os
+import pickle
 import random
 import signal
 import sys
 import threading
 import zipfile
+from collections import deque
 from collections.abc import Sequence
 from pathlib import Path
 from queue import SimpleQueue
@@ -23,7 +25,7 @@ import pytest
 from mesos_actor.actors.actor import Context, Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
 from mesos_actor.features.calls.lane import Request, digest_of
-from mesos_actor.features.calls.shell import code_cache
+from mesos_actor.features.calls.shell import code_cache, sharing
 from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
@@ -223,6 +225,73 @@ def test_a_long_call_is_fetched_piece_by_piece_and_then_run(tmp_path: Path) -> N
 
     assert opened((worker.result().data,)) == (hash(data), None)
     assert list((tmp_path / CALLS).iterdir()) == []
+
+
+def call_with(*values: bytes) -> CallContent:
+    """A call that returns the hash of `values`, each of which is a part."""
+    rest = pickle.dumps((hash, (values,), {}))
+    sections = []
+    for data in values:
+        before, _, rest = rest.partition(data)
+        sections += [deque([before]), deque([data])]
+    return CallContent(sharing.SharedContent([*sections, deque([rest])], needs_credential=False))
+
+
+def fetched_mib(worker: Worker, *values: bytes) -> int:
+    """Run a call with these values, and return how much the worker has asked for."""
+    content = call_with(*values)
+    fetched_bytes = 0
+    asked = questions(worker.give(os.urandom(8).hex(), content))
+    while asked:
+        fetched_bytes += sum(wanted.end_bytes - wanted.begin_bytes for wanted in asked)
+        asked = answer(worker, content, asked)
+
+    assert value(worker.result()) == hash(values)
+    return fetched_bytes >> 20
+
+
+def test_a_worker_fetches_only_the_parts_that_it_lacks(tmp_path: Path) -> None:
+    worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
+    first, second, third = (os.urandom(size_mib << 20) for size_mib in (1, 2, 5))
+
+    assert fetched_mib(worker, first) == 1
+    assert fetched_mib(worker, second, first, third) == 7
+    assert fetched_mib(worker, third, second) == 0
+    assert fetched_mib(worker, first) == 0
+
+    worker.executor.files.parts.clear()
+    assert list((tmp_path / CALLS).iterdir()) == []
+
+
+@pytest.mark.parametrize("bound", ["MAX_SPARE_BYTES", "MAX_SPARE_FILES"])
+def test_only_parts_that_no_call_needs_are_evicted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bound: str) -> None:
+    monkeypatch.setattr(sharing, bound, 0)
+    worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
+    first, second, third = (os.urandom(1 << 20) for _ in range(3))
+
+    assert [fetched_mib(worker, data) for data in (first, second, second, third, second)] == [1, 1, 0, 1, 1]
+    assert not any(third in path.read_bytes() for path in (tmp_path / CALLS).iterdir())
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_slot_waits_for_the_parts_that_another_fetches(tmp_path: Path, is_killed: bool) -> None:
+    worker = Worker(tmp_path, WorkerSettings(PYTHON, 2))
+    data = os.urandom(1 << 20)
+    content = call_with(data)
+    asked = questions(worker.give("t1", content))
+    assert questions(worker.give("t2", content)) == []
+
+    if is_killed:
+        worker.get(KillExecutorTask(TaskId("t1"), 0))
+    else:
+        answer(worker, content, asked)
+        assert value(worker.result()) == hash((data,))
+    worker.driver.on_timer(worker.ctx, "user/fetch/t2")
+    asked = questions(worker.ctx.effects)
+    answer(worker, content, asked)
+
+    assert bool(asked) == is_killed
+    assert value(worker.result()) == hash((data,))
 
 
 def test_the_submitters_modules_are_fetched_once_for_a_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,7 @@
 """The `sandbox` port: reads and lists files in sandboxes, and deletes old sandboxes.
 
 Reads follow only symlinks that stay in the sandbox. A task can hold its files' locks for any time, so each team has
-a thread for its reads.
+a thread for its reads. An empty sandbox that has gone is read from its tombstone, as if it were still there.
 
 Sandboxes go oldest first. That is throttled, because thousands of deletions at once halve the launch rate on ext4.
 """
@@ -18,7 +18,7 @@ import pwd
 import stat
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -42,11 +42,13 @@ from ..protocol.ports import Outlet
 from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender, may_send
 from .disk.space import space_of
+from .empty_sandboxes import find_tombstone
 from .inside import INNER_LINKS, closed_after, open_inside, remove_tree
 from .launcher.process_tree import boot_id
 from .output.files import STREAMS, OutputFiles, Span, open_sandbox
 from .pipeline.paths import directory_name, sandbox_of, sandboxes_of
 from .pipeline.threads import Threads
+from .sandbox_ages import SandboxAges
 
 MAX_SCANNED = 1_000_000
 """A directory with more entries cannot be listed."""
@@ -59,9 +61,7 @@ def list_files(sandbox: str, request: ListFiles) -> FileList:
             entries, last = list_directory(sandbox, request.path, MAX_FEW, bytes.fromhex(request.after))
             return FileList(request.operation_id, entries, next=last.hex())
         except NotADirectoryError:
-            with _opened(sandbox, request.path, os.O_PATH) as file:
-                entry = _entry(request.path.rpartition("/")[2].encode(), os.fstat(file))
-            return FileList(request.operation_id, (entry,), is_directory=False)
+            return FileList(request.operation_id, (_describe_file(sandbox, request.path),), is_directory=False)
     except OSError as error:
         problem = "it leads out of the sandbox" if error.errno == errno.EXDEV else error.strerror
     except ValueError:
@@ -72,6 +72,48 @@ def list_files(sandbox: str, request: ListFiles) -> FileList:
 def list_directory(sandbox: str, path: str, limit: int, after: bytes = b"") -> tuple[tuple[DirectoryEntry, ...], bytes]:
     """Return the first `limit` entries whose names sort behind `after`, and the `after` of the next page, or b"".
     Raises OSError, ValueError."""
+    name = os.path.normpath(path)
+    try:
+        return _list_page(sandbox, path, limit, after)
+    except FileNotFoundError:
+        former = _former_files(sandbox)
+        if former is not None and name == ".":
+            return tuple(entry for entry in former.values() if entry.name.encode() > after), b""
+        if former is not None and name in former:
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR)) from None
+        raise
+
+
+def _describe_file(sandbox: str, path: str) -> DirectoryEntry:
+    try:
+        with _opened(sandbox, path, os.O_PATH) as file:
+            return _entry(path.rpartition("/")[2].encode(), os.fstat(file))
+    except FileNotFoundError:
+        entry = _former_file(sandbox, path)
+        if entry is None:
+            raise
+        return entry
+
+
+def _former_files(sandbox: str) -> dict[str, DirectoryEntry] | None:
+    """Return the files of a sandbox that was removed because it was empty, by name; None for any other sandbox."""
+    tombstone = find_tombstone(sandbox)
+    if tombstone is None:
+        return None
+    owner = _name(pwd.getpwuid, tombstone.user_id), _name(grp.getgrgid, tombstone.group_id)
+    modes = tombstone.modes()
+    return {name: DirectoryEntry(name, mode, 1, 0, tombstone.changed_s, *owner) for name, mode in modes.items()}
+
+
+def _former_file(sandbox: str, path: str) -> DirectoryEntry | None:
+    return (_former_files(sandbox) or {}).get(os.path.normpath(path))
+
+
+def _is_readable(sandbox: str) -> bool:
+    return os.path.lexists(sandbox) or find_tombstone(sandbox) is not None
+
+
+def _list_page(sandbox: str, path: str, limit: int, after: bytes) -> tuple[tuple[DirectoryEntry, ...], bytes]:
     found = []
     with _opened(sandbox, path or ".", os.O_RDONLY | os.O_DIRECTORY) as directory, os.scandir(directory) as scan:
         names = (os.fsencode(entry.name) for entry in islice(scan, MAX_SCANNED))
@@ -109,38 +151,17 @@ MAX_DELETIONS = 10_000
 """Maximum sandboxes deleted per CollectGarbage; the next request continues."""
 
 
+def _is_urgent(message: CollectGarbage) -> bool:
+    """Whether the disk is full, and the collection is to end as soon as it is not."""
+    return bool(message.until_free_bytes or message.missing_inodes)
+
+
 def _names_of(ids: Iterable[str]) -> set[str]:
     names = set()
     for identifier in ids:
         with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
             names.add(directory_name("id", identifier))
     return names
-
-
-def _folders(path: Path) -> list[Path]:
-    try:
-        with os.scandir(path) as entries:
-            return [Path(entry.path) for entry in entries if entry.is_dir(follow_symlinks=False)]
-    except OSError:
-        return []  # gone, or never there
-
-
-def _remove_if_empty(framework: Path, newest_s: float) -> None:
-    with contextlib.suppress(OSError):  # in use again
-        if framework.stat().st_mtime < newest_s:
-            framework.rmdir()
-
-
-def _last_change_s(sandbox: Path) -> float:
-    """The sandbox's last modification time, based on its top level only."""
-    newest = 0.0
-    for path in (sandbox, sandbox / "stdout", sandbox / "stderr"):
-        try:
-            found = path.lstat()
-        except OSError:
-            continue
-        newest = max(newest, min(found.st_mtime, found.st_ctime))  # a task can set the first to the future
-    return newest
 
 
 MAX_READ_BYTES = 256 << 10
@@ -179,22 +200,28 @@ def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) ->
     if path.startswith("/") or ".." in path.split("/"):
         raise ReadError(f"path: {path!r} must be relative to the sandbox, without '..'")
     try:
-        if path in STREAMS and (span := _of_stream(sandbox, path, offset_bytes, length_bytes)) is not None:
-            return span.begin_bytes, span.size_bytes, span.data
-        with _opened(sandbox, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY) as descriptor:
-            found = os.fstat(descriptor)
-            if not stat.S_ISREG(found.st_mode):
-                raise ReadError(f"path: {path!r} is not a regular file")
-            begin = max(0, found.st_size + offset_bytes) if offset_bytes < 0 else offset_bytes
-            if begin < found.st_size:
-                return begin, found.st_size, os.pread(descriptor, min(length_bytes, MAX_READ_BYTES), begin)
-        if begin > found.st_size and path in STREAMS and (span := _of_stream(sandbox, path, begin, length_bytes)):
-            return span.begin_bytes, span.size_bytes, span.data  # just rotated, not truncated by the task
-        return begin, found.st_size, b""
+        return _read_file(sandbox, path, offset_bytes, length_bytes)
     except OSError as error:
+        if error.errno == errno.ENOENT and _former_file(sandbox, path):
+            return max(0, offset_bytes), 0, b""
         if error.errno == errno.EXDEV:
             raise ReadError(f"path: {path!r} leads out of the sandbox") from None
         raise ReadError(f"path: cannot read {path!r}: {error.strerror}") from None
+
+
+def _read_file(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> tuple[int, int, bytes]:
+    if path in STREAMS and (span := _of_stream(sandbox, path, offset_bytes, length_bytes)) is not None:
+        return span.begin_bytes, span.size_bytes, span.data
+    with _opened(sandbox, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY) as descriptor:
+        found = os.fstat(descriptor)
+        if not stat.S_ISREG(found.st_mode):
+            raise ReadError(f"path: {path!r} is not a regular file")
+        begin = max(0, found.st_size + offset_bytes) if offset_bytes < 0 else offset_bytes
+        if begin < found.st_size:
+            return begin, found.st_size, os.pread(descriptor, min(length_bytes, MAX_READ_BYTES), begin)
+    if begin > found.st_size and path in STREAMS and (span := _of_stream(sandbox, path, begin, length_bytes)):
+        return span.begin_bytes, span.size_bytes, span.data  # just rotated, not truncated by the task
+    return begin, found.st_size, b""
 
 
 def _of_stream(sandbox: str, name: str, offset_bytes: int, length_bytes: int) -> Span | None:
@@ -205,9 +232,12 @@ def _of_stream(sandbox: str, name: str, offset_bytes: int, length_bytes: int) ->
 
 
 def free_permille_of(path: Path) -> int:
-    """The share of the file system that is free for us, in thousandths."""
-    space = os.statvfs(path)
-    return 1_000 * space.f_bavail // max(1, space.f_blocks)
+    """The share of the file system's bytes or inodes that is free for us, whichever is less, in thousandths."""
+    space = space_of(path)
+    free_permille = 1_000 * space.free_bytes // max(1, space.size_bytes)
+    if not space.inodes:  # btrfs has no fixed number
+        return free_permille
+    return min(free_permille, 1_000 * space.free_inodes // space.inodes)
 
 
 class FileSandbox:
@@ -225,6 +255,7 @@ class FileSandbox:
         self._drop_caches = drop_caches
         self._work_dir = work_dir.absolute()
         self._is_live = is_live
+        self._ages = SandboxAges(sandboxes_of(self._work_dir))
         self._pause_s = 1 / deletions_per_s
         self._free_permille = free_permille
         #: Requesters waiting for the running collection. New requests join it.
@@ -269,7 +300,7 @@ class FileSandbox:
             sandbox = sandbox_of(self._work_dir, message.framework_id, message.container_id)
             begin, size, data = read_piece(sandbox, message.path, message.offset_bytes, message.length_bytes)
         except (InvalidInput, ReadError) as error:
-            text = str(error) if not sandbox or os.path.lexists(sandbox) else REMOVED
+            text = str(error) if not sandbox or _is_readable(sandbox) else REMOVED
             return FileData(message.operation_id, message.offset_bytes, 0, error=text)
         return FileData(message.operation_id, begin, size, data, boot_id=_BOOT_ID)
 
@@ -279,7 +310,7 @@ class FileSandbox:
                 sandbox = sandbox_of(self._work_dir, message.framework_id, message.container_id)
             except InvalidInput as error:
                 return FileList(message.operation_id, error=str(error))
-            is_there = os.path.lexists(sandbox)
+            is_there = _is_readable(sandbox)
             return list_files(sandbox, message) if is_there else FileList(message.operation_id, error=REMOVED)
 
         def reply(answer: FileList) -> None:
@@ -302,38 +333,58 @@ class FileSandbox:
     def _collect(self, message: CollectGarbage) -> tuple[GarbageCollected, list[str]]:
         """Remove the sandboxes that `message` asks for. Returns the answer, and the paths that could not be removed.
         Runs on a thread. After `close`, a removal ends with its current file."""
-        if message.until_free_bytes:
+        if _is_urgent(message):
             self._drop_caches()
         newest_s = time.time() - allowed_age_ms(max(0, message.max_age_ms), self._free()) / 1000
-        ended = sorted(self._ended(_names_of(message.keep), newest_s))
-        due = [path for changed_s, path in ended[:MAX_DELETIONS] if changed_s < newest_s]
+        keep = _names_of(message.keep)
+
+        def is_kept(name: str) -> bool:
+            return name in keep or self._is_live(ContainerId(name)) or self._stop.is_set()
+
+        has_scanned = self._ages.refresh(newest_s, is_kept)
+        removed, failed = self._remove_due(message, newest_s, is_kept)
+        if _is_urgent(message) and not (removed or has_scanned):
+            # The agent kills a task if nothing can be removed, so that answer must not rest on an earlier scan.
+            self._ages.scan(newest_s, is_kept)
+            removed, failed = self._remove_due(message, newest_s, is_kept)
+
+        self._ages.count -= len(removed)
+        return GarbageCollected(tuple(removed), self._free(), len(failed), self._ages.count), failed
+
+    def _remove_due(
+        self, message: CollectGarbage, newest_s: float, is_kept: Callable[[str], bool]
+    ) -> tuple[list[ContainerId], list[str]]:
+        """Return the sandboxes that were removed, and the paths that could not be."""
+        due = self._ages.count_due(newest_s, MAX_DELETIONS)
         removed: list[ContainerId] = []
         failed: list[str] = []
         try:
-            for path in due:
+            wanted_inodes = 0
+            if message.missing_inodes:
+                wanted_inodes = space_of(self._work_dir).free_inodes + message.missing_inodes
+
+            for _ in range(due):
                 if self._stop.is_set():
                     break
-                if self._is_live(ContainerId(path.name)):
+                path = self._ages.take_oldest(newest_s)
+                if path is None or is_kept(path.name):
                     continue
+
                 if remove_tree(path, self._stop.is_set):
                     removed.append(ContainerId(path.name))
                 else:
                     failed.append(str(path))
-                if message.until_free_bytes and space_of(self._work_dir).free_bytes >= message.until_free_bytes:
+
+                if _is_urgent(message) and self._has_free(message.until_free_bytes, wanted_inodes):
                     break
-                self._stop.wait(min(self._pause_s, MAX_PAUSES_S / len(due)))
+                self._stop.wait(min(self._pause_s, MAX_PAUSES_S / due))
         except OSError as error:
             failed.append(f"{error.filename}: {error.strerror}")
-        return GarbageCollected(tuple(removed), self._free(), len(failed), len(ended) - len(removed)), failed
+        return removed, failed
 
-    def _ended(self, keep: set[str], newest_s: float) -> Iterator[tuple[float, Path]]:
-        """Yield each ended container's sandbox with its last change. Removes empty directories up to `newest_s`."""
-        for framework in _folders(sandboxes_of(self._work_dir)):
-            if not (sandboxes := _folders(framework)):
-                _remove_if_empty(framework, newest_s)
-            for sandbox in sandboxes:
-                if not (sandbox.name in keep or self._is_live(ContainerId(sandbox.name)) or self._stop.is_set()):
-                    yield _last_change_s(sandbox), sandbox
+    def _has_free(self, wanted_bytes: int, wanted_inodes: int) -> bool:
+        space = space_of(self._work_dir)
+        return space.free_bytes >= wanted_bytes and space.free_inodes >= wanted_inodes
 
     def _collected(self, answer: GarbageCollected, failed: list[str]) -> None:
         askers, self._askers = self._askers, []

@@ -82,7 +82,8 @@ class DiskPressure:
             self._ending = ContainerId("")
             self._collecting = True
             wanted_bytes = self.space.free_bytes + self.space.missing_bytes
-            ctx.send_at_once(SANDBOX, CollectGarbage(0, self._workload.sandboxes_in_use(), wanted_bytes))
+            in_use = self._workload.sandboxes_in_use()
+            ctx.send_at_once(SANDBOX, CollectGarbage(0, in_use, wanted_bytes, self.space.missing_inodes))
         elif ctx.now_us >= self._not_before_us and self._workload.containers:
             self._measuring = True
             sandboxes = tuple((entry.framework_id, name) for name, entry in self._workload.containers.items())

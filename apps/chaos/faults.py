@@ -126,7 +126,7 @@ def _not_copied(directory: str, names: list[str]) -> list[str]:
     return [name for name in names if name == "sandboxes" or Path(directory, name).is_socket()]
 
 
-NOT_KEPT = ("sandboxes", "launcher", "images", "history")
+NOT_KEPT = ("sandboxes", "empty-sandboxes", "launcher", "images", "history")
 """Subdirectories of a work directory that belong to tasks or to a process that was not killed."""
 MADE_ANEW = ("lock", "-shm", ".tmp", ".new")
 """Suffixes of files that a process always writes before it reads them."""

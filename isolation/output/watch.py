@@ -2,7 +2,8 @@
 
 `BoundedOutput` wraps any containerizer and learns about containers from the agent's requests. A check costs two system
 calls per container. The first runs one second after launch; the next when half a file could have filled at the observed
-rate, within ten seconds. Rotation (files.py) runs on separate threads.
+rate, within ten seconds. Rotation (files.py) runs on separate threads. If the last check finds no output, the
+sandbox is removed unless it has other files (empty_sandboxes.py).
 
 No checks run while the agent is down, although containers keep running; they resume immediately on restart. Between
 checks, output is limited only by the disk.
@@ -31,6 +32,7 @@ from ...protocol.resources.bundle import Resources
 from ...protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
 from ..containerizer import Containerizer
 from ..disk.usage import LoopSchedule, Schedule
+from ..empty_sandboxes import remove_if_empty
 from ..pipeline.paths import sandbox_of
 from .files import STREAMS, CannotCut, OutputFiles, open_sandbox
 
@@ -42,6 +44,10 @@ LAST_LOOK_S = 10.0
 """Delay between a container's exit and its final rotation, so that readers can catch up."""
 LOOKING_SHARE = 20
 """Checks use at most a twentieth of the time, however many containers there are."""
+SWEEP_S = 3.0
+"""Empty sandboxes are gathered for this long and removed together, which costs less than each by itself."""
+MAX_SILENT = 100_000
+"""Limit on sandboxes that wait for that. Further ones go by their age."""
 THREADS = 2
 NOTHING: tuple[int, ...] = (0,) * len(STREAMS)
 
@@ -51,6 +57,8 @@ class _Watched(msgspec.Struct, eq=False):
 
     asked: tuple[FrameworkId, OutputLimit, Resources]
     looked_s: float
+    stands_alone: bool
+    """Whether it is known to be in no group, whose other members may need its sandbox."""
     sandbox: str = ""
     limit: OutputLimit | None = None
     ended_s: float | None = None
@@ -79,6 +87,9 @@ class OutputWatch:
         self._ties = count()
         self._timer: TimerHandle | None = None
         self._not_before_s = 0.0
+        #: The sandboxes of ended containers without output. The first ones may be in a sweep.
+        self._silent: list[str] = []
+        self._can_rotate = True
         self._closed = False
 
     def start(self, outlet: Outlet) -> None:
@@ -98,7 +109,8 @@ class OutputWatch:
         if not self._closed and container.container_id not in self._watched:
             now_s = self._schedule.now_s()
             asked = (container.framework_id, output, container.resources)
-            self._watched[container.container_id] = _Watched(asked, now_s)
+            stands_alone = isinstance(container, LaunchContainer) and not container.group_container
+            self._watched[container.container_id] = _Watched(asked, now_s, stands_alone)
             self._look_at(container.container_id, now_s + delay_s)
 
     def _limit_of(self, watched: _Watched) -> OutputLimit:
@@ -141,6 +153,8 @@ class OutputWatch:
         for container_id, watched, sizes in looks:
             if watched.ended_s is not None and max(sizes) <= LEAST_FILE_BYTES:
                 del self._watched[container_id]
+                if sizes == NOTHING and watched.stands_alone and watched.sandbox:
+                    self._sweep_soon(watched.sandbox)
                 continue
             file_bytes = self._limit_of(watched).file_bytes
             grown = max(now - before for now, before in zip(sizes, watched.sizes, strict=True))
@@ -148,7 +162,7 @@ class OutputWatch:
             watched.pace = max(grown / max(0.001, now_s - watched.looked_s), watched.pace / 2)
             watched.sizes = sizes
             watched.looked_s = now_s
-            full = max(sizes) > file_bytes
+            full = self._can_rotate and max(sizes) > file_bytes
             if full and (watched.ended_s is None or now_s >= watched.ended_s + LAST_LOOK_S):
                 self._rotate(container_id, watched)
             elif watched.ended_s is None:
@@ -158,12 +172,33 @@ class OutputWatch:
             else:
                 del self._watched[container_id]
 
+    def _sweep_soon(self, sandbox: str) -> None:
+        if not self._silent:
+            self._schedule.call_later(SWEEP_S, self._sweep)
+        if len(self._silent) < MAX_SILENT:
+            self._silent.append(sandbox)
+
+    def _sweep(self) -> None:
+        """Remove those of the silent containers' sandboxes that are empty. Sweeps do not overlap."""
+        sandboxes = self._silent.copy()
+
+        def then(failed: list[str]) -> None:
+            if failed:
+                self._outlet.log("sandbox_not_removed", level="warning", path=failed[0], count=len(failed))
+            del self._silent[: len(sandboxes)]
+            if self._silent:
+                self._schedule.call_later(SWEEP_S, self._sweep)
+
+        if not self._closed:
+            self._schedule.on_thread(lambda: _remove_empty(sandboxes), then)
+
     def _rotate(self, container_id: ContainerId, watched: _Watched) -> None:
         limit = self._limit_of(watched)
 
         def then(problem: str | CannotCut) -> None:
             if isinstance(problem, CannotCut):
                 self._give_up(problem)
+                del self._watched[container_id]
                 return
             if problem:
                 self._outlet.log("output_not_rotated", level="warning", container=container_id, why=problem)
@@ -179,9 +214,9 @@ class OutputWatch:
 
     def _give_up(self, error: CannotCut) -> None:
         """Disable rotation for all containers, since their sandboxes share one file system."""
-        if not self._closed:
+        if self._can_rotate:
             self._outlet.log("output_not_bounded", level="warning", text=str(error))
-        self._closed = True
+        self._can_rotate = False
 
 
 def _pause_s(room_bytes: int, pace: float) -> float:
@@ -211,6 +246,19 @@ def _looked_at(work_dir: Path, due: list[tuple[ContainerId, _Watched]]) -> tuple
                 sizes.append(0)  # not there yet, or not any more
         found.append((container_id, watched, tuple(sizes)))
     return time.thread_time() - began_s, found
+
+
+def _remove_empty(sandboxes: list[str]) -> list[str]:
+    """Returns the errors. Those sandboxes go by their age."""
+    failed = []
+    for sandbox in sandboxes:
+        try:
+            remove_if_empty(sandbox)
+        except FileNotFoundError:
+            continue  # never made, or collected already
+        except OSError as error:
+            failed.append(f"{sandbox}: {error.strerror}")
+    return failed
 
 
 def _rotated(path: str, limit: OutputLimit) -> str | CannotCut:

@@ -356,6 +356,8 @@ class CollectGarbage(Message, frozen=True):
     keep: tuple[ContainerId, ...] = ()
     until_free_bytes: int = 0
     """If not 0, stop when this much is free, leaving the newest sandboxes."""
+    missing_inodes: int = 0
+    """If not 0, stop only when this many more inodes are free as well."""
 
 
 class GarbageCollected(Message, frozen=True):

@@ -16,15 +16,24 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor.isolation import empty_sandboxes, sandbox_ages
+from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.isolation.inside import remove_tree
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
-from mesos_actor.isolation.sandbox import MAX_READ_BYTES, FileSandbox
+from mesos_actor.isolation.sandbox import MAX_READ_BYTES, FileSandbox, free_permille_of
 from mesos_actor.isolation.sandbox_browser import inspect_path
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import REMOVED, CollectGarbage, FileData, GarbageCollected, ReadFile
+from mesos_actor.protocol.messages.containers import (
+    REMOVED,
+    CollectGarbage,
+    FileData,
+    GarbageCollected,
+    ListFiles,
+    ReadFile,
+)
 from mesos_actor.protocol.messages.http import InspectPath
 from mesos_actor.protocol.sandbox_age import allowed_age_ms
 from tests.patience import PATIENCE_S
@@ -96,14 +105,17 @@ class Files:
     def collect(self, max_age_ms: int, *keep: ContainerId) -> set[str]:
         return self.carry_out(CollectGarbage(max_age_ms, tuple(keep)))
 
-    def carry_out(self, order: CollectGarbage) -> set[str]:
+    def ask(self, order: Message) -> Message:
         async def until_told() -> Message:
             self.port.on_message(Address("/agent"), "", Principal("local"), order)
             while not self.answers:
                 await asyncio.sleep(0.001)
             return self.answers.pop()
 
-        answer = self.loop.run_until_complete(asyncio.wait_for(until_told(), PATIENCE_S))
+        return self.loop.run_until_complete(asyncio.wait_for(until_told(), PATIENCE_S))
+
+    def carry_out(self, order: CollectGarbage) -> set[str]:
+        answer = self.ask(order)
         assert isinstance(answer, GarbageCollected)
         assert answer.free_fraction_permille == self.free_permille
         return set(answer.removed)
@@ -258,6 +270,103 @@ def test_full_disk_makes_every_ended_sandbox_go(files: Files) -> None:
     files.free_permille = 100
 
     assert files.collect(3_600_000) == {A}
+
+
+@pytest.mark.parametrize("streams", [("stdout", "stderr"), ("stderr",), ()])
+def test_no_reader_can_tell_that_an_empty_sandbox_has_gone(files: Files, streams: tuple[str, ...]) -> None:
+    sandbox = Path(sandbox_of(files.work_dir, FRAMEWORK, A))
+    sandbox.mkdir(parents=True)
+    for name in streams:
+        (sandbox / name).touch()
+        os.utime(sandbox / name, (1_000, 1_000))
+
+    def read_all() -> Iterator[Message]:
+        for path in ("", ".", "stdout", "./stderr", "other"):
+            yield files.ask(ListFiles(OperationId("l"), FRAMEWORK, A, path))
+            yield inspect_path(files.work_dir, InspectPath(1, FRAMEWORK, A, path, 0, 100))
+        for path in ("stdout", "./stderr", "other"):
+            yield from (files.read(path, offset) for offset in (-5, 0, 5))
+
+    before = list(read_all())
+    empty_sandboxes.remove_if_empty(str(sandbox))
+
+    assert not sandbox.exists()
+    assert list(read_all()) == before
+    assert files.read("stdout", container=B).error == REMOVED
+
+
+def test_the_oldest_tombstones_make_room(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(empty_sandboxes, "BUCKETS", 1)
+    monkeypatch.setattr(empty_sandboxes, "MAX_BUCKET_BYTES", 64)
+    for name in "abcde":
+        sandbox = files.make(ContainerId(name))
+        (sandbox / "stdout").write_text("")
+        empty_sandboxes.remove_if_empty(str(sandbox))
+
+    assert [files.read("stdout", container=name).error for name in "abcde"] == [REMOVED, REMOVED, "", "", ""]
+
+
+@pytest.mark.parametrize(
+    ("space", "permille"), [(Space(100, 90, 100, 20), 200), (Space(100, 30, 100, 90), 300), (Space(100, 90, 0, 0), 900)]
+)
+def test_the_scarcer_of_bytes_and_inodes_counts(monkeypatch: pytest.MonkeyPatch, space: Space, permille: int) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.sandbox.space_of", lambda _: space)
+
+    assert free_permille_of(Path()) == permille
+
+
+@pytest.mark.parametrize("order", [CollectGarbage(0, (), 106), CollectGarbage(0, (), 100, missing_inodes=6)])
+def test_one_collection_frees_what_is_missing(
+    files: Files, monkeypatch: pytest.MonkeyPatch, order: CollectGarbage
+) -> None:
+    sandboxes = [files.make(ContainerId(str(age_s)), age_s) for age_s in (10, 20, 30, 40, 50)]
+
+    def space_of(_: Path) -> Space:
+        free = 110 - 2 * sum(sandbox.exists() for sandbox in sandboxes)
+        return Space(1_000, free, 1_000, free)
+
+    monkeypatch.setattr("mesos_actor.isolation.sandbox.space_of", space_of)
+
+    assert files.carry_out(order) == {"50", "40", "30"}
+
+
+@pytest.fixture
+def crowded(files: Files, monkeypatch: pytest.MonkeyPatch) -> Files:
+    """More sandboxes than a scan remembers, named by their ages of 1 to 20 hours."""
+    monkeypatch.setattr(sandbox_ages, "SCANNED_PER_COLLECTION", 1)
+    monkeypatch.setattr(sandbox_ages, "MAX_REMEMBERED", 4)
+    for hours in range(1, 21):
+        files.make(ContainerId(str(hours)), hours * 3_600)
+    assert not files.collect(10**9)
+    return files
+
+
+def test_sandboxes_that_are_not_due_are_seldom_examined(crowded: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+    examined = []
+
+    def last_change_s(sandbox: str) -> float:
+        examined.append(sandbox)
+        return time.time()
+
+    monkeypatch.setattr(sandbox_ages, "_last_change_s", last_change_s)
+    for _ in range(20):
+        assert crowded.ask(CollectGarbage(10**9)) == GarbageCollected((), 1_000, pending=20)
+
+    assert len(examined) == 20
+
+
+def test_what_falls_due_between_scans_goes_unless_it_is_used_again(crowded: Files) -> None:
+    os.utime(sandbox_of(crowded.work_dir, FRAMEWORK, ContainerId("20")))
+    crowded.live.add(ContainerId("19"))
+
+    assert [crowded.collect(14 * 3_600_000 + 1_800_000) for _ in range(3)] == [{"18", "17"}, {"16", "15"}, set()]
+
+
+def test_a_full_disk_does_not_rely_on_an_earlier_scan(crowded: Files) -> None:
+    for hours in range(17, 21):
+        shutil.rmtree(sandbox_of(crowded.work_dir, FRAMEWORK, ContainerId(str(hours))))
+
+    assert crowded.carry_out(CollectGarbage(0, (), until_free_bytes=1)) == {"16"}
 
 
 def test_links_are_removed_not_followed(files: Files, tmp_path: Path) -> None:

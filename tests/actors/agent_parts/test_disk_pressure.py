@@ -133,3 +133,9 @@ def test_nobody_is_ended_in_vain() -> None:
     assert biggest_writer(sizes, {}, "space", 1_000 * MIB) is None
     assert biggest_writer(sizes, {}, "space", 990 * MIB) == sizes[0]
     assert biggest_writer((), {}, "space", 0) is None
+
+
+def test_all_missing_inodes_are_asked_for_at_once(bench: Bench) -> None:
+    messages = bench.port(DiskSpace(GIB, 0, "inodes", 1_000, "full"))
+
+    assert only(CollectGarbage, messages).missing_inodes == 1_000

@@ -136,7 +136,32 @@ def test_short_tasks_are_looked_at_once_and_together(bench: Bench) -> None:
         bench.tell(ForgetContainer(ContainerId(f"c{number}")))
     bench.schedule.advance(100)
 
-    assert len(bench.schedule.started_s) == 1
+    assert len(bench.schedule.started_s) == 2  # one look, and one sweep
+    assert not any(Path(bench.path()).parent.iterdir())
+
+
+def test_only_empty_sandboxes_that_nobody_needs_go_at_once(bench: Bench) -> None:
+    member = ContainerId("member")
+    bench.tell(LaunchContainer(member, F, Command(("x",)), Resources(), group_container=member))
+    kept = {"member", "running", "printed", "file", "link", "late"}
+    for name in (*kept, "silent"):
+        bench.launch(name)
+        bench.write(0, name)
+        if name != "running":
+            bench.tell(ForgetContainer(ContainerId(name)))
+    bench.write(1, "printed", "stderr")
+    bench.write(0, "file", "done")
+    Path(bench.path("link"), "stderr").symlink_to("stdout")
+
+    bench.schedule.advance(2)
+    bench.write(1, "late")
+    bench.schedule.advance(output_watch.SWEEP_S)
+    assert {path.name for path in Path(bench.path()).parent.iterdir()} == kept
+
+    bench.tell(ForgetContainer(ContainerId("running")))
+    bench.schedule.advance(20)
+    assert not Path(bench.path("running")).exists()
+    assert not bench.inner.logged
 
 
 def test_a_task_may_ask_for_another_bound(bench: Bench) -> None:

@@ -15,8 +15,8 @@ import errno
 import heapq
 import os
 import time
-from collections.abc import Callable
-from itertools import count
+from collections.abc import Callable, Iterable
+from itertools import count, takewhile
 from pathlib import Path
 
 import msgspec
@@ -46,8 +46,12 @@ LOOKING_SHARE = 20
 """Checks use at most a twentieth of the time, however many containers there are."""
 SWEEP_S = 3.0
 """Empty sandboxes are gathered for this long and removed together, which costs less than each by itself."""
+BURST = 200
+MAX_POSTPONED = 10_000
+"""While more than BURST come in each interval, the sweep waits for this many. For some seconds after a deletion, ext4
+is slow to create files (see `make_sandboxes`), and constant sweeps made short tasks cost a fifth more."""
 MAX_SILENT = 100_000
-"""Limit on sandboxes that wait for that. Further ones go by their age."""
+"""Limit on sandboxes that wait for a sweep. Further ones go by their age."""
 THREADS = 2
 NOTHING: tuple[int, ...] = (0,) * len(STREAMS)
 
@@ -178,14 +182,19 @@ class OutputWatch:
         if len(self._silent) < MAX_SILENT:
             self._silent.append(sandbox)
 
-    def _sweep(self) -> None:
+    def _sweep(self, postponed: int = 0) -> None:
         """Remove those of the silent containers' sandboxes that are empty. Sweeps do not overlap."""
-        sandboxes = self._silent.copy()
+        waiting = len(self._silent)
+        if postponed + BURST < waiting < MAX_POSTPONED:
+            self._schedule.call_later(SWEEP_S, lambda: self._sweep(waiting))
+            return
+
+        sandboxes = takewhile(lambda _: not self._closed, self._silent.copy())
 
         def then(failed: list[str]) -> None:
             if failed:
                 self._outlet.log("sandbox_not_removed", level="warning", path=failed[0], count=len(failed))
-            del self._silent[: len(sandboxes)]
+            del self._silent[:waiting]
             if self._silent:
                 self._schedule.call_later(SWEEP_S, self._sweep)
 
@@ -248,7 +257,7 @@ def _looked_at(work_dir: Path, due: list[tuple[ContainerId, _Watched]]) -> tuple
     return time.thread_time() - began_s, found
 
 
-def _remove_empty(sandboxes: list[str]) -> list[str]:
+def _remove_empty(sandboxes: Iterable[str]) -> list[str]:
     """Returns the errors. Those sandboxes go by their age."""
     failed = []
     for sandbox in sandboxes:

@@ -140,6 +140,22 @@ def test_short_tasks_are_looked_at_once_and_together(bench: Bench) -> None:
     assert not any(Path(bench.path()).parent.iterdir())
 
 
+def test_a_burst_postpones_the_sweep_within_a_bound(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(output_watch, "BURST", 1)
+    monkeypatch.setattr(output_watch, "MAX_POSTPONED", 15)
+    job = Path(bench.path()).parent
+    counts = []
+    for number in range(40):
+        bench.launch(f"c{number}")
+        bench.tell(ForgetContainer(ContainerId(f"c{number}")))
+        bench.schedule.advance(1)
+        counts.append(len(list(job.iterdir())))
+    bench.schedule.advance(3 * output_watch.SWEEP_S)
+
+    assert 15 <= max(counts) <= 20
+    assert not any(job.iterdir())
+
+
 def test_only_empty_sandboxes_that_nobody_needs_go_at_once(bench: Bench) -> None:
     member = ContainerId("member")
     bench.tell(LaunchContainer(member, F, Command(("x",)), Resources(), group_container=member))

@@ -71,6 +71,7 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "empty_sandboxes._locate": "the names are only hashed, and the file is named by a number",
     "disk/homes.provide": "a `directory_name`, in a directory that only the agent can write",
     "output/files.is_empty": "our own names, directly in the sandbox; no link is followed, and nothing is opened",
     "launcher/output_files.redirect": "only the text of a notice",
@@ -131,6 +132,7 @@ JOINS = {
     "inside.real_path": "only to look where it leads",
     "inside.make_inside": "for open_inside",
     "pipeline/paths.sandbox_of": "through directory_name",
+    "sandbox._remove_due": "nothing: it divides seconds",
     "confinement/isolator._own": "through directory_name",
     "launcher/spawn.spawn": "stdout and stderr in the sandbox, opened without following a link",
     "launcher/spawn.resolve": "looking for a program in PATH, as the task's user, in its own root",

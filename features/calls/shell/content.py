@@ -89,9 +89,15 @@ class CallContent:
         return CallContent(self._call, self._modules, self.modules_name, self.function_name, arguments, self.shared)
 
     def lease(self) -> CallContent:
-        """Return the content of a lease for calls with the same modules."""
-        data = CallData(modules=self.modules_name, modules_bytes=self._modules.size_bytes, lease=True)
-        return CallContent(Content(), self._modules, self.modules_name, shared=msgspec.msgpack.encode(data))
+        """Return the content of a lease for calls with the same modules and, if they are large, the same parts."""
+        call = self._call if self.parts else Content()
+        data = CallData(modules=self.modules_name, modules_bytes=self._modules.size_bytes, lease=True, parts=call.parts)
+        return CallContent(call, self._modules, self.modules_name, shared=msgspec.msgpack.encode(data))
+
+    def runs_on(self, lease: CallContent) -> bool:
+        """Whether a lease with that content has the files that this call needs."""
+        has_pickle = self.inline or (bool(self.parts) and self.parts == lease.parts)
+        return has_pickle and self.modules_name == lease.modules_name
 
     def _encoded(self, arguments: bytes = b"") -> bytes:
         call = self._call

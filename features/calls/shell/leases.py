@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
+from itertools import islice
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -112,8 +113,17 @@ class Leases:
         return len(self.live) - len(self._abandoned)
 
     def can_serve(self, worker: Worker, call: Call) -> bool:
-        """Whether a lease on this worker could run the call."""
-        return call.content.inline and worker.failed_leases < MAX_FAILED_LEASES and self._links.is_up(worker)
+        """Whether a lease on this worker should run `call`, the first that waits."""
+        if worker.failed_leases >= MAX_FAILED_LEASES or not self._links.is_up(worker):
+            return False
+        if call.content.inline:
+            return True
+        if not (call.content.parts and worker.address and worker.address.keeps_parts):
+            return False
+
+        # A lease has one large pickle, so it pays only if more calls have the same, as in a `map`.
+        following = next(islice(self._scheduler.waiting.values(), 1, None), None)
+        return following is not None and following.content.parts == call.content.parts
 
     def open(self, worker: Worker, call: Call) -> Lease:
         """Record and return a new lease for calls with the modules of `call`."""
@@ -180,7 +190,7 @@ class Leases:
         while waiting and added < most:
             call = next(iter(waiting.values()))
             content = call.content
-            if not content.inline or content.modules_name != lease.content.modules_name:
+            if not content.runs_on(lease.content):
                 lease.closed = True  # the call needs another task, and perhaps this lease's resources for it
                 break
             expected_us = self._estimates_us.get(content.function_name, WINDOW_US)

@@ -54,15 +54,21 @@ class Setup(msgspec.Struct, frozen=True):
 def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) -> tuple[bytes, str]:
     """Run a task's call. Returns its encoded result and a summary of its exception, empty if there was none."""
     call = _CALLS.decode(data)
-    source = partial(_open_large_call, call, call_path(sandbox, task_id)) if call.size_bytes else call.pickled
+    source = _source_of(call, task_id, str(sandbox))
     return _outcome(source, call.arguments, str(sandbox / wire.RESULTS / Path(task_id).name), settings)
 
 
-def _open_large_call(call: CallData, path: Path) -> BinaryIO:
-    """Open a call's pickle, and delete the call's own file."""
+def _source_of(call: CallData, task_id: str, sandbox: str) -> Source:
+    if not call.size_bytes:
+        return call.pickled
+
     from .sharing import open_parts  # hashlib would slow the start of every process
 
-    file = open_parts(path) if call.parts else path.open("rb")
+    return partial(open_parts if call.parts else _open_and_delete, call_path(Path(sandbox), task_id))
+
+
+def _open_and_delete(path: Path) -> BinaryIO:
+    file = path.open("rb")
     path.unlink()
     return file
 
@@ -143,7 +149,7 @@ def _serve_lease(task_id: str, setup: Setup, local: _LocalServer, *descriptors: 
     """Run a lease's calls until the worker ends it. `LeaseRunner` in worker.py describes the descriptors."""
     results = f"{setup.sandbox}/{wire.RESULTS}/"
     own_pid = os.getpid()
-    pickled = b""
+    source: Source = b""
     with (
         open(descriptors[0], "rb", buffering=0) as channel,
         open(descriptors[1], "rb", buffering=0) as permits,
@@ -157,8 +163,9 @@ def _serve_lease(task_id: str, setup: Setup, local: _LocalServer, *descriptors: 
             if os.getppid() != setup.worker_pid:
                 os._exit(1)  # the client may have read the journal already, and given this call to another worker
             began_ns = time.perf_counter_ns()
-            pickled = _CALLS.decode(function).pickled if function else pickled
-            result, _ = _outcome(pickled, arguments, results + result_name(task_id, number), setup.settings)
+            if function:
+                source = _source_of(_CALLS.decode(function), task_id, setup.sandbox)
+            result, _ = _outcome(source, arguments, results + result_name(task_id, number), setup.settings)
             _after_call(own_pid)
             # Flushed with the next call's start, or at the end of the batch.
             journal.write(entry_end(result, (time.perf_counter_ns() - began_ns) // 1_000))

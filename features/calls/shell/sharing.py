@@ -132,7 +132,8 @@ class PartCache:
 
     def release(self, task_id: str) -> None:
         """Note that a task has ended."""
-        self._pinned.pop(task_id, None)
+        if self._pinned.pop(task_id, None):
+            call_path(self._sandbox, task_id).unlink(missing_ok=True)
 
     def first_gap(self, parts: Sequence[Part]) -> Gap | None:
         """Return what to fetch next for a call, or None if all its parts are here."""

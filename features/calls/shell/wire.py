@@ -112,6 +112,8 @@ class LaneAddress(msgspec.Struct, frozen=True):
     results_inode: tuple[int, int] = (0, 0)
     """Device and inode of `results_path`, the RESULTS directory. A submitter that sees it reads results there."""
     error: str = ""
+    keeps_parts: bool = False
+    """Whether a lease can have `parts`, and then runs large calls with the same. Not in release 0.2.0."""
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):

@@ -75,6 +75,24 @@ def test_calls_are_independent_and_may_be_large(pool: ClusterExecutor) -> None:
     assert len(pool.submit(os.listdir, "/proc/self/task").result(PATIENCE_S)) == 1
 
 
+def test_calls_with_the_same_large_function_share_a_lease(pool: ClusterExecutor, tmp_path: Path) -> None:
+    table = bytearray(1 << 20)
+
+    def add(number: int) -> int:
+        table[7] += number
+        return table[7]
+
+    pool.submit(os.system, f"until [ -e {tmp_path}/go ]; do sleep 0.01; done")  # so that the calls wait together
+    futures = []
+    for version in (10, 20, 10):
+        table[7] = version
+        futures += [pool.submit(add, number) for number in range(3)]
+    (tmp_path / "go").touch()
+
+    assert [future.result(PATIENCE_S) for future in futures] == [10, 11, 12, 20, 21, 22, 10, 11, 12]
+    assert any(future.task_id.startswith(LEASE) for future in futures)
+
+
 def submit_locally(pool: ClusterExecutor, function: Callable[..., Any], *args: Any) -> CallFuture[Any]:
     """Submit a call at a moment when it can take the local channel."""
     channel = pool._calls.channel

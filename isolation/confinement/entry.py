@@ -110,10 +110,10 @@ def enter(fields: dict[str, Any]) -> Callable[[int, int], object]:
     has_image = bool(fields.get("root") or fields.get("overlay"))
     cwd = fields.get("cwd", "")
     if cwd:
-        _change_directory(cwd if has_image else "/")
+        change_directory_inside(cwd if has_image else "/")
     privileges.reduce(fields, team_namespace)
     if cwd and not has_image:
-        _change_directory(cwd)
+        change_directory_inside(cwd)
     return pid_namespace.redirect if pid_namespace else os.dup2
 
 
@@ -131,9 +131,11 @@ def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None) -> No
         hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
     if "own_temporary" in fields:
         hiding.replace_temporary(*fields["own_temporary"])
+    if "hidden" in fields or "own_temporary" in fields:
+        hiding.close_directories()
 
 
-def _change_directory(path: str) -> None:
+def change_directory_inside(path: str) -> None:
     """Follows no link of /proc: those lead out of the root and to what is hidden. Raises SpawnError."""
     with (
         step(f"enter the working directory {path!r} in the container", "sandbox"),

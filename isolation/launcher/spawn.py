@@ -14,13 +14,21 @@ import resource
 import signal
 import stat
 from collections.abc import Callable
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar
 
 from ..portable_calls import spawn_in_session
 from ..spawn_errors import SpawnError, error_text, step
 from .cgroup_members import write_file
 
-_RESET = [signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGTERM, signal.SIGCHLD]
+RESET_SIGNALS = [
+    signal.SIGPIPE,
+    signal.SIGXFSZ,
+    signal.SIGINT,
+    signal.SIGQUIT,
+    signal.SIGHUP,
+    signal.SIGTERM,
+    signal.SIGCHLD,
+]
 """Signals that Python or our parent may have set to be ignored, which exec would preserve."""
 
 OUTPUT_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
@@ -31,6 +39,7 @@ UMASK = 0o022
 """The file mode creation mask of tasks and exec sessions, whatever the agent's is."""
 
 _Redirect = Callable[[int, int], object]
+_Result = TypeVar("_Result")
 
 
 class Program:
@@ -137,7 +146,7 @@ def spawn(program: Program) -> tuple[int, int]:
         return _start(program, path)
     program.out = f"{program.cwd}/{program.out}"
     program.err = f"{program.cwd}/{program.err}"
-    _change_directory(program.chdir)
+    change_directory(program.chdir)
     try:
         return _start(program, path)
     finally:
@@ -149,18 +158,23 @@ def _start(program: Program, path: str) -> tuple[int, int]:
     begin = _vfork if program.cgroup else _posix_spawn
     file = resolve(program.argv[0], path)
     try:
-        try:
-            pid = begin(file, program.argv, program)
-        except OSError as error:
-            if error.errno != errno.ENOEXEC or not _is_for_the_shell(file):
-                raise
-            pid = begin("/bin/sh", ["/bin/sh", file, *program.argv[1:]], program)  # as execvp does
+        pid = start_like_execvp(lambda file, argv: begin(file, argv, program), file, program.argv)
     except (OSError, ValueError) as error:
         raise _explained(error, file, program) from None
     return _fork(program, path) if pid is None else (pid, -1)
 
 
-def _change_directory(path: str) -> None:
+def start_like_execvp(begin: Callable[[str, list[str]], _Result], file: str, argv: list[str]) -> _Result:
+    """Call `begin(file, argv)`, and again with /bin/sh if that is a script without a shebang. Raises OSError."""
+    try:
+        return begin(file, argv)
+    except OSError as error:
+        if error.errno != errno.ENOEXEC or not _is_for_the_shell(file):
+            raise
+    return begin("/bin/sh", ["/bin/sh", file, *argv[1:]])
+
+
+def change_directory(path: str) -> None:
     """Enter the command's working directory. Raises SpawnError."""
     with step(f"enter the working directory {path!r} on this host"):
         os.chdir(path)
@@ -173,7 +187,7 @@ def _posix_spawn(file: str, argv: list[str], program: Program) -> int:
         (os.POSIX_SPAWN_OPEN, 1, program.out, OUTPUT_FLAGS, 0o644),
         (os.POSIX_SPAWN_OPEN, 2, program.err, OUTPUT_FLAGS, 0o644),
     )
-    return spawn_in_session(file, argv, program.env, actions, _RESET)
+    return spawn_in_session(file, argv, program.env, actions, RESET_SIGNALS)
 
 
 def _vfork(file: str, argv: list[str], program: Program) -> int | None:
@@ -183,7 +197,7 @@ def _vfork(file: str, argv: list[str], program: Program) -> int | None:
     source = ("/dev/null", os.O_RDONLY) if program.stdin < 0 else program.stdin
     files = (source, (program.out, OUTPUT_FLAGS), (program.err, OUTPUT_FLAGS))
     try:
-        return vfork.start(file, argv, program.env, program.cgroup_directory, files, program.limits, _RESET)
+        return vfork.start(file, argv, program.env, program.cgroup_directory, files, program.limits, RESET_SIGNALS)
     except vfork.CgroupRefused as error:
         raise SpawnError("spawn", f"cannot enter the cgroup by {program.cgroup}: {error_text(error)}") from None
 
@@ -251,6 +265,11 @@ def _is_own_user(user: str) -> bool:
     return not user or user == str(os.geteuid()) or _user(user)[0] == os.geteuid()
 
 
+def identity_of(program: Program) -> tuple[int, int, str] | None:
+    """The user id, group id and name of the program's user; None for our own. Raises SpawnError."""
+    return None if _is_own_user(program.user) else _user(program.user)
+
+
 def _user(user: str) -> tuple[int, int, str]:
     """Numeric user and group, and the name, of a user given by name or number. Raises SpawnError."""
     import pwd  # a module most launchers never need
@@ -269,7 +288,7 @@ def _fork(program: Program, path: str) -> tuple[int, int]:
         _confinement()  # import before the fork, or every child would import it again
     if program.output_files:
         from . import output_files  # noqa: F401 - for the child, which cannot import once it is confined
-    identity = None if _is_own_user(program.user) else _user(program.user)
+    identity = identity_of(program)
     if identity is not None and os.geteuid() != 0:
         raise SpawnError("spawn", f"user: only an agent run by root can start a command as {program.user!r}")
     pipe: list[int] = []
@@ -349,7 +368,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
         close_descriptors(writer, program.stdin)  # a slow child must not hold the lock, or another task's input
         if program.cgroup:
             enter_cgroup(program.cgroup)
-        for number in _RESET:
+        for number in RESET_SIGNALS:
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         own = os.geteuid()
@@ -373,7 +392,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
             os.setresuid(identity[0], identity[0], identity[0])
         redirect_stream = _confine(program.confine, identity) if program.confine else os.dup2
         if program.chdir:
-            _change_directory(program.chdir)
+            change_directory(program.chdir)
         file = resolve(program.argv[0], path)
         if program.output_files:
             from .output_files import redirect

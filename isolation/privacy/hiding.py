@@ -31,11 +31,11 @@ _ABI_SCOPES = 6
 
 def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str = "") -> None:
     """Cover each `(path, device, inode)` of `hidden` with an empty file system, in which only the directories `kept`
-    remain, and the directory `own_memory` with a writable one. Closes all descriptors of directories. The caller must
-    be in its own mount namespace, and must leave a hidden working directory afterwards."""
+    remain, and the directory `own_memory` with a writable one. The caller must be in its own mount namespace.
+    Afterwards it must call `close_directories`, and leave a hidden working directory."""
     path = ""
     try:
-        targets = [_opened(path := hidden_path[0], hidden_path[1], hidden_path[2]) for hidden_path in hidden]
+        targets = [open_hidden(path := hidden_path[0], hidden_path[1], hidden_path[2]) for hidden_path in hidden]
         clones = [linux_calls.clone_mount(os.open(path := kept_path, _DIRECTORY)) for kept_path in kept]
         covers = [linux_calls.new_mount("tmpfs", {"mode": "755"}, linux_calls.MOUNT_ATTR_NODEV) for _ in targets]
         for cover, target in zip(covers, targets, strict=True):
@@ -49,14 +49,13 @@ def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str =
             linux_calls.attach_mount(clone, os.open(path, _DIRECTORY))
         for cover in covers:
             linux_calls.change_mount(cover, linux_calls.MOUNT_ATTR_RDONLY, recursive=False)
-        _close_directories()
     except OSError as error:
         raise SpawnError("spawn", f"cannot hide the agent's directories, at {path}: {error.strerror}") from None
 
 
 def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str]) -> None:
     """Replace each directory in `names` with the sandbox's subdirectory of that name, in which the paths `kept` remain.
-    Call it after `hide`, so that what is hidden within a kept path stays hidden. Closes directories as it does."""
+    Call it after `hide`, so that what is hidden within a kept path stays hidden. It too leaves descriptors open."""
     path = sandbox
     mask = os.umask(0)
     try:
@@ -75,13 +74,12 @@ def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str
                 if path.startswith(f"{directory}/"):
                     is_file = not stat.S_ISDIR(os.fstat(clone).st_mode)
                     linux_calls.attach_mount(clone, make_inside(own, path.removeprefix(directory), is_file=is_file))
-        _close_directories()
     except OSError as error:
         raise SpawnError("spawn", f"cannot give the task its own {path}: {error.strerror}") from None
     os.umask(mask)
 
 
-def _close_directories() -> None:
+def close_directories() -> None:
     """Close-on-exec is too late: the program's own path could lead through /proc/self/fd to a hidden directory."""
     for descriptor in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208
         with contextlib.suppress(OSError):  # the listing's own descriptor is closed already
@@ -89,7 +87,7 @@ def _close_directories() -> None:
                 os.close(descriptor)
 
 
-def _opened(path: str, device: int, inode: int) -> int:
+def open_hidden(path: str, device: int, inode: int) -> int:
     """Open a directory to hide. A task could otherwise rename its parent, and have the next task read it there."""
     descriptor = os.open(path, _DIRECTORY)
     found = os.fstat(descriptor)

@@ -27,3 +27,5 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Disk limit for cached downloads, at most 1/20 of the file system. (Mesos: --fetcher_cache_size, 2 GB)"""
     fetcher_stall_timeout_ms: int = 60_000
     """A download fails when its server sends nothing for this long. (Mesos: --fetcher_stall_timeout, 1 min)"""
+    max_reused_containers: int = 64
+    """Containers that are kept for the next short task of the same job. 0: every task gets a new one."""

@@ -43,6 +43,7 @@ _MAY_BE_ZERO = (
     "max_tasks_per_principal",
     "oversubscription_permille",
     "container_pids_limit",
+    "max_reused_containers",
     "output_file_bytes",
 )
 _ELECTION_MS = range(500, 10_001)

@@ -44,6 +44,7 @@ FIXED = {
     "agent.disk_watch_interval_ms": _AT_START,
     "agent.home_max_bytes": _AT_START,
     "agent.images_max_bytes": _AT_START,
+    "agent.max_reused_containers": _AT_START,
 }
 """The other settings of `[master]` and `[agent]`, each with the reason why it needs a restart."""
 FIRST_START = ("initialize", "replace", "join", "moved")

@@ -239,7 +239,11 @@ def close_all_but(*kept: int) -> None:
         if descriptor >= first:
             os.closerange(first, descriptor)
             first = descriptor + 1
+    close_from(first)
 
+
+def close_from(first: int) -> None:
+    """Close the descriptor `first` and all higher ones."""
     try:  # conda's Python would try each number
         linux_calls.syscall(linux_calls.SYS_CLOSE_RANGE, first, _MAX_DESCRIPTORS, 0)
     except OSError:  # before Linux 5.9

@@ -27,6 +27,8 @@ SYS_CAPSET = 126 if _X86 else 91
 SYS_BPF = 321 if _X86 else 280
 SYS_KEYCTL = 250 if _X86 else 219
 SYS_MEMFD_CREATE = 319 if _X86 else 279
+SYS_IOPRIO_GET = 252 if _X86 else 31
+SYS_WAITID = 247 if _X86 else 95
 _SYS_SIGNALFD = 289 if _X86 else 74
 _SYS_SECCOMP = 317 if _X86 else 277
 _SYS_OPEN_TREE = 428
@@ -54,6 +56,7 @@ _MOUNT_ATTR_IDMAP = 0x100000
 MS_SLAVE = 1 << 19
 MS_PRIVATE = 1 << 18
 _MNT_DETACH = 2
+_UMOUNT_NOFOLLOW = 8
 
 KEEP_SIZE = 0x01
 PUNCH_HOLE = 0x02
@@ -70,6 +73,7 @@ PR_SET_KEEPCAPS = 8
 PR_SET_NAME = 15
 PR_CAPBSET_DROP = 24
 PR_SET_SECUREBITS = 28
+PR_SET_CHILD_SUBREAPER = 36
 PR_SET_NO_NEW_PRIVS = 38
 PR_CAP_AMBIENT = 47
 PR_CAP_AMBIENT_RAISE = 2
@@ -195,6 +199,19 @@ def clone_mount(descriptor: int) -> int:
     """Create a detached, recursive bind mount of the file or directory at `descriptor`."""
     flags = _OPEN_TREE_CLONE | _OPEN_TREE_CLOEXEC | _AT_EMPTY_PATH | _AT_RECURSIVE
     return syscall(_SYS_OPEN_TREE, descriptor, b"", flags)
+
+
+def clone_writable(directory: int) -> int:
+    """Create a detached, writable bind mount of `directory`, without the mounts below it."""
+    mount = syscall(_SYS_OPEN_TREE, directory, b"", _OPEN_TREE_CLONE | _OPEN_TREE_CLOEXEC | _AT_EMPTY_PATH)
+    wanted = _MountAttributes(attr_clr=MOUNT_ATTR_RDONLY, propagation=MS_PRIVATE)
+    syscall(_SYS_MOUNT_SETATTR, mount, b"", _AT_EMPTY_PATH, ctypes.byref(wanted), ctypes.sizeof(wanted))
+    return mount
+
+
+def detach_mount(path: str) -> None:
+    """Unmount the topmost mount at `path`, with all below it."""
+    _checked(_libc.umount2(os.fsencode(path), ctypes.c_int(_MNT_DETACH | _UMOUNT_NOFOLLOW)))
 
 
 def attach_mount(mount: int, target: int) -> None:

@@ -27,6 +27,7 @@ from ..pipeline.paths import directory_name, sandbox_of
 from ..pipeline.records import ExecContext, ExecContexts
 from ..portable_calls import pidfd_open
 from ..privacy.secret_files import SecretFiles
+from ..reuse.terms import forbid_reuse
 
 PROC_NAMES = {"mount": "mnt", "pid": "pid_for_children"}
 """Kinds of namespaces that have another name in /proc."""
@@ -95,6 +96,8 @@ class Targets:
             # A worker from a zygote never executes. It takes the marker when it is ready.
             if (stat := stat_of(pid)) is not None and not stat.has_executed and marker_of(pid) != launch.container_id:
                 raise CommandError("the task's command has not started yet")  # its confinement may be incomplete
+            if stat is not None and context.confine:
+                forbid_reuse(stat.parent)
             yield Target(pid, pidfd, self._verified_cgroup(launch, pid), context)
 
     def has_joined_network(self, launch: LaunchContainer) -> bool:

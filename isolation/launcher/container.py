@@ -162,6 +162,9 @@ class Container:
         self.input: InputPipe | None = None
         #: The main process, leader of its session; 0: none was started.
         self.pid = 0
+        #: In a reused container, the parent of the main process, which may not have told `pid` yet; else 0.
+        self.runner = 0
+        self.reuse_key = ""
         #: The pipe on which the main process reports its start; -1 once it has.
         self.report = -1
         #: Why the main process could not execute the command.
@@ -214,7 +217,8 @@ class Container:
 
     def described(self) -> dict[str, Any]:
         """The container's entry in a `listed` message."""
-        known = {"id": self.id, "pid": max(0, self.pid), "ended": self.ended, "code": self.code}
+        pid = max(0, self.pid) or self.runner  # an agent takes a container without one for never started
+        known = {"id": self.id, "pid": pid, "ended": self.ended, "code": self.code}
         return known | {"killed": self.killed, "text": self.text, "used": self.used}
 
     def exit_event(self) -> dict[str, Any]:

@@ -164,6 +164,7 @@ class Launcher:
         self._watcher = Watcher(self._log, say)
         self._watcher.recover()
         self._poll.register(self._watcher.starts.fileno(), select.EPOLLIN)
+        self._poll.register(self._watcher.reused.fileno(), select.EPOLLIN)
         self._polled_pidfds: set[int] = set()
         self._polled_cgroups: dict[int, Container] = {}
         self._delay = ReportDelay()
@@ -241,18 +242,7 @@ class Launcher:
         self._finish_turn()
         while not self._is_done():
             for descriptor, _ in self._poll.poll(self._timeout_s()):
-                if descriptor == self._woken:
-                    os.read(self._woken, READ_BYTES)  # more than a pipe holds
-                elif descriptor == self._listener.fileno():
-                    self._accept()
-                elif self._agent is not None and descriptor == self._agent.fileno():
-                    self._read()
-                elif descriptor == self._watcher.starts.fileno():
-                    self._watcher.on_reports()
-                elif descriptor in self._watcher.emptying:
-                    self._watcher.on_emptied(descriptor)
-                else:
-                    self._watcher.adoption.on_pidfd(descriptor)
+                self._on_ready(descriptor)
             if self._must_listen:
                 self._listen_again()
             self._launch_some()
@@ -263,6 +253,22 @@ class Launcher:
         if self._stopping:
             self._log.forget_damage()  # already reported, and no affected container remains
         os.unlink(SOCKET_NAME)
+
+    def _on_ready(self, descriptor: int) -> None:
+        if descriptor == self._woken:
+            os.read(self._woken, READ_BYTES)  # more than a pipe holds
+        elif descriptor == self._listener.fileno():
+            self._accept()
+        elif self._agent is not None and descriptor == self._agent.fileno():
+            self._read()
+        elif descriptor == self._watcher.starts.fileno():
+            self._watcher.on_reports()
+        elif descriptor == self._watcher.reused.fileno():
+            self._watcher.on_answers()
+        elif descriptor in self._watcher.emptying:
+            self._watcher.on_emptied(descriptor)
+        else:
+            self._watcher.adoption.on_pidfd(descriptor)
 
     def _is_done(self) -> bool:
         if self._watcher.running or self._queue:
@@ -315,7 +321,7 @@ class Launcher:
             self._unsent += b"".join(map(pack, due))
         else:
             watcher.events = []
-            if self._greeting and not self._queue:
+            if self._greeting and not self._queue and not watcher.reused.expects_start():
                 self._list()
         self._send()
 

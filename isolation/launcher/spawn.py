@@ -79,6 +79,10 @@ class Program:
         self.is_of_a_team = str(fields.get("team", "")).startswith("@")
         self.output_files: list[dict[str, Any]] = fields.get("output_files") or []
         self.stop_signal = int(fields.get("stop_signal", 0))
+        #: Programs with the same text here may reuse a container (reuse/), while fewer than `max_reused` exist.
+        self.reuse = _text(fields, "reuse", "")
+        self.max_reused = int(fields.get("max_reused", 0))
+        self.fields = fields
         self.stdin = -1
 
     @property
@@ -344,10 +348,10 @@ def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> _
     return _confinement()(fields)
 
 
-def enter_cgroup(path: str) -> None:
-    """Move this process into the cgroup, before any of the command's code runs. Raises SpawnError."""
+def enter_cgroup(path: str, pid: int = 0) -> None:
+    """Move this process, or `pid`, into the cgroup, before any of the command's code runs. Raises SpawnError."""
     with step(f"enter the cgroup by {path}"):
-        write_file(path, b"0")
+        write_file(path, b"%d" % pid)
 
 
 def _limit(program: Program) -> None:

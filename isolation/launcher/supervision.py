@@ -13,6 +13,7 @@ The rules:
    cgroup empty. Processes that outlive the main one are killed immediately, or at the end of a grace period that is
    still running for a process that got the stop signal.
 4. A status is reported only after it is written to the log. A dead launcher's containers are adopted (adoption.py).
+5. In a reused container (reuse/), a runner stands in for us as the parent and subreaper, until it ends.
 
 `Starts` has the children that have not executed their programs yet. A task can delay its child for any time: by a low
 CPU limit, a FIFO in place of its output file, or SIGSTOP from another of its user's processes. So the launcher waits
@@ -29,6 +30,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from ..reuse.pool import Pool
+from ..reuse.terms import EXITED, STARTED
 from ..spawn_errors import SpawnError
 from . import cgroup_members
 from . import process_tree as tree
@@ -76,6 +79,8 @@ class Starts:
 LOG_RETRY_S = 1.0
 """Retry interval after a failed write to the exit log."""
 
+_NEVER_RAN = "killed before its command ran"
+
 _RECORDS_BYTES = 400
 """The approximate size of one container's records."""
 
@@ -85,12 +90,14 @@ class Watcher:
 
     def __init__(self, log: ExitLog, say: Callable[[str], None]) -> None:
         self._log = log
+        #: Our working directory, which a spawn changes.
+        self._directory = os.open(".", os.O_PATH)
         self._say = say
         #: Every container not yet forgotten, by its id. At most MAX_CONTAINERS.
         self.containers: dict[str, Container] = {}
         #: The number of containers that have not exited.
         self.running = 0
-        #: Our own children that are main processes, by pid.
+        #: The main processes that are our children or those of our runners, by pid.
         self._mains: dict[int, Container] = {}
         #: Strays by pid, with their container; None if it is unknown.
         self._strays: dict[int, Container | None] = {}
@@ -100,6 +107,7 @@ class Watcher:
         self._children = tree.OwnChildren()
         self.starts = Starts()
         self.zygotes = Zygotes(say)
+        self.reused = Pool(say)
         self.adoption = Adoption(self._end, say)
         #: cgroup.events descriptor -> container waiting for its cgroup to empty. Poll for POLLPRI.
         self.emptying: dict[int, Container] = {}
@@ -147,36 +155,78 @@ class Watcher:
         self.events.append({"k": "failed", "id": container_id, "reason": "full", "text": text})
 
     def _launch_one(self, container: Container, program: Program) -> None:
-        container_id = container.id
-        before = tree.boot_ticks()
-        try:
-            if len(self.containers) >= MAX_CONTAINERS:
-                raise SpawnError("spawn", f"the launcher holds {MAX_CONTAINERS} containers, its bound")
-            pid, report, pipe = self._spawn(program)
-        except SpawnError as error:
-            self._fail(container_id, error)
+        if len(self.containers) >= MAX_CONTAINERS:
+            self._fail(container.id, SpawnError("spawn", f"the launcher holds {MAX_CONTAINERS} containers, its bound"))
             return
+
         if container.cgroup:
             self._cgroups[cgroup_members.key_of(container.cgroup)] = container
-        container.pid = pid
-        container.started_s = time.monotonic()
-        container.input = pipe
-        container.times = (before, tree.boot_ticks() + 1)
-        self.containers[container_id] = container
-        self._mains[pid] = container
+        container.times = (tree.boot_ticks(), 0)
+        self.containers[container.id] = container
         self.running += 1
-        self._log.add(["started", container_id, pid, *container.times])
         if program.stop_signal:
             container.stop_signal = program.stop_signal
-            self._log.add(["stops", container_id, program.stop_signal])
+            self._log.add(["stops", container.id, program.stop_signal])
         if program.confine.get("stop_signal"):
             container.relays = True
-            self._log.add(["relays", container_id])
+            self._log.add(["relays", container.id])
+
+        if not self.reused.start(container, program):
+            self._start_anew(container, program)
+
+    def _start_anew(self, container: Container, program: Program) -> None:
+        try:
+            pid, report, container.input = self._spawn(program)
+        except SpawnError as error:
+            container.failure = error
+            self._end(container)
+            return
+
+        self._record_start(container, pid)
         if report < 0:
             self.answer_again(container)
         else:
             self.starts.add(container, report)
             self.on_reports(PATIENCE_S)
+
+    def _record_start(self, container: Container, pid: int) -> None:
+        container.pid = pid
+        container.started_s = time.monotonic()
+        container.times = (container.times[0], tree.boot_ticks() + 1)
+        self._mains[pid] = container
+        self._strays.pop(pid, None)  # we may have inherited it before we read its runner's answer
+        container.strays.discard(pid)
+        self._log.add(["started", container.id, pid, *container.times])
+
+    def on_answers(self) -> None:
+        """Handle what the reused containers report. `reap` must follow."""
+        for (container, program), (kind, *values) in self.reused.answers():
+            if kind == STARTED:
+                self._record_start(container, values[0])
+                self.answer_again(container)
+                if container.killed:  # while it was starting, so it gets no grace period
+                    self.kill(container, 0)
+            elif kind == EXITED:
+                self._mains.pop(container.pid, None)
+                container.code, *container.used = values
+                container.main_gone = True
+                if container.cgroup:
+                    self._changed[container.id] = container
+                else:
+                    self._end(container)  # its runner has seen that no process is left
+            else:
+                self._on_refused(container, program, values[0])
+
+    def _on_refused(self, container: Container, program: Program, cause: str) -> None:
+        if container.killed:
+            container.main_gone = True
+            container.note(_NEVER_RAN)
+            self._changed[container.id] = container
+            return
+
+        self._say(f"{container.id} gets a new container: {cause}")
+        self._start_anew(container, program)
+        os.fchdir(self._directory)
 
     def on_reports(self, timeout_s: float = 0) -> None:
         """Report the forked children that have executed their programs. A failed one is reported at its exit."""
@@ -216,7 +266,7 @@ class Watcher:
         container = Container(container_id, "")
         container.killed = True
         container.main_gone = True
-        container.text = "killed before its command ran"
+        container.text = _NEVER_RAN
         self.containers[container_id] = container
         self._log.add(["intent", container_id, ""])
         self.running += 1
@@ -250,7 +300,7 @@ class Watcher:
             if pid == 0:
                 break
             somebody = True
-            container = self._mains.pop(pid, None)
+            container = self._take_main(pid)
             if container is not None:
                 container.main_gone = True
                 container.code = os.waitstatus_to_exitcode(status)
@@ -262,8 +312,18 @@ class Watcher:
             if container is not None:
                 container.add_usage(usage)
                 self._changed[container.id] = container
-        if somebody:
+        if somebody or self._changed:
             self._settle()
+
+    def _take_main(self, pid: int) -> Container | None:
+        """Return the container that gets the exit status of this reaped child, if any."""
+        if self.reused.helpers:
+            served = self.reused.on_reaped(pid)
+            self.on_answers()  # a runner has sent them before we could inherit its command
+            self.reused.drop_ended()
+            if served is not None and not (served.pid or served.main_gone or served.ended):
+                return served  # its command may have run, so it must not be started again
+        return self._mains.pop(pid, None)
 
     def _settle(self) -> None:
         """Mark empty containers as exited, and kill the remaining processes of those that are due."""
@@ -323,6 +383,7 @@ class Watcher:
         container.ended = True
         container.deadline = None
         self.running -= 1
+        self.reused.on_ended(container)
         if container.failure is not None:
             del self.containers[container.id]
             self._fail(container.id, container.failure)
@@ -334,8 +395,9 @@ class Watcher:
     def _find_strays(self) -> None:
         """Find children that we did not start. Repeats until no new ones appear, because a process that exits during
         the scan leaves its children to us."""
-        others = set(self.zygotes.pids)
-        while self._children.count() != len(self._mains) + len(self._strays) + len(others):
+        others = {*self.zygotes.pids, *self.reused.helpers}
+        # The count proves nothing while some main processes may be the children of runners.
+        while self.reused.helpers or self._children.count() != len(self._mains) + len(self._strays) + len(others):
             listed = self._children.pids()
             new = [p for p in listed if p not in self._mains and p not in self._strays and p not in others]
             if not new:
@@ -389,6 +451,8 @@ class Watcher:
 
     def kill(self, container: Container, grace_s: float) -> None:
         """Send the stop signal now and KILL to all after the grace period. A repeated call can only shorten it."""
+        if container.runner and not container.pid:
+            self.on_answers()  # a command that runs already gets its grace period
         if container.ended:
             self.events.append(container.exit_event())
             return
@@ -436,6 +500,7 @@ class Watcher:
                 looked = True
             self._signal_family(container, signal.SIGKILL)
         self.adoption.on_time()
+        self.reused.on_time(now)
         self.zygotes.on_time(now, self._mains.keys())
         is_long = self._log.size_bytes > COMPACT_ABOVE_BYTES + 2 * _RECORDS_BYTES * len(self.containers)
         self.sync.on_time(now, self._live_records() if is_long else None)
@@ -443,7 +508,7 @@ class Watcher:
     def next_time(self) -> float | None:
         """When `on_time` or `flush` is due, on the monotonic clock."""
         due = (self.adoption.look_again_at, self._log_retry_at, self.sync.next_time(), self.zygotes.next_time())
-        times = [t for t in due if t is not None]
+        times = [t for t in (*due, self.reused.next_time()) if t is not None]
         if self._deadlines:
             times.append(self._deadlines[0][0])
         return min(times, default=None)
@@ -454,15 +519,24 @@ class Watcher:
             return
         if container.report >= 0:
             self.on_reports()
+        if not (container.pid or container.main_gone):
+            assert container.runner
+            os.kill(container.runner, signal.SIGKILL)  # we inherit whatever it has started
+            return
         if not (container.command_pid or container.main_gone):
             os.kill(container.pid, signal.SIGKILL)  # it may have neither its session nor its cgroup yet
         if container.cgroup:
             self._signal_cgroup(container, number)
             return
         self._signal_strays(container, number)
-        if container.main_gone:
-            return
-        family = [(p, stat) for p in tree.descendants_of(container.pid) if (stat := tree.stat_of(p)) is not None]
+        if not container.main_gone:
+            self._signal_descendants(container, number)
+
+    def _signal_descendants(self, container: Container, number: int) -> None:
+        pids = tree.descendants_of(container.pid)
+        if container.runner:  # it has the orphans
+            pids = list(dict.fromkeys((*pids, *tree.descendants_of(container.runner))))
+        family = [(p, stat) for p in pids if (stat := tree.stat_of(p)) is not None]
         try:
             os.killpg(container.pid, number)  # not reaped yet, so the pid cannot have been reused
         except ProcessLookupError:

@@ -45,7 +45,7 @@ from .fetch import DEFAULT_SOURCES, Sources
 from .isolator import BaseIsolator, Contribution, Isolation, IsolatorError, Limitation
 from .paths import make_sandboxes
 from .ports import taken_port_error
-from .preparation import Preparation, Sandbox, queue_of
+from .preparation import Preparation, Sandbox, may_reuse_container, queue_of
 from .threads import Threads
 from .usage import Measurements
 
@@ -83,6 +83,7 @@ class ProcessContainerizer:
         self._isolation = Isolation(isolators, self._work_dir)
         self._homes = Homes(self._work_dir, settings, lambda: self._table.containers)
         self._preparation = Preparation(self._work_dir, self._isolation, executor_environment, sources, self._homes)
+        self._max_reused = settings.max_reused_containers
         self._exit_repeat_us = exit_repeat_us
         self._table = ContainerTable(self._work_dir, self._isolation, launcher_idle_s)
         self._client = self._table.client
@@ -181,7 +182,11 @@ class ProcessContainerizer:
 
     def _launch(self, message: LaunchContainer, sandbox: Sandbox, contribution: Contribution) -> None:
         try:
-            self._client.launch(message.container_id, self._preparation.fields(message, sandbox, contribution))
+            fields = self._preparation.fields(message, sandbox, contribution)
+            if self._max_reused and may_reuse_container(message):
+                fields["reuse"] = f"{message.framework_id!r} of {message.principal!r}"
+                fields["max_reused"] = self._max_reused
+            self._client.launch(message.container_id, fields)
         except IsolatorError as error:
             self._table.fail(message.container_id, error.reason, str(error))
         except ValueError as error:

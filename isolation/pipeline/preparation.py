@@ -35,6 +35,8 @@ from .volumes import link_volumes, make_group_volumes
 
 MAX_QUICK_FILES = 4
 MAX_QUICK_FILE_BYTES = 64 << 10
+MIN_PIDS_FOR_REUSE = 32
+"""A runner counts as one of its task's processes for a moment, which a task with a lower limit could notice."""
 
 
 def _may_fetch_block(launch: LaunchContainer) -> bool:
@@ -50,6 +52,14 @@ def _may_fetch_block(launch: LaunchContainer) -> bool:
         if uri.extract or uri.auto_extract or "/" in uri.output_file:
             return True
     return len(uris) > MAX_QUICK_FILES
+
+
+def may_reuse_container(launch: LaunchContainer) -> bool:
+    """Whether the launcher may consider a reused container (reuse/terms.py has its own conditions)."""
+    # A volume may have been replaced under the same path, and an idle container would keep it busy.
+    if not launch.private or launch.executor or launch.volumes or launch.command.group_volumes:
+        return False
+    return not 0 < (launch.limits.pids or 0) < MIN_PIDS_FOR_REUSE
 
 
 def queue_of(launch: LaunchContainer) -> str:

@@ -134,6 +134,9 @@ JOINS = {
     "pipeline/paths.sandbox_of": "through directory_name",
     "sandbox._remove_due": "nothing: it divides seconds",
     "confinement/isolator._own": "through directory_name",
+    "reuse/keeper.__init__": "a number in /proc",
+    "reuse/keeper._open_message_queues": "a number in /proc",
+    "reuse/terms.forbid_reuse": "a number in /proc",
     "launcher/spawn.spawn": "stdout and stderr in the sandbox, opened without following a link",
     "launcher/spawn.resolve": "looking for a program in PATH, as the task's user, in its own root",
 }

@@ -1,0 +1,136 @@
+"""The confined process of a reused container, which spawns its commands. It can import nothing once it is confined."""
+
+from __future__ import annotations
+
+import array
+import contextlib
+import ctypes
+import os
+import signal
+import socket
+
+from ..confinement import entry
+from ..confinement import syscalls as linux_calls
+from ..confinement.namespaces import close_all_but
+from ..launcher import spawn
+from ..launcher.output_files import redirect
+from ..launcher.process_tree import OwnChildren
+from ..launcher.wire import pack
+from ..portable_calls import spawn_in_session
+from .forking import end_with_parent, refusing
+from .terms import EXITED, MAX_REQUEST_BYTES, RUNNER_NAME, STARTED, unpack
+from .traces import Traces
+
+_RUSAGE_WORDS = 18
+_WITHOUT_REAPING = os.WEXITED | os.WNOWAIT
+
+
+def serve(first: spawn.Program, launcher: socket.socket, keeper: socket.socket) -> None:
+    """Make the container of `first`, and run the keeper's requests until one leaves a trace."""
+    with refusing(launcher):
+        _confine(first)
+        close_all_but(launcher.fileno(), keeper.fileno())
+        keeper.send(b".")
+        traces = Traces(first.confine, _receive(keeper)[1])
+        children = OwnChildren()
+
+    pid = 0
+    while True:
+        with refusing(launcher):
+            request, streams = _receive(keeper)
+            if pid:
+                os.waitpid(pid, 0)
+            program = spawn.Program(unpack(request))
+            pid = _start(program, streams)
+        launcher.send(pack([STARTED, pid]))
+
+        _release_sandbox()
+        is_outside_cgroup = not program.cgroup or _leave_cgroup(keeper)
+        result = _await_exit(pid)
+        if not is_outside_cgroup or children.count() != 1 or traces.exist():
+            return
+        launcher.send(pack([EXITED, *result]))
+
+
+def _confine(program: spawn.Program) -> None:
+    parent = os.getppid()
+    fields = program.confine | {"cwd": "/"}
+    fields.pop("own_temporary", None)  # the keeper mounts each task's
+    if identity := spawn.identity_of(program):
+        user_id, group_id, name = identity
+        fields["user"] = [user_id, group_id, os.getgrouplist(name, group_id)]
+    entry.enter(fields)
+
+    end_with_parent(parent)  # a change of user has cancelled it
+    linux_calls.prctl(linux_calls.PR_SET_CHILD_SUBREAPER, 1)
+    linux_calls.set_name(RUNNER_NAME)
+
+
+def _receive(keeper: socket.socket) -> tuple[bytes, list[int]]:
+    """Return a message and its descriptors, which close on exec. `socket.recv_fds` would ignore that flag."""
+    descriptors = array.array("i")
+    space_bytes = socket.CMSG_SPACE(2 * descriptors.itemsize)
+    data, ancillary, _, _ = keeper.recvmsg(MAX_REQUEST_BYTES, space_bytes, socket.MSG_CMSG_CLOEXEC)
+    if not data:
+        raise ConnectionError("the keeper has ended")
+
+    for _, _, numbers in ancillary:
+        descriptors.frombytes(numbers)
+    return data, list(descriptors)
+
+
+def _start(program: spawn.Program, streams: list[int]) -> int:
+    for number, stream in zip((1, 2), streams, strict=True):
+        os.dup2(stream, number)
+        os.close(stream)
+
+    if "cwd" in program.confine:
+        entry.change_directory_inside(program.confine["cwd"])
+    else:
+        spawn.change_directory(program.chdir)
+    file = spawn.resolve(program.argv[0], program.env.get("PATH") or spawn.DEFAULT_PATH)
+    redirect(program.output_files)
+
+    # The command can change the flags of an open file, so each gets its own.
+    actions = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
+    return spawn.start_like_execvp(
+        lambda file, argv: spawn_in_session(file, argv, program.env, actions), file, program.argv
+    )
+
+
+def _release_sandbox() -> None:
+    os.dup2(0, 1)
+    os.dup2(0, 2)
+    os.chdir("/")
+
+
+def _leave_cgroup(keeper: socket.socket) -> bool:
+    """Have the keeper take us out of the task's cgroup. Returns whether it has."""
+    with contextlib.suppress(ConnectionError):
+        keeper.send(b".")
+        return bool(keeper.recv(1))
+    return False
+
+
+def _await_exit(command: int) -> list[int]:
+    """Reap orphans until `command` has exited, which stays unreaped. Returns the values of EXITED."""
+    cpu_us = 0
+    peak_bytes = 0
+    while True:
+        child = os.waitid(os.P_ALL, 0, _WITHOUT_REAPING)
+        assert child is not None
+        if child.si_code == os.CLD_TRAPPED:  # see process_tree.reap_child
+            os.kill(child.si_pid, signal.SIGKILL)
+            continue
+
+        # Only the system call itself tells the usage of a child without reaping it.
+        usage = (ctypes.c_long * _RUSAGE_WORDS)()
+        options = _WITHOUT_REAPING if child.si_pid == command else os.WEXITED
+        linux_calls.syscall(linux_calls.SYS_WAITID, os.P_PID, child.si_pid, 0, options, usage)
+        user_s, user_us, system_s, system_us, peak_kib = usage[:5]
+        cpu_us += (user_s + system_s) * 1_000_000 + user_us + system_us
+        peak_bytes = max(peak_bytes, peak_kib << 10)
+
+        if child.si_pid == command:
+            code = child.si_status if child.si_code == os.CLD_EXITED else -child.si_status
+            return [code, cpu_us, peak_bytes]

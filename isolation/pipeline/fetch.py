@@ -28,7 +28,7 @@ from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Uri
 from ...protocol.validation.uris import public_name
 from ..images.errors import FULL_ERRNOS
-from ..inside import closed_after, open_through
+from ..inside import open_through
 from ..outlet import Outlet
 from ..portable_calls import memfd_create
 from .fetch_target import ArchiveOrder, Target, is_archive, relative_parts, unpack_in_helper
@@ -220,10 +220,8 @@ class Hidden(NamedTuple):
     @classmethod
     def of(cls, path: Path) -> Hidden:
         """Raises OSError."""
-        # The kernel resolves the path in one call; `realpath` makes one for each name, and each private launch asks.
-        with closed_after(os.open(path, os.O_PATH | os.O_CLOEXEC)) as directory:
-            found = os.fstat(directory)
-            return cls(str(_real_path(directory)), found.st_dev, found.st_ino)
+        found = path.stat()
+        return cls(os.path.realpath(path), found.st_dev, found.st_ino)
 
     def holds(self, file: Path) -> bool:
         """Whether the file with this real path is in the directory, even if that was renamed. Raises OSError."""

@@ -55,7 +55,7 @@ def _view_of_other_user(
     if not confine.get("proc") and _may_replace_proc():
         confine = confine | {"proc": True, "hidepid": True}
     if home:  # the members of a team share its Unix user
-        hidden = [*confine["hidden"], list(Hidden.of(Path(home).parent))]
+        hidden = [*confine["hidden"], list(_hidden(home.rpartition("/")[0]))]
         confine = confine | {"hidden": hidden, "kept": [*confine["kept"], home]}
         kept = [*kept, home]
     return _with_own_files(confine, sandbox, kept, cgroup)
@@ -64,13 +64,25 @@ def _view_of_other_user(
 def _with_own_files(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
     if cgroup:  # the others have their tasks' names; runtimes read their limits from their own
         own = Path(cgroup).parent
-        hidden = [*confine["hidden"], list(Hidden.of(Path(tree_of(str(own)))))]
+        hidden = [*confine["hidden"], list(_hidden(tree_of(str(own))))]
         confine = confine | {"hidden": hidden, "kept": [*confine["kept"], str(own)]}
     targets = [os.path.normpath(volume["target"]) for volume in confine.get("volumes", ())]
-    paths = {form for path in (*kept, *targets, *_program()) for form in (path, real_path(path))}
+    paths = {form for path in (*kept, *targets) for form in (path, real_path(path))}
+    paths.update(_program())
     names = {directory: name for directory, name in _temporary().items() if directory not in targets}
     below = sorted(path for path in paths if path.startswith(tuple(f"{directory}/" for directory in names)))
     return confine | {"own_temporary": [sandbox, names, below]}
+
+
+def _hidden(path: str) -> Hidden:
+    """Like `Hidden.of`, with one system call while `path` leads to the same directory."""
+    found = os.stat(path)  # noqa: PTH116 - once for every task
+    return _cached_hidden(path, found.st_dev, found.st_ino)
+
+
+@functools.lru_cache(maxsize=16)
+def _cached_hidden(path: str, device: int, inode: int) -> Hidden:
+    return Hidden(os.path.realpath(path), device, inode)
 
 
 @functools.cache
@@ -78,9 +90,11 @@ def _temporary() -> dict[str, str]:
     return {os.path.realpath(path): name for path, name in TEMPORARY.items() if Path(path).is_dir()}
 
 
+@functools.cache
 def _program() -> tuple[str, ...]:
     """The agent's installation, which workers and executors run. In a trial it may be below /tmp."""
-    return sys.prefix, sys.base_prefix, str(Path(mesos_actor.__file__).parents[1])
+    paths = (sys.prefix, sys.base_prefix, str(Path(mesos_actor.__file__).parents[1]))
+    return (*paths, *map(real_path, paths))
 
 
 @functools.cache
@@ -103,7 +117,7 @@ def with_privacy(
     """Write the launch's secrets, and return the isolators' contribution with what they and `launch.private` need.
     `home` is from disk/homes.py. Raises OSError, InvalidInput."""
     files = SecretFiles(work_dir)
-    user_id = Path(sandbox).stat().st_uid
+    user_id = os.stat(sandbox).st_uid  # noqa: PTH116 - once for every task
     confine: dict[str, Any] = dict(added.fields.get("confine", {}))
     env = dict(added.env)
     kept = [sandbox]
@@ -125,7 +139,7 @@ def with_privacy(
         kept += (str(volumes.directory_of(work_dir, volume.directory)) for volume in launch.volumes)
         directory = directory_of(launch.command, sandbox) or sandbox
         if user_id in (0, os.geteuid()):
-            everything = (*hidden, Hidden.of(sandboxes_of(work_dir)), Hidden.of(files.directory()))
+            everything = (*hidden, _hidden(str(sandboxes_of(work_dir))), _hidden(str(files.directory())))
             confine = _namespace(confine) | {"hidden": [list(other) for other in everything], "cwd": directory}
             confine["kept"] = list(dict.fromkeys(kept))
             if launch.is_of_a_team:

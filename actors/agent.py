@@ -55,6 +55,7 @@ from .agent_parts.image_lookups import ImageLookups
 from .agent_parts.launches import CONTAINERIZER
 from .agent_parts.recovery import RECOVER_TIMER, Recovery
 from .agent_parts.registration import IDENTITY_KEY, Registration
+from .agent_parts.samples import Samples
 from .agent_parts.status_updates import StatusUpdates
 from .agent_parts.task_kills import TaskKills
 from .agent_parts.task_queues import TaskQueues
@@ -88,6 +89,7 @@ PARTS = (
     ExecSessions,
     ExecAudit,
     Checks,
+    Samples,
     Configuration,
     AgentAccess,
     AgentKeys,
@@ -132,6 +134,7 @@ class Agent(Actor):
         self.reports.on_framework_left = self._report_frameworks
 
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
+        self.samples = Samples(self.sessions, self.requests, self.workload)
         self.configuration = Configuration(
             settings.hostname, self.registration, self.reports, self.tasks, self.sessions, self.workload
         )

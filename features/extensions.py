@@ -6,12 +6,13 @@ from .history.recorder import Recorder
 from .jobs.hosting.dormancy import DormantJobs
 from .jobs.hosting.pools import SchedulerPools
 from .jobs.hosting.requests import Jobs
+from .jobs.hosting.sampling import Sampling
 from .jobs.hosting.takeover import Takeovers
 from .optional import has_feature
 
 
 def _master_extensions() -> tuple[type, ...]:
-    parts: list[type] = [SchedulerPools, Jobs, DormantJobs, Takeovers, Recorder]
+    parts: list[type] = [SchedulerPools, Jobs, DormantJobs, Takeovers, Sampling, Recorder]
     if has_feature("slurm"):
         from .slurm.query import JobQuery
 

@@ -27,6 +27,9 @@ TASK_ID = "MESOS_TASK_ID"
 INDEX = "MESOS_ACTOR_INDEX"
 """The index of an instance of a batch or a command, or of a service's copy."""
 
+LAUNCH = "MESOS_ACTOR_LAUNCH"
+"""A whole number from 1 that no other copy of the service has, or has had."""
+
 SANDBOX = "MESOS_SANDBOX"
 """The absolute path of the sandbox, which is also the working directory at start."""
 

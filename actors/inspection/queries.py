@@ -22,6 +22,7 @@ import msgspec
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, dns_name, id_number
 from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
+from ...protocol.messages.jobs import Fault, Scaling
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
 from ...protocol.messages.values import Condition
 from ...protocol.resources.bundle import MILLI, Resources, total
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
     from ...protocol.rows import Amounts, JsonObject
     from ...protocol.rows.cluster import OfferRow, RoleRow, StatusRow
     from ...protocol.rows.hosts import HostCondition, HostRow
-    from ...protocol.rows.jobs import JobRow
+    from ...protocol.rows.jobs import JobRow, ScaleState
     from ...protocol.rows.tasks import TaskRow
 
 
@@ -308,6 +309,8 @@ def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
     progress = framework.progress
     if progress is not None:
         row["progress"] = progress.counts()
+        if progress.scaling is not None:
+            row["scale"] = _scale_state(progress.scaling, progress.faults)
         if progress.paused:
             row["paused"] = progress.paused
             row["start_us"] = progress.next_run_us
@@ -315,6 +318,26 @@ def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
 
     row["offers"] = view.offers.count_of(framework.framework_id)
     row["used"] = amounts(total(task.resources for task in framework.tasks.values() if task.held))
+
+
+def _scale_state(scaling: Scaling, faults: tuple[Fault, ...]) -> ScaleState:
+    state: ScaleState = {
+        "min": scaling.min_copies,
+        "max": scaling.max_copies,
+        "per_copy": scaling.per_copy_milli / 1_000,
+        "value": None if scaling.value_milli is None else scaling.value_milli / 1_000,
+        "read_us": scaling.read_us,
+        "error": next((fault.text for fault in faults if fault.kind == "not-scaling"), ""),
+    }
+    decision = scaling.decision
+    if decision is not None:
+        state["decision"] = {
+            "time_us": decision.at_us,
+            "before": decision.from_copies,
+            "after": decision.to_copies,
+            "value": decision.value_milli / 1_000,
+        }
+    return state
 
 
 def is_stopping(view: View, removed: FrameworkRecord) -> bool:

@@ -59,6 +59,7 @@ FRAMEWORK_GRACE_US = 5 * SECOND_US
 FAULT_GRACE_US: dict[FaultKind, int] = {
     "unplaced": 5 * SECOND_US,
     "stranded": 5 * SECOND_US,
+    "not-scaling": 15 * SECOND_US,
     "unready": 30 * SECOND_US,
     "starved": 60 * SECOND_US,
 }
@@ -418,19 +419,30 @@ def _of_fault(
             text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
             remedy = "Make room on another host, or uncordon this one. A volume does not move."
             line = why
+        case _:
+            return _of_warning(problem, name, progress, fault, why)
+    return problem(severity=severity, title=title, text=text, remedy=remedy, command=line)
+
+
+def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault: Fault, why: str) -> Problem:
+    """Complete `problem` for a fault that is never critical."""
+    match fault.kind:
         case "starved":
-            severity = "warning"
             title = f"{name} has no running task"
             text = f"It waits in the queue with {counted(fault.count, 'task')} of {_needs(progress)}."
             remedy = "See its place, the reason and the expected start."
             line = why
-        case "run-failed":
-            severity = "warning"
+        case "not-scaling":
+            title = f"{name} cannot read the number by which it scales"
+            text = sentence(f"It keeps {counted(progress.wanted, 'copy', 'copies')}: {fault.text}")
+            remedy = "Correct the source, or the table `scale` in its file."
+            line = command("show", name)
+        case _:
             title = f"The last run of {name} did not finish"
             text = sentence(fault.text)
             remedy = "Correct the cause, and start a run."
             line = command("cron", "trigger", name)
-    return problem(severity=severity, title=title, text=text, remedy=remedy, command=line)
+    return problem(severity="warning", title=title, text=text, remedy=remedy, command=line)
 
 
 def _explain_unplaced(framework: FrameworkEntry, progress: Progress, copies: str) -> tuple[str, str]:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 from ...actors.problems.problem import counted, named
+from ...features.jobs.summary import instance_of
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import id_number
@@ -17,7 +18,7 @@ from ..terminal.cells import Quantity
 from ..terminal.listing import listing
 from ..terminal.parameters import Argument, Option
 from .names import find_live_job, the_only
-from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group, whole
+from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group, OfJob, whole
 from .output import Column, Row, fail, note, print_rows, printable
 from .submission import jobs
 
@@ -96,7 +97,7 @@ def apply(
                 service.spec.check_names()
     awaited: dict[str, _Wanted] = {}
     for data, spec, _ in services:
-        advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances else [])
+        advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances or spec.scaling else [])
         data = _with_pinned_images(cluster, spec, data)
         if dry_run:
             _print_plan(cluster, spec, data, _running(cluster, spec))
@@ -143,8 +144,7 @@ def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> _Wanted:
             job = the_only(spec.name, running)
             shown = _instruct(cluster, job, {"do": "apply", "spec": data})
             jobs.take_over(cluster, job)
-            if not spec.every_host:
-                _note_if_scaled_to_zero(spec.name, shown)
+            _note_if_scaled_to_zero(spec.name, shown)
             print(id_number(shown["framework_id"]), flush=True)
             return _Wanted(job["framework_id"], int(shown["version"]))
         except Unavailable:
@@ -313,6 +313,20 @@ def scale(
     print(f"{name}: {instances} wanted")
 
 
+def retire(
+    task: Annotated[str, Argument(metavar="COPY", help="A copy, such as web.2, or its task's id.")],
+    job: OfJob = "",
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Stop one chosen copy gracefully, and have one fewer."""
+    service_name = instance_of(task).rpartition(".")[0]
+    if not service_name:
+        raise InvalidInput(f"{task!r} is not a copy; give one like {task}.0, from: mesos-actor show {task}")
+
+    shown = _instruct(cluster, _the_service(cluster, job or service_name), {"do": "retire", "copy": task})
+    print(printable(f"{shown['name']}: {task} retires; {shown['instances']} wanted"))
+
+
 def restart(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
     """Replace every copy by a new one of the same version, as an update does."""
     _change(cluster, name, "restart", wait)
@@ -367,7 +381,8 @@ def _change(cluster: Connection, name: str, what: str, wait: bool, **more: objec
 
 
 def _note_if_scaled_to_zero(name: str, shown: Row) -> None:
-    if shown.get("instances") == 0:
+    spec = shown.get("spec", {})
+    if shown.get("instances") == 0 and not spec.get("every_host") and "scale" not in spec:
         note(f"mesos-actor: {name} is scaled to 0, so no copy starts; use: mesos-actor service scale {name} N")
 
 
@@ -479,6 +494,7 @@ service = Group(
     apply,
     list_services,
     scale,
+    retire,
     restart,
     retry,
     promote,

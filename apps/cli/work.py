@@ -223,9 +223,12 @@ def _tear_down(cluster: Connection, job: JobRow) -> None:
 def _cancel_instance(cluster: Connection, target: Target) -> None:
     job = target.job
     if kind_of(job) != "batch":
+        retire = (
+            f"; to have one copy fewer: mesos-actor service retire {target.part}" if kind_of(job) == "service" else ""
+        )
         fail(
             f"{target.part} is a task of {label(job)}, which is not a batch; end the task with: mesos-actor kill "
-            f"{target.part}, or the job with: mesos-actor cancel {job['number']}",
+            f"{target.part}, or the job with: mesos-actor cancel {job['number']}{retire}",
             Exit.WRONG_USE,
         )
     shown = instruct(cluster, job["framework_id"], {"do": "cancel", "task": target.part})

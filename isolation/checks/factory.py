@@ -19,6 +19,13 @@ def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
         from .probers import CommandProber, ListenerProber, NetworkProber
 
         targets = Targets(work_dir, has_cgroups)
+        if order.sample is not None:
+            from .gauges import CommandGauge, HttpGauge
+
+            if order.check.kind == COMMAND:
+                return CommandGauge(order, targets, running, order.sample.gauge)
+            return HttpGauge(order, targets, order.sample.gauge)
+
         if order.purpose == LISTENERS:
             return ListenerProber(order, targets)
         return CommandProber(order, targets, running) if order.check.kind == COMMAND else NetworkProber(order, targets)

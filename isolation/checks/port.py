@@ -14,7 +14,7 @@ from typing import Protocol
 from ...protocol.errors import Unavailable
 from ...protocol.ids import Address, ContainerId, Principal
 from ...protocol.messages.base import Message
-from ...protocol.messages.containers import LISTENERS, ProbeResult, StartCheck, StopChecks
+from ...protocol.messages.containers import LISTENERS, ProbeResult, SampleTask, StartCheck, StopChecks
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 
@@ -66,9 +66,15 @@ class ChecksPort:
         elif isinstance(message, StartCheck):
             checks = self.checks.setdefault(message.launch.container_id, {})
             if message.purpose not in checks:
-                run = self._await_listener if message.purpose == LISTENERS else self._run
-                checks[message.purpose] = run(sender, message)
+                checks[message.purpose] = self._steps_of(sender, message)
                 self._step([checks[message.purpose]])
+
+    def _steps_of(self, agent: Address, order: StartCheck) -> Generator[int, None, None]:
+        if order.sample is not None:
+            return self._sample(agent, order, order.sample)
+        if order.purpose == LISTENERS:
+            return self._await_listener(agent, order)
+        return self._run(agent, order)
 
     def _step(self, batch: list[Generator[int, None, None]]) -> None:
         waits = [(check, self._next_wait_ms(check)) for check in batch]
@@ -133,6 +139,20 @@ class ChecksPort:
                     self._outlet.send(agent, ProbeResult(container_id, LISTENERS, code, text))
                 if code is not None:
                     return
+
+    def _sample(self, agent: Address, order: StartCheck, sample: SampleTask) -> Generator[int, None, None]:
+        """Probe once. A task without checks gets no StopChecks, so this leaves nothing behind."""
+        try:
+            with closing(self._make_prober(order)) as prober:
+                value_milli, error = yield from _timed(prober.probe(), order.check.timeout_ms)
+            self._outlet.send(agent, sample.answer(value_milli, error))
+        except Unavailable as problem:
+            self._outlet.send(agent, sample.answer(None, str(problem)))
+        finally:
+            checks = self.checks.get(sample.container_id, {})
+            checks.pop(order.purpose, None)
+            if not checks:
+                self.checks.pop(sample.container_id, None)
 
     def _stop(self, container_id: ContainerId) -> None:
         for check in self.checks.pop(container_id, {}).values():

@@ -15,7 +15,7 @@ import re
 import socket
 import ssl
 from collections import deque
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import closing
 
 from msgspec.structs import replace
@@ -59,23 +59,29 @@ class CommandProber:
         running.append(tenant)
         try:
             with closing(SessionProcess(self._spawn, self._targets, results.append)) as session:
-                return (yield from _follow(session, results))
+                return (yield from self._follow(session, results))
         except (MesosActorError, OSError) as error:
             raise Unavailable(f"cannot start the command: {error}") from None
         finally:
             running.remove(tenant)
 
+    def _follow(self, session: SessionProcess, results: deque[ExecResult]) -> Probe:
+        return follow_session(session, results, lambda _data: None)
+
     def close(self) -> None:
         """Do nothing: each probe ends its own session."""
 
 
-def _follow(session: SessionProcess, results: deque[ExecResult]) -> Probe:
+def follow_session(session: SessionProcess, results: deque[ExecResult], on_stdout: Callable[[bytes], None]) -> Probe:
+    """Wait for the command's exit status."""
     result = yield from _next_result(results, counts=False)
     output = b""
     read_bytes = 0
     while not result.error and result.wait_status is None:
         session.on_request(ReadExec(_NO_ID, "", read_bytes))
         result = yield from _next_result(results, counts=True)
+        if not result.is_stderr:
+            on_stdout(result.data)
         output = (output + result.data)[-MAX_OUTPUT_BYTES:]
         read_bytes = read_bytes + len(result.data)
         if result.data and read_bytes > MAX_OUTPUT_BYTES:
@@ -131,7 +137,7 @@ MAX_READS = 16
 MAX_STATUS_BYTES = 2 << 10
 """The final status must be within so many bytes. With MAX_READS, this bounds what a task can make a probe cost."""
 _STATUS = re.compile(rb"(?>HTTP/1\.[01] 1\d\d.*?\r\n\r\n)*HTTP/1\.[01] ([2-9]\d\d)\s", re.DOTALL).match
-_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
 @functools.cache
@@ -199,12 +205,15 @@ class NetworkProber:
             while unsent:
                 try:
                     unsent = unsent[connection.send(unsent) :]
-                except _WOULD_BLOCK:
+                except WOULD_BLOCK:
                     yield True
-            code = yield from _read_status(connection, MAX_READS if kind == HTTPS else 1)
+            return (yield from self._read_response(connection))
         finally:
             connection.close()
-        return code, f"port {port}: no HTTP response" if code is None else f"HTTP status {code}"
+
+    def _read_response(self, connection: socket.socket) -> Probe:
+        code = yield from _read_status(connection, MAX_READS if self._check.kind == HTTPS else 1)
+        return code, f"port {self._check.port}: no HTTP response" if code is None else f"HTTP status {code}"
 
     def _connect(self, connection: socket.socket, address: tuple[str, int], waits: bool) -> Generator[bool, None, None]:
         """Unless it `waits`, the first `send` waits for the connection, or raises the connection's error."""
@@ -235,7 +244,7 @@ def _read_status(connection: socket.socket, reads: int) -> Generator[bool, None,
         for _ in range(reads):
             try:
                 data = connection.recv(MAX_RESPONSE_BYTES - len(response))
-            except _WOULD_BLOCK:
+            except WOULD_BLOCK:
                 break
             except ConnectionResetError:
                 data = b""  # the status may have arrived before the reset

@@ -1,17 +1,19 @@
 """Messages between an agent and the ports of its own process: the containerizer and the sandbox files.
 
-They never cross the network in production. They are ordinary messages so that the simulator can crash the process,
+Few of them cross the network in production. They are ordinary messages so that the simulator can crash the process,
 delay a launch, or report an OOM kill.
 """
 
 from __future__ import annotations
 
-from ..ids import ContainerId, FrameworkId, OperationId
+from typing import Literal
+
+from ..ids import ContainerId, FrameworkId, OperationId, TaskId, Term
 from ..ownership import LOCAL, TRUSTED
 from ..resources.bundle import Resources
 from .access import SecretValue
 from .base import Message, Value
-from .bounds import Data, Few, Id, Text
+from .bounds import MAX_ID_CHARS, Data, Few, Id, Text
 from .operations import BoundVolume
 from .values import NO_LIMITS, Check, Command, OutputLimit, Statistics, TaskLimits
 
@@ -451,6 +453,58 @@ ONLY_LOOPBACK = "listens only on loopback"
 """A part of the text with which either reports that."""
 
 
+CPU = "cpu"
+
+
+class Gauge(Value, frozen=True):
+    """How to read a number from a running task."""
+
+    check: Check
+    """The request or the command, and its timeout. The kind CPU measures the cores in use for that long."""
+    port: Id[str] = ""
+    """The name or number of one of the task's ports; empty: its first."""
+    json_path: Id[str] = ""
+    metric: Id[str] = ""
+    """Where the number is in JSON, or in Prometheus' format. With neither, the answer is just the number."""
+
+
+class SampleJob(Message, frozen=True):
+    """From a service's scheduler to the leader: read a gauge at the ready tasks of a job. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+    gauge: Gauge
+    combine: Literal["sum", "max", "any"]
+    job: Id[str] = ""
+    """A name, number or id; empty: the service itself."""
+    task_id: Id[TaskId] = TaskId("")
+    """If given, only this task is asked."""
+
+
+class SampleTask(Message, frozen=True):
+    """From the leader to an agent: read a gauge once, for the service `service_id`. Answer: TaskSampled."""
+
+    term: Term
+    service_id: Id[FrameworkId]
+    round_number: int
+    container_id: Id[ContainerId]
+    gauge: Gauge
+
+    def answer(self, value_milli: int | None, error: str = "") -> TaskSampled:
+        """Return the answer to this order."""
+        return TaskSampled(self.service_id, self.round_number, self.container_id, value_milli, error[:MAX_ID_CHARS])
+
+
+class TaskSampled(Message, frozen=True):
+    """A gauge's number in thousandths, or why there is none. The agent passes it on to the leader."""
+
+    service_id: Id[FrameworkId]
+    round_number: int
+    container_id: Id[ContainerId]
+    value_milli: int | None
+    error: Id[str] = ""
+
+
 class StartCheck(Message, frozen=True):
     """Tells the port to probe a container until StopChecks. A repeat changes nothing."""
 
@@ -462,6 +516,8 @@ class StartCheck(Message, frozen=True):
     """Its `delay_ms` counts from now."""
     is_for_clients: bool = False
     """A probe passes only at the address where clients arrive, not on loopback."""
+    sample: SampleTask | None = None
+    """If given, there is a single probe, which answers this order."""
 
 
 class StopChecks(Message, frozen=True):

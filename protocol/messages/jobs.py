@@ -238,7 +238,16 @@ class SchedulerEnded(Message, frozen=True):
 # -- progress, which a scheduler reports to the leader for `status` and the web page -----------------------------------
 
 FaultKind = Literal[
-    "unplaced", "failing", "unready", "given-up", "update-stopped", "rolled-back", "stranded", "starved", "run-failed"
+    "unplaced",
+    "failing",
+    "unready",
+    "given-up",
+    "update-stopped",
+    "rolled-back",
+    "stranded",
+    "starved",
+    "run-failed",
+    "not-scaling",
 ]
 
 
@@ -264,6 +273,27 @@ class Pending(Value, frozen=True):
     constraints: Few[Id[str]] = ()
 
 
+class ScaleDecision(Value, frozen=True):
+    """A change of the number of copies by autoscaling, and the number that caused it."""
+
+    at_us: int
+    from_copies: int
+    to_copies: int
+    value_milli: int
+
+
+class Scaling(Value, frozen=True):
+    """The rules of a service that scales by itself, its latest number, and its latest decision."""
+
+    min_copies: int
+    max_copies: int
+    per_copy_milli: int
+    down_after_ms: int
+    value_milli: int | None = None
+    read_us: int = 0
+    decision: ScaleDecision | None = None
+
+
 class Progress(Value, frozen=True):
     """The state of a job in numbers. They count a service's copies, a batch's instances, or a cron job's kept runs."""
 
@@ -287,6 +317,7 @@ class Progress(Value, frozen=True):
     faults: Few[Fault] = ()
     paused: Id[str] = ""
     """Why a batch starts nothing now, if that is its own wish: `held`, `starts later`, `waits for job 7`."""
+    scaling: Scaling | None = None
 
     def counts(self) -> ProgressCounts:
         """Return the numbers that a job's row has."""

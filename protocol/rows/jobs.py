@@ -18,6 +18,38 @@ class HostedJob(TypedDict):
     """The last failure of its scheduler, or empty."""
 
 
+class ScaleChange(TypedDict):
+    """A decision of autoscaling."""
+
+    time_us: int
+    """When it was made."""
+    before: int
+    """The copies until then."""
+    after: int
+    """The copies from then on."""
+    value: float
+    """The number at that time."""
+
+
+class ScaleState(TypedDict):
+    """How a service scales by itself."""
+
+    min: int
+    """The fewest copies."""
+    max: int
+    """The most."""
+    per_copy: float
+    """How much of the number one copy handles."""
+    value: float | None
+    """The latest number; null if its scheduler has read none yet."""
+    read_us: int
+    """When it was read."""
+    error: str
+    """Why the latest reading has failed, or empty."""
+    decision: NotRequired[ScaleChange]
+    """The latest change."""
+
+
 class ProgressCounts(TypedDict):
     """A batch's instances, a service's copies, a namespace's actors, or a cron job's kept runs."""
 
@@ -93,6 +125,8 @@ class JobRow(JobStanding):
     """Until its end: what its tasks hold."""
     ends_in_ms: NotRequired[int | None]
     """With `progress`: an estimate of a batch's remaining time, once an instance has ended."""
+    scale: NotRequired[ScaleState]
+    """Of a service with a table `scale`."""
     paused: NotRequired[str]
     """Why a batch starts nothing by its own wish: `held`, `starts later`, `waits for job 7`."""
     start_us: NotRequired[int]

@@ -16,6 +16,7 @@ from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, CronSpec
 from mesos_actor.features.jobs.specs.fields import MAX_COPIES, MAX_INSTANCES
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, ServiceSpec, TaskSpec, UpdateSpec
+from mesos_actor.features.jobs.specs.scale import ScaleTable
 from mesos_actor.features.jobs.specs.sidecars import OF_THE_MAIN_TASK, GroupShape, InitSpec, SidecarSpec
 from mesos_actor.features.jobs.specs.tables import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
 from mesos_actor.features.jobs.specs.templates import TemplateTable
@@ -34,6 +35,7 @@ TABLES: dict[Struct, str] = {
     InitSpec: "init",
     TemplateTable: "template",
     UpdateSpec: "update",
+    ScaleTable: "scale",
     VolumeTable: "volume",
     ContainerTable: "container",
     HealthCheckTable: "health_check",
@@ -133,6 +135,20 @@ EXAMPLES = {
     "auto_rollback": "false",
     "scale_down": '"highest"',
     "every_host": "true",
+    "scale": "{max = 10, cpu = 0.7}",
+    "min": "2",
+    "max": "10",
+    "cpu": "0.7",
+    "scale.http": '"/metrics"',
+    "scale.https": '"/metrics"',
+    "scale.command": '["redis-cli", "llen", "mail"]',
+    "scale.shell": '"ls /srv/inbox | wc -l"',
+    "json": '"queues.*.length"',
+    "metric": """'waiting{queue="mail"}'""",
+    "per_copy": "100",
+    "scale.job": '"broker"',
+    "combine": '"max"',
+    "down_after": '"1m"',
     "service.after": '["db"]',
     "at_most_one": "true",
     "order": '"stop-first"',
@@ -328,6 +344,8 @@ def page() -> str:
         "Services", ServiceSpec, "A service keeps copies of one task running: `mesos-actor service apply FILE`."
     )
     lines += [f"A service has these keys, and {shared}.", "", *_keys(ServiceSpec, GroupShape)]
+    lines += ["### scale", "", "It has exactly one of `cpu`, `http`, `https`, `command` and `shell`.", ""]
+    lines += _keys(ScaleTable)
     lines += ["### update", "", *_keys(UpdateSpec), "### volume", "", *_keys(VolumeTable)]
     lines += [
         *job("Cron jobs", CronSpec, "A cron job runs a batch on a schedule: `mesos-actor cron apply FILE`."),

@@ -26,8 +26,8 @@ from ...protocol.environment import INDEX
 from ...protocol.ids import AgentId, ContainerId, FrameworkId
 from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message
-from ...protocol.messages.containers import KillContainer, LaunchContainer
-from ...protocol.messages.jobs import SubmitJob, WriteJob
+from ...protocol.messages.containers import KillContainer, LaunchContainer, TaskSampled
+from ...protocol.messages.jobs import ReportProgress, ScaleDecision, SubmitJob, WriteJob
 from ...protocol.messages.scheduler import Accept, AcceptGang, Kill, Offers, Subscribe, Update
 from ...protocol.messages.values import Launch, Task
 from ...protocol.task_state import TERMINAL, TaskState
@@ -230,6 +230,45 @@ class AtMostOneCopy(ClusterInvariant):
             ):
                 return "" if ":" in task_id else task_id.rpartition(".")[0]
         return ""
+
+
+class ScalingFollowsSamples(ClusterInvariant):
+    """A service scales by itself only after an agent has read a number for it. It goes down no sooner than `down_after`
+    from when it went up, also under another leader."""
+
+    name = "scaling-follows-samples"
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._samples: Counter[FrameworkId] = Counter()
+        self._decisions: dict[FrameworkId, list[ScaleDecision]] = {}
+        sim.world.listen(TaskSampled, self._sampled)
+        sim.world.listen(ReportProgress, self._reported)
+
+    def _sampled(self, _host: str, message: Message) -> None:
+        if isinstance(message, TaskSampled) and message.value_milli is not None:
+            self._samples[message.service_id] += 1
+
+    def _reported(self, host: str, message: Message) -> None:
+        assert isinstance(message, ReportProgress)
+        scaling = message.progress.scaling
+        if scaling is None or scaling.decision is None:
+            return
+
+        schedulers = (process.name for master in self.sim.masters for process in master.schedulers.running.values())
+        decision = scaling.decision
+        earlier = self._decisions.setdefault(message.framework_id, [])
+        if decision in earlier or host not in schedulers:
+            return
+
+        if len(earlier) >= self._samples[message.framework_id]:
+            self.fail_later(f"{message.framework_id} went to {decision.to_copies} copies without a number")
+
+        since_us = decision.at_us - scaling.down_after_ms * 1_000 * CLOCK_TOLERANCE
+        rises = (rise for rise in earlier if rise.at_us > since_us and rise.to_copies > rise.from_copies)
+        if decision.to_copies < decision.from_copies and any(decision.to_copies < rise.to_copies for rise in rises):
+            self.fail_later(f"{message.framework_id} went down to {decision.to_copies} copies before its down_after")
+        earlier.append(decision)
 
 
 class CopiesKeepTheirDistance(ClusterInvariant):

@@ -123,8 +123,11 @@ class SimAgent:
         self.host.add_port("templates", lambda: FakeTemplates(self.rendered))
         self.probes: Probes = passes_by_default
         """Decides the results of checks. A test may replace it at any time."""
+        self.gauge: float | None = None
+        """The number that its tasks give a service that scales by HTTP or a command. None: they do not answer."""
         self.host.add_port(
-            "checks", lambda: ChecksPort(lambda order: FakeProber(order, lambda check: self.probes(check)))
+            "checks",
+            lambda: ChecksPort(lambda order: FakeProber(order, lambda check: self.probes(check), lambda: self.gauge)),
         )
         self.http_executors: dict[ContainerId, HttpExecutor] = {}
         self.executor_principals: dict[str, tuple[str, str]] = {}

@@ -121,13 +121,18 @@ def passes_by_default(order: StartCheck) -> bool:
 
 
 class FakeProber:
-    """Asks `probes` for each result."""
+    """Asks `probes` for each result, and `gauge` for each number."""
 
-    def __init__(self, order: StartCheck, probes: Probes) -> None:
+    def __init__(self, order: StartCheck, probes: Probes, gauge: Callable[[], float | None] = lambda: None) -> None:
+        self._gauge = gauge
         self._order = order
         self._probes = probes
 
     def probe(self) -> Probe:
+        if self._order.sample is not None:
+            while (number := self._gauge()) is None:
+                yield True
+            return round(number * 1_000), ""
         if self._order.purpose == LISTENERS:
             return 0, "a simulated task listens on all addresses"
         while (passes := self._probes(self._order)) is None:

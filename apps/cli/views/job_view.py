@@ -24,7 +24,7 @@ from .tables import ends_in, progress_of, resource_columns, scalars, task_reason
 if TYPE_CHECKING:
     from ....protocol.rows import Amounts
     from ....protocol.rows.explanations import Description
-    from ....protocol.rows.jobs import JobAccounting, JobRow, ListedJob, PastJob
+    from ....protocol.rows.jobs import JobAccounting, JobRow, ListedJob, PastJob, ScaleState
     from ....protocol.rows.tasks import TaskRow
 
 
@@ -270,6 +270,7 @@ def _job_fields(job: ListedJob) -> dict[str, str]:
         "state": ": ".join(filter(None, (state_of(job), _cause(job)))),
         "queue": queue_text(job["queue"], time.time()) if "queue" in job else "",
         "progress": (_progress(job) + live).removeprefix(", "),
+        **(_scale_fields(job["scale"]) if "scale" in job else {}),
         "owner": f"{job['principal']}, in the role {', '.join(job['roles'])}",
         "submitted": f"{_age(job)} ago" if job.get("submitted_us") else "",
         "took": _took(job),
@@ -277,6 +278,21 @@ def _job_fields(job: ListedJob) -> dict[str, str]:
         "ends in": ends_in(job),
         "holds": _amounts(job.get("used")),
     }
+
+
+def _scale_fields(scale: ScaleState) -> dict[str, str]:
+    fields = {
+        "scales": f"from {scale['min']} to {scale['max']} copies, one for each {scale['per_copy']:,.12g} of the number",
+        "number": "none yet",
+        "no answer": scale["error"],
+    }
+    if scale["value"] is not None:
+        fields["number"] = f"{scale['value']:,.12g}, read {age(scale['read_us'])} ago"
+    if "decision" in scale:
+        change = scale["decision"]
+        when = f"{age(change['time_us'])} ago, when the number was {change['value']:,.12g}"
+        fields["last scaled"] = f"from {change['before']} to {change['after']}, {when}"
+    return fields
 
 
 def _task_fields(job: ListedJob, task: TaskRow) -> dict[str, str]:

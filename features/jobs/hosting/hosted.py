@@ -50,7 +50,6 @@ from ....protocol.messages.scheduler import (
 from ....protocol.senders import Sender
 from ..batch.scheduler import Batch
 from ..cron import Cron
-from ..service.drain import MovableService
 from ..service.scheduler import Service
 from ..service.state import ServiceState
 from .log import JobLog
@@ -72,7 +71,7 @@ class ReportsProgress(Protocol):
 def progress_of(scheduler: Framework, now_us: int) -> Progress:
     """Return the progress of a built-in scheduler; of any other, an empty one."""
     if isinstance(scheduler, Service):
-        return _service_progress(scheduler.state, now_us)
+        return _service_progress(scheduler, now_us)
     if isinstance(scheduler, ReportsProgress):
         return scheduler.progress(now_us / 1e6)
     if isinstance(scheduler, Batch):
@@ -82,7 +81,8 @@ def progress_of(scheduler: Framework, now_us: int) -> Progress:
     return Progress()
 
 
-def _service_progress(state: MovableService, now_us: int) -> Progress:
+def _service_progress(service: Service, now_us: int) -> Progress:
+    state = service.state
     update = state.progress(now_us)
     pending = tuple(
         Pending("", len(copies), version.resources, _texts(version.constraints))
@@ -102,6 +102,8 @@ def _service_progress(state: MovableService, now_us: int) -> Progress:
     if pending:
         faults.append(Fault("unplaced", sum(group.count for group in pending)))
     faults += _copy_faults(state, now_us)
+    if service.autoscaler.error:
+        faults.append(Fault("not-scaling", text=_cut(service.autoscaler.error)))
 
     return Progress(
         wanted=state.spec.instances,
@@ -112,6 +114,7 @@ def _service_progress(state: MovableService, now_us: int) -> Progress:
         can_roll_back=update["can_go_back"],
         pending=pending,
         faults=() if state.removing else tuple(faults),
+        scaling=service.autoscaler.report(),
     )
 
 

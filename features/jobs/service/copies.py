@@ -229,6 +229,8 @@ class ServiceCopies:
         for key, data in kept.items():
             if key.startswith("copy/"):
                 self._restore(msgspec.msgpack.decode(data, type=Copy))
+        #: How many tasks all slots have had.
+        self.launches = sum(copy.generation for copy in self.copies.values())
 
         self._apply_settings(desired.spec)
         if "desired" not in kept:
@@ -438,9 +440,10 @@ class ServiceCopies:
 
     def _next_task(self, copy: Copy, version: Version, resources: Resources) -> tuple[Task, tuple[int, ...]]:
         copy.generation += 1
+        self.launches += 1
         task_id = self.last_task_id(copy)
         self.by_task[task_id] = copy
-        return version.task(task_id, copy.index, resources)
+        return version.task(task_id, copy.index, resources, self.launches)
 
     def last_task_id(self, copy: Copy) -> TaskId:
         """The task that was last launched for this slot; empty if there was none."""

@@ -191,7 +191,7 @@ class DesiredService(ServiceCopies):
 
     def _return_to(self, target: Version, trial: Trial, is_proven: bool) -> None:
         """The number of copies is no part of a version. Only copies that the undone update was to remove stay."""
-        spec = replace(target.spec, instances=max(self.spec.instances, self.kept_instances))
+        spec = target.spec.with_instances(max(self.spec.instances, self.kept_instances))
         self._begin_rollout(Version(target.number, spec), trial, is_proven)
         for copy in self.slots():
             if not copy.task_id:
@@ -211,11 +211,38 @@ class DesiredService(ServiceCopies):
             self._persist_desired()
 
     def scale(self, instances: int) -> None:
-        if self.spec.every_host:
-            raise InvalidInput(f"{self.spec.name} has a copy on every host; change its constraints, or every_host")
+        self._refuse_every_host()
+        if self.spec.scaling is not None:
+            raise InvalidInput(f"{self.spec.name} scales by itself; change scale.min or scale.max, and apply its file")
         spec = replace(self.spec, instances=instances)
         spec.check()
         self._change_service(spec)
+
+    def _refuse_every_host(self) -> None:
+        if self.spec.every_host:
+            raise InvalidInput(f"{self.spec.name} has a copy on every host; change its constraints, or every_host")
+
+    def set_instances(self, instances: int) -> None:
+        """Have this valid number of copies."""
+        self._change_service(replace(self.spec, instances=instances))
+
+    def retire(self, name: str) -> None:
+        """Stop the copy `SERVICE.INDEX`, or that with this task, and have one fewer. Raises InvalidInput."""
+        self._refuse_every_host()
+        spec = self.spec
+        copy = next((copy for copy in self.slots() if name in (copy.task_id, f"{spec.name}.{copy.index}")), None)
+        if copy is None or not name:
+            raise InvalidInput(f"{spec.name} has no copy {name!r}; see: mesos-actor show {spec.name}")
+        if spec.scaling is not None and spec.instances <= spec.scaling.min:
+            raise InvalidInput(f"{spec.name} is at its scale.min; to replace the copy, use: mesos-actor kill {name}")
+
+        highest = max(self.members)
+        if (spec.volumes or spec.scale_down != SPREAD) and copy.index != highest:
+            raise InvalidInput(f"{spec.name} keeps its numbers without gaps, so only {spec.name}.{highest} can retire")
+
+        self.members.remove(copy.index)
+        self.set_instances(spec.instances - 1)
+        self._kill_task(copy)
 
     def adopt_newer_task(self, status: Status) -> None:
         """Give a slot to a task that the log lacks, because that was restored from a backup. The task's version is
@@ -234,6 +261,7 @@ class DesiredService(ServiceCopies):
             self._change_service(replace(self.spec, instances=len(self.members.union(range(index + 1)))))
 
         copy = self.copies[index]
+        self.launches += generation - copy.generation
         copy.generation = generation
         self._drop_successor(copy)
         self.by_task[status.task_id] = copy

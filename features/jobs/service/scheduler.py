@@ -1,9 +1,9 @@
 """The built-in service scheduler: an ordinary framework that keeps N copies of one task running.
 
 It takes instructions from operators as JSON objects: `{"do": "apply", "spec": {…}}`, `{"do": "scale", "instances": N}`,
-`{"do": "rollback", "to": N}`, and `{"do": …}` with `rollback`, `restart`, `retry`, `promote`, `pause`, `resume`,
-`remove` or `show`. Each reply has the service's resulting state; with `"brief": true`, without the settled copies. The
-questions `{"do": "plan", "spec": {…}}` and `{"do": "history"}` have replies of their own.
+`{"do": "retire", "copy": "web.2"}`, `{"do": "rollback", "to": N}`, and `{"do": …}` with `rollback`, `restart`, `retry`,
+`promote`, `pause`, `resume`, `remove` or `show`. Each reply has the service's resulting state; with `"brief": true`,
+without the settled copies. The questions `{"do": "plan", "spec": {…}}` and `{"do": "history"}` have their own replies.
 """
 
 from __future__ import annotations
@@ -23,8 +23,9 @@ from ....actors.framework import DEFAULT_REFUSE_S, Framework
 from ....actors.reservations.plans import creation
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId, FrameworkId, Role, TaskId, is_sidecar
+from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, TaskId, is_sidecar
 from ....protocol.messages.clients import QueryResult
+from ....protocol.messages.containers import SampleJob
 from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, Launch, Offer, Status, Task
@@ -33,10 +34,12 @@ from ..placement import HostPorts, lowest_ports, named_ports, take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, has_zone
 from ..specs.jobs import ServiceSpec, service_spec
 from ..specs.sidecars import launches
+from .autoscaler import Autoscaler, Reading
 from .copies import Copy, is_over
 from .desired import differences
 from .drain import MovableService
 from .hosts import MatchingHosts
+from .probe_task import ProbeTask
 from .state import Missing, ServiceState
 from .version import Version
 from .volumes import ServiceVolumes
@@ -222,6 +225,7 @@ class ServicePlan:
 
 
 _WAKE = "wake"
+_SAMPLE = "sample-"
 MAX_DEMAND_HOMES = 10
 """Agents of volumes that one demand names. The other copies follow once those run."""
 TOGETHER_US = 10_000
@@ -261,6 +265,8 @@ class Service(Framework):
         self.hosts = MatchingHosts()
         self.spread_wait = SpreadWait()
         self.volumes = ServiceVolumes(self.state, {}, self.persist)
+        self.autoscaler = Autoscaler(self.state, {}, self.persist)
+        self.probe_task = ProbeTask(self.state, {}, self.persist)
         self.counts = CopyCounts(self.state, self.volumes.homes)
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
@@ -277,10 +283,13 @@ class Service(Framework):
         self.state = MovableService(self.spec, self.kept)
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
         self.volumes = ServiceVolumes(self.state, self.kept, self.persist)
+        self.autoscaler = Autoscaler(self.state, self.kept, self.persist)
+        self.probe_task = ProbeTask(self.state, self.kept, self.persist)
         self.counts = CopyCounts(self.state, self.volumes.homes)
 
     def on_registered(self, framework_id: FrameworkId) -> None:
-        launched = self.state.doubt_all()
+        self.autoscaler.awaited = ""
+        launched = self.state.doubt_all() | self.probe_task.launched()
         if launched:
             self.reconcile(launched)
         self.declared = None
@@ -303,10 +312,25 @@ class Service(Framework):
             self._proceed()
 
     def on_operation(self, result: OperationResult) -> None:
-        self.volumes.apply_result(result)
+        if not result.operation_id.startswith(_SAMPLE):
+            self.volumes.apply_result(result)
+            return
+
+        table = self.autoscaler.current_table()
+        if table is None or result.operation_id != self.autoscaler.awaited:
+            return
+
+        if result.ok:
+            reading = msgspec.msgpack.decode(result.data, type=Reading)
+        elif self.probe_task.is_needed and not self.probe_task.launched():
+            reading = Reading(None, self.probe_task.failure or "no host has room for the task that runs the command")
+        else:
+            reading = Reading(None, result.text)
+        self.autoscaler.apply_reading(table, reading, self._now_us())
+        self._proceed()
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        offers = self.host_ports.usable(offers, self.now_s)
+        offers = self._place_probe_task(self.host_ports.usable(offers, self.now_s))
         now_us = self._now_us()
         max_per_agent = self.spread_wait.max_per_agent(self.state, offers, now_us)
         missing = self.state.missing(now_us)
@@ -342,6 +366,19 @@ class Service(Framework):
         self.state.sites.save(self.persist, self._occupied)
         self._proceed()
 
+    def _place_probe_task(self, offers: Sequence[Offer]) -> Sequence[Offer]:
+        """Launch the probe task if it is missing. Returns the other offers."""
+        version = self.probe_task.missing(self._now_us())
+        if version is None:
+            return offers
+
+        for offer in offers:
+            task = self.probe_task.place(version, offer)
+            if task is not None:
+                self.accept(offer, [task], refuse_s=0)
+                return [other for other in offers if other is not offer]
+        return offers
+
     def _look_for_room(self, offers: Sequence[Offer]) -> None:
         """Try whether a `stop-first` copy on a draining agent would fit elsewhere, so that it may be stopped."""
         for seeker in self.state.seeking_room():
@@ -366,6 +403,15 @@ class Service(Framework):
         return [*self.state.launched(), *((TaskId(""), home) for home in self.volumes.homes.values())]
 
     def on_update(self, status: Status) -> None:
+        if not self.probe_task.has_launched(status.task_id):
+            self._update_copy(status)
+        elif status.task_id in self.probe_task.launched():
+            self.probe_task.apply_status(status, self._now_us())
+            self._wake_by(self._now_us() + TOGETHER_US)
+        elif status.agent_id and must_be_killed(status.state):
+            self.kill(status.task_id, status.agent_id)
+
+    def _update_copy(self, status: Status) -> None:
         self.host_ports.note(status, self.now_s)
         if status.outdated:
             self._replace_outdated(status)
@@ -449,6 +495,8 @@ class Service(Framework):
                 self.state.apply(self._parse_spec(spec))
             case {"do": "scale", "instances": int(instances)}:
                 self.state.scale(instances)
+            case {"do": "retire", "copy": str(name)}:
+                self.state.retire(name)
             case {"do": "restart"}:
                 self.state.restart()
             case {"do": "retry"}:
@@ -464,7 +512,7 @@ class Service(Framework):
             case _:
                 raise InvalidInput(
                     f"do: {request.get('do')!r} is not one of apply, plan, scale, restart, retry, rollback, promote, "
-                    "pause, resume, remove, show, history"
+                    "retire, pause, resume, remove, show, history"
                 )
 
     def _parse_spec(self, data: Any) -> ServiceSpec:
@@ -582,6 +630,7 @@ class Service(Framework):
             self._poll_volumes(now_us)
         if self.state.spec.every_host:
             self._poll_hosts(now_us)
+        self._poll_gauge(now_us)
 
     def _declare_demand(self, now_us: int) -> bool:
         """Tell the master which offers are needed, if that has changed. Returns whether any are."""
@@ -592,9 +641,16 @@ class Service(Framework):
             # Here it matters which copies they are. Their indexes are made negative, to differ from any count.
             summary += [(group.version.number, -1 - copy.index) for group in groups for copy in group.copies]
 
+        probe = self.probe_task.missing(now_us)
+        if probe is not None:
+            summary.append((probe.number, 0))
+
         if summary != self.declared:
-            if groups:
-                self.request_demand(with_constraints(demand for group in groups for demand in self._demands(group)))
+            demands = [demand for group in groups for demand in self._demands(group)]
+            if probe is not None:
+                demands.append((Demand(Role(self.spec.role), probe.resources, 1), probe.constraints))
+            if demands:
+                self.request_demand(with_constraints(demands))
                 self.revive()
             else:
                 self.suppress()
@@ -612,6 +668,23 @@ class Service(Framework):
         if query_id:
             self.query("agents", {}, query_id, self.hosts.after)
         self._wake_by(self.hosts.ask_at_us)
+
+    def _poll_gauge(self, now_us: int) -> None:
+        scaler = self.autoscaler
+        table = scaler.current_table()
+        if table is None or scaler.awaited or not self.connected:
+            return
+        if now_us < scaler.ask_at_us:
+            self._wake_by(scaler.ask_at_us)
+            return
+
+        operation_id = OperationId(f"{_SAMPLE}{self.rng.getrandbits(64):x}")
+        scaler.awaited = operation_id
+        scaler.ask_at_us = now_us + table.interval_ms * 1_000
+        task_id = self.probe_task.task_id if table.needs_probe_task else TaskId("")
+        self.send_order(
+            SampleJob(operation_id, self.framework_id, table.to_gauge(), table.combination, table.job, task_id)
+        )
 
     def _demands(self, missing: Missing) -> Iterator[tuple[Demand, Iterable[Constraint]]]:
         """The demands for the missing copies of one version. A copy with a volume preempts only on that agent."""
@@ -638,7 +711,7 @@ class Service(Framework):
             self.set_timer(_WAKE, max(0, at_us - self._now_us()) / 1_000_000)
 
     def _advance(self) -> None:
-        for task_id, agent_id in self.state.advance(self._now_us()):
+        for task_id, agent_id in self.state.advance(self._now_us()) + self.probe_task.due_kills():
             self.kill(task_id, agent_id)
         self._persist_changes()
 

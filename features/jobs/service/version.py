@@ -9,7 +9,7 @@ import msgspec
 
 from ....actors.constraints import first_unmet, parse_constraint
 from ....protocol.durations import duration_ms
-from ....protocol.environment import INDEX
+from ....protocol.environment import INDEX, LAUNCH
 from ....protocol.ids import TaskId
 from ....protocol.message_sizes import task_bytes
 from ....protocol.messages.values import Offer, Task
@@ -113,10 +113,11 @@ class Version:
         size_bytes += sum(task_bytes(sidecar) + 2 * NUMBERS_BYTES for sidecar in self.sidecars)
         return size_bytes + max(task_bytes(Task(task_id=TaskId(""), resources=bundle)) for bundle in bundles)
 
-    def task(self, task_id: TaskId, index: int, resources: Resources) -> tuple[Task, tuple[int, ...]]:
+    def task(self, task_id: TaskId, index: int, resources: Resources, launch: int) -> tuple[Task, tuple[int, ...]]:
         """The task of this version for copy `index`, and the numbers of its ports."""
         command, ports = self.spec.port_command(self.command, resources)
         command.env[INDEX] = str(index)
+        command.env[LAUNCH] = str(launch)
         if self.spec.volumes:
             command = msgspec.structs.replace(command, mounts=self.spec.mounts(index))
 

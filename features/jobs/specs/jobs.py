@@ -47,6 +47,7 @@ from .fields import (
     parse_indexes,
 )
 from .placeholders import ITEM, PLACEHOLDER, VARIABLES, check_supported, fill, fill_uri, shell_line, values_of
+from .scale import ScaleTable
 from .sidecars import GroupShape
 from .tables import VolumeTable, check_volumes, parse_group_volume
 from .task_shape import CarriedFile
@@ -632,6 +633,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         "instances",
         "min_instances",
         "placement",
+        "scale",
         "scale_down",
         "update",
         "labels",
@@ -648,6 +650,9 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The service's name. Applying a file with the same name updates the service."""
     instances: int = 1
     """How many copies to keep running. If the file leaves it out, `apply` keeps the number of a running service."""
+    # Unset rather than None, so that it is not encoded: release 0.2.0 refuses a spec with an unknown key.
+    scale: ScaleTable | msgspec.UnsetType = msgspec.UNSET
+    """Lets the number of copies [follow the load](../work/autoscaling.md), in place of `instances`."""
     every_host: bool = False
     """Run one copy on each host that meets the constraints, in place of a number of `instances`."""
     at_most_one: bool = False
@@ -682,6 +687,17 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     volume: VolumeTable | tuple[VolumeTable, ...] | None = None
     """One or several persistent volumes for each copy, which then always runs on the same host. The default of `role`
     is then the service's name if you may use that role, and that of `update.order` is `stop-first`."""
+
+    @property
+    def scaling(self) -> ScaleTable | None:
+        """The table `scale`, if it has one."""
+        return None if self.scale is msgspec.UNSET else self.scale
+
+    def with_instances(self, instances: int) -> ServiceSpec:
+        """This spec with so many copies, or as near to that as its table `scale` allows."""
+        if self.scaling is not None:
+            instances = self.scaling.bounded(instances)
+        return msgspec.structs.replace(self, instances=instances)
 
     @property
     def volumes(self) -> tuple[VolumeTable, ...]:
@@ -724,6 +740,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     def check(self, where: str = "service") -> None:
         GroupShape.check(self, where)
         check_name(self.name, where)
+        self._check_scale(where)
         check_range(self.instances, 0, MAX_COPIES, f"{where}.instances")
         check_role(self.role)
         _check_priority(self.priority)
@@ -752,6 +769,23 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
                 raise InvalidInput(f"{where}.volume: {problem}")
             if self.role == "*" or self.update.order != STOP_FIRST:
                 raise InvalidInput(f"{where}.volume: needs a role other than '*', and update.order = '{STOP_FIRST}'")
+
+    def _check_scale(self, where: str) -> None:
+        table = self.scaling
+        if table is None:
+            return
+
+        table.check(self.resources(where).millicpus())
+        if self.every_host:
+            raise InvalidInput("scale: with every_host there are as many copies as hosts; leave out one of them")
+        if table.job == self.name:
+            raise InvalidInput("scale.job: names the service itself; leave it out")
+        if (table.http or table.https) and not (table.job or self.ports or self.fixed_ports()):
+            raise InvalidInput(
+                f"scale.{table.kind}: the copies have no port to ask; add `ports`, or name another `job`"
+            )
+        if self.volumes:
+            check_volumes(self.volumes, self.name, table.max)
 
     def check_names(self) -> None:
         """Raise InvalidInput for a name that would need quotes in a shell. Only for new services: a running service
@@ -791,6 +825,8 @@ def _with_master_port(group: TaskSpec) -> TaskSpec:
 def service_spec(data: Any) -> ServiceSpec:
     """Build and validate a service spec from parsed TOML or JSON. Raises InvalidInput."""
     spec = convert(data, ServiceSpec)
+    if spec.scaling is not None:
+        spec = spec.with_instances(data.get("instances", 0))
     if spec.volumes:
         spec = msgspec.structs.replace(spec, role=data.get("role", spec.name))
     if spec.volumes or spec.fixed_ports() or spec.at_most_one:  # a copy cannot run beside its replacement

@@ -21,6 +21,7 @@ import psutil
 import pytest
 
 from mesos_actor.isolation.checks.factory import checks_port
+from mesos_actor.isolation.checks.gauges import HttpGauge
 from mesos_actor.isolation.checks.port import Outcome, Prober
 from mesos_actor.isolation.checks.probers import (
     MAX_READS,
@@ -37,7 +38,7 @@ from mesos_actor.isolation.pipeline.records import ExecContext, ExecContexts
 from mesos_actor.protocol.environment import HOST_IP
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import ContainerId, Principal
-from mesos_actor.protocol.messages.containers import LaunchContainer, ProbeResult, StartCheck
+from mesos_actor.protocol.messages.containers import Gauge, LaunchContainer, ProbeResult, StartCheck
 from mesos_actor.protocol.messages.values import HEALTH, Check, Command, ContainerSpec
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.cluster.real_cluster import until
@@ -227,3 +228,23 @@ def test_an_announced_address_of_another_machine_gets_no_socket(tmp_path: Path) 
     with pytest.raises(StopIteration) as end:
         next(TaskNetwork(launch, 0, Targets(tmp_path, False)).socket_for("198.51.100.77"))
     assert end.value.value is None
+
+
+@pytest.mark.parametrize(
+    ("response", "value_milli"),
+    [
+        (b"HTTP/1.0 200 OK\r\n\r\n12", 12_000),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n12", 12_000),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n1\r\n1\r\n2\r\n0\r\n\r\n", 12_000),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n12", None),
+        (b"HTTP/1.0 503 Busy\r\n\r\n12", None),
+        (b"12", None),
+        (b"", None),
+    ],
+)
+def test_only_a_whole_and_successful_response_gives_a_number(response: bytes, value_milli: int | None) -> None:
+    with serving(response) as port:
+        check = Check("http", port=port, path="/up")
+        order = StartCheck(LaunchContainer(ContainerId("c"), FRAMEWORK, Command(("x",)), Resources()), 0, "", check)
+        found, _ = outcome_of(HttpGauge(order, Targets(Path("/nonexistent"), has_cgroups=False), Gauge(check)))
+    assert found == value_milli

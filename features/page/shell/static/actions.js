@@ -16,7 +16,7 @@ const REASON = ["reason", "Reason, shown to others", "text", ""];
 function ofService({ id, name, progress: p }) {
   const one = (verb, label, question, effect, more) => ({ label, question, effect, body: { do: verb, id }, words: () => ["service", verb, name], ...more });
   return [
-    one("scale", "Scale", `Scale ${name}?`, `It wants ${plural(p.wanted, "copy", "copies")} now. Surplus copies are stopped; the others keep running.`, {
+    !p.scaling && one("scale", "Scale", `Scale ${name}?`, `It wants ${plural(p.wanted, "copy", "copies")} now. Surplus copies are stopped; the others keep running.`, {
       fields: [["instances", "Copies", "number", p.wanted]],
       words: ({ instances }) => ["service", "scale", name, `${instances}`],
     }),

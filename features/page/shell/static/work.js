@@ -143,6 +143,14 @@ export function actors(ui) {
   return page("actors", "Actors", plural(all.length, "namespace"), all.length ? all.map(namespace) : empty("No actors. A Python program starts one with mesos_actor.Cluster().spawn(…)."));
 }
 
+function scaleFacts({ min_copies, max_copies, per_copy_milli, value_milli, read_us, decision }) {
+  return [
+    fact("Scales", `from ${min_copies} to ${max_copies} copies, one for each ${per_copy_milli / 1000}`),
+    fact("Reading", value_milli == null ? "none yet" : `${value_milli / 1000}, ${since(read_us)} ago`),
+    fact("Last scaled", decision && `from ${decision.from_copies} to ${decision.to_copies}, ${since(decision.at_us)} ago, at ${decision.value_milli / 1000}`),
+  ];
+}
+
 export function job(ui) {
   const { framework: f, funnels, tasks, stories, task } = model.view;
   if (!f) return page("", ui.path[1], "The leader does not know this job, or you may not see it.");
@@ -162,6 +170,7 @@ export function job(ui) {
       <dl>
         ${fact(f.kind === "cron" ? "Schedule" : "Progress", progress(f))}
         ${f.kind === "service" && p && !f.ended ? [fact("Addresses", addresses(ui, f)), fact("Version", rollout(f))] : nothing}
+        ${p?.scaling && !f.ended ? scaleFacts(p.scaling) : nothing}
         ${f.kind === "batch" && p ? [fact("Failed", p.failed > 0 && number(p.failed)), fact("Ends in about", left(f))] : nothing}
         ${f.kind === "cron" && p ? fact("Kept runs", `${p.done} finished, ${p.failed} did not`) : nothing}
         ${fact("Last failure", failed && html`<a class="inline" href=${to("tasks", f.id, failed.task_id)}>${failed.task_id}</a>: ${failed.message}`)}

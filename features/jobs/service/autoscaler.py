@@ -1,0 +1,123 @@
+"""Decides how many copies a service with a table `scale` has. Pure. (Kubernetes: HorizontalPodAutoscaler)
+
+- A reading *needs* its number divided by `per_copy`, rounded up, from `min` to `max`.
+- The service goes up to that at once.
+- It goes down to the most that any reading has needed within `down_after`.
+- A reading that lacks some tasks is a lower bound: it can add copies, but remove none.
+- A time without complete readings counts as if all copies had been needed. So a restart needs no stored window.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from ....protocol.messages.jobs import ScaleDecision, Scaling
+from ..specs.scale import ScaleTable
+from .desired import DesiredService
+
+DECISION = "scale-decision"
+GAP_INTERVALS = 3
+"""Complete readings that are further apart begin `down_after` anew."""
+
+
+class Reading(msgspec.Struct, frozen=True):
+    """The combined number of the tasks that have answered, and why another has not."""
+
+    value_milli: int | None
+    error: str = ""
+
+
+class _Need(NamedTuple):
+    at_us: int
+    copies: int
+
+
+class Autoscaler:
+    """Turns readings into the number of copies of `state`."""
+
+    def __init__(self, state: DesiredService, kept: Mapping[str, bytes], persist: Callable[[str, bytes], None]) -> None:
+        self._state = state
+        self._persist = persist
+        self._decision: ScaleDecision | None = None
+        if DECISION in kept:
+            self._decision = msgspec.msgpack.decode(kept[DECISION], type=ScaleDecision)
+        self._reset()
+
+    def _reset(self) -> None:
+        self._table = self._state.spec.scaling
+        self.ask_at_us = 0
+        #: The id of the request that has no answer yet.
+        self.awaited = ""
+        self.error = ""
+        self._value_milli: int | None = None
+        self._read_us = 0
+        self._complete_us: int | None = None
+        #: Fewer copies with each entry, so the first is the window's maximum.
+        self._needs: deque[_Need] = deque()
+
+    def current_table(self) -> ScaleTable | None:
+        """Return the service's table. If that has changed, forget the readings, which may mean something else now."""
+        if self._table != self._state.spec.scaling:
+            self._reset()
+        return None if self._state.removing else self._table
+
+    def apply_reading(self, table: ScaleTable, reading: Reading, now_us: int) -> None:
+        """Scale the service if the reading calls for it."""
+        self.awaited = ""
+        self.error = reading.error
+        if reading.value_milli is None:
+            return
+
+        self._value_milli = reading.value_milli
+        self._read_us = now_us
+        present = self._state.spec.instances
+        needed = table.bounded(-(-reading.value_milli // self._per_copy_milli(table)))
+        self._note_need(needed, now_us)
+
+        retained = present
+        if not reading.error:
+            retained = min(present, self._most_needed(table, now_us))
+
+        wanted = table.bounded(max(needed, retained))
+        if wanted != present:
+            self._state.set_instances(wanted)
+            self._decision = ScaleDecision(now_us, present, wanted, reading.value_milli)
+            self._persist(DECISION, msgspec.msgpack.encode(self._decision))
+
+    def _per_copy_milli(self, table: ScaleTable) -> int:
+        return max(1, table.per_copy_milli(self._state.spec.resources("service").millicpus()))
+
+    def _note_need(self, copies: int, now_us: int) -> None:
+        while self._needs and self._needs[-1].copies <= copies:
+            self._needs.pop()
+        self._needs.append(_Need(now_us, copies))
+
+    def _most_needed(self, table: ScaleTable, now_us: int) -> int:
+        """Move the window on to a complete reading, and return its maximum."""
+        gap_us = (GAP_INTERVALS * table.interval_ms + table.to_gauge().check.timeout_ms) * 1_000
+        if self._complete_us is None or now_us - self._complete_us > gap_us:
+            self._note_need(self._state.spec.instances, now_us)
+        self._complete_us = now_us
+
+        while self._needs[0].at_us < now_us - table.down_after_ms * 1_000:
+            self._needs.popleft()
+        return self._needs[0].copies
+
+    def report(self) -> Scaling | None:
+        """What `show` and the page say; None without a table."""
+        table = self._table
+        if table is None:
+            return None
+        return Scaling(
+            min_copies=table.min,
+            max_copies=table.max,
+            per_copy_milli=self._per_copy_milli(table),
+            down_after_ms=table.down_after_ms,
+            value_milli=self._value_milli,
+            read_us=self._read_us,
+            decision=self._decision,
+        )

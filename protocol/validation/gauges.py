@@ -1,0 +1,37 @@
+"""Validation of the gauges by which services scale."""
+
+from __future__ import annotations
+
+import re
+
+from msgspec.structs import replace
+
+from ..messages.containers import CPU, Gauge
+from ..messages.values import COMMAND, HTTP, HTTPS
+from ..resources.text import shown
+from .checks import check_error
+
+MAX_SAMPLE_MS = 30_000
+MAX_SELECTOR_CHARS = 300
+MAX_VALUE = 10**13
+"""The sum of a hundred such numbers, in thousandths, fits in 64 bits."""
+METRIC_LABEL = r'(\w++)\s*+=\s*+"((?:[^"\\]|\\.)*+)"'
+
+
+def gauge_error(gauge: Gauge) -> str | None:
+    """Return why no task could be asked for this gauge, or None."""
+    check = gauge.check
+    if not 0 < check.timeout_ms <= MAX_SAMPLE_MS:
+        return f"'timeout' must be from 1ms to {MAX_SAMPLE_MS // 1_000}s"
+    if max(map(len, (gauge.port, gauge.json_path, gauge.metric))) > MAX_SELECTOR_CHARS:
+        return f"'port', 'json' and 'metric' may have {MAX_SELECTOR_CHARS} characters each"
+    if gauge.json_path and gauge.metric:
+        return "has both 'json' and 'metric'; give the one for the answer's format"
+    if gauge.metric and not re.fullmatch(rf"[\w:]+(\{{(\s*{METRIC_LABEL}\s*+,?)*\}})?", gauge.metric):
+        return f"""'metric' {shown(gauge.metric)} is not like NAME or NAME{{label="value"}}; PromQL is not evaluated"""
+
+    if check.kind in (HTTP, HTTPS):
+        return check_error(replace(check, port=1), None)  # each task has its own port
+    if check.kind == COMMAND:
+        return check_error(check, None)
+    return None if check.kind == CPU else f"the kind {shown(check.kind)} gives no number"

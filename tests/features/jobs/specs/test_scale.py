@@ -1,0 +1,44 @@
+"""The table `scale`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.protocol.errors import InvalidInput
+
+WEB = {"name": "web", "command": ["serve"], "ports": 1}
+
+
+@pytest.mark.parametrize(
+    ("table", "error"),
+    [
+        ({}, "has no source"),
+        ({"cpu": 0.5, "http": "/"}, "has cpu and http"),
+        ({"cpu": 70}, "write 0.7"),
+        ({"cpu": float("nan")}, "write 0.7"),
+        ({"cpu": 0.5, "min": 0}, "none to ask"),
+        ({"cpu": 0.5, "min": 4}, "max: 3 is not from 4"),
+        ({"cpu": 0.5, "per_copy": 2}, "per_copy: has no meaning"),
+        ({"cpu": 0.5, "intervall": 2}, "did you mean 'interval'"),
+        ({"cpu": 0.5, "interval": "10ms"}, "too short"),
+        ({"http": "http://queue/"}, "is a URL"),
+        ({"http": "/", "per_copy": 0}, "would handle nothing"),
+        ({"http": "/", "timeout": 0}, "'timeout' must"),
+        ({"http": "/", "job": "web"}, "the service itself"),
+        ({"http": "/", "metric": "rate(x[1m])"}, "PromQL"),
+        ({"http": "/", "metric": 'x{a!="b"}'}, "PromQL"),
+        ({"http": "/", "metric": "x", "json": "x"}, "has both"),
+        ({"shell": "count {{ service.db.address }}"}, "not replaced"),
+    ],
+)
+def test_a_table_that_would_mean_something_else_is_refused(table: dict[str, Any], error: str) -> None:
+    with pytest.raises(InvalidInput, match=error):
+        service_spec(WEB | {"scale": {"max": 3, **table}})
+
+
+def test_a_spec_without_the_table_has_no_key_that_the_last_release_would_refuse() -> None:
+    assert "scale" not in msgspec.to_builtins(service_spec(WEB))

@@ -47,7 +47,7 @@ from ..protocol.messages.values import (
     Uri,
     VolumeMount,
 )
-from ..protocol.priorities import PRIORITY_LABEL, REVOCABLE_LABEL, priority_error
+from ..protocol.priorities import PREEMPTIBLE_LABEL, PRIORITY_LABEL, REVOCABLE_LABEL, priority_error
 from ..protocol.resources.bundle import Resources
 from ..protocol.resources.operations import ResourceOperation
 from ..protocol.task_state import TaskState
@@ -136,6 +136,8 @@ class Framework(Callbacks):
     """The roles in which it receives offers. If you may not use `*`, your default role replaces it on subscription."""
     priority: int = 0
     """From -1000 to 1000. Its declared demand preempts its team's tasks of lower priority (docs/operate/quotas.md)."""
+    preemptible: bool = False
+    """True: its tasks yield to those below their fair share, and may use idle guarantees (docs/work/elastic.md)."""
     takes_revocable: bool = False
     """True: offers include revocable resources. Ask for them with `Resources.as_revocable` (docs/operate/quotas.md)."""
     failover_timeout_s: float = 0.0
@@ -642,6 +644,8 @@ class Framework(Callbacks):
             labels[HANDLES_DRAINS] = "true"
         if self.priority:
             labels[PRIORITY_LABEL] = str(self.priority)
+        if self.preemptible:
+            labels[PREEMPTIBLE_LABEL] = "0"
         if self.takes_revocable:
             labels[REVOCABLE_LABEL] = "true"
 

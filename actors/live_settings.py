@@ -40,6 +40,7 @@ LIVE = {
         "overdue_after_ms",
         "ping_interval_ms",
         "preemption_max_grace_ms",
+        "preemption_min_age_ms",
         "quarantine_failures",
         "quarantine_ms",
         "quota_recovery_timeout_ms",

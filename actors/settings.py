@@ -50,6 +50,8 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     or preempts (Mesos: 10 min or 80 % of the agents, for all roles)."""
     preemption_max_grace_ms: int = 30_000
     """A preempted task has its own grace period between TERM and KILL, but at most this."""
+    preemption_min_age_ms: int = 60_000
+    """A preemptible task runs at least this long before it yields for fair share (Slurm: PreemptExemptTime)."""
     fair_share_half_life_ms: int = 7 * 24 * 3600 * 1000
     """After this time, past use counts half in the order of roles and users. 0: only present holdings count, as in
     Mesos (Slurm: PriorityDecayHalfLife, 7 days)."""

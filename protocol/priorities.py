@@ -1,4 +1,4 @@
-"""The labels by which a framework gives its priority and asks for revocable resources. Mesos' API can set them too."""
+"""The labels by which a framework gives its priority and says what it yields. Mesos' API can set them too."""
 
 from __future__ import annotations
 
@@ -44,3 +44,15 @@ def nice_of(labels: Mapping[str, str]) -> int:
     """The nice value of a framework with these labels. An invalid label counts as 0."""
     text = labels.get(NICE_LABEL)
     return 0 if text is None or nice_error(text) else int(text)
+
+
+PREEMPTIBLE_LABEL = "mesos-actor/preemptible"
+"""The framework's tasks yield for fair share, apart from as many as the value says."""
+
+
+def min_tasks_of(labels: Mapping[str, str]) -> int | None:
+    """How many tasks a preemptible framework keeps. None for any other framework, or an invalid label."""
+    text = labels.get(PREEMPTIBLE_LABEL)
+    if text is None or not re.fullmatch(r"[0-9]{1,9}", text):
+        return None
+    return int(text)

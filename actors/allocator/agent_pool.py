@@ -256,6 +256,8 @@ class Claim(msgspec.Struct, eq=False):
 
     client: RoleMember
     vector: Vector
+    is_exact: bool = False
+    """Whether only `vector` is exempt from the planned starts of others."""
 
     def beside(self, pool: AgentPool, bundle: Bundle, kinds: Kinds) -> Bundle:
         """The part of `bundle` that leaves the claim's client its part of the free resources."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from .agent_pool import AgentPool, Bundle, within_spare
+from .agent_pool import AgentPool, Bundle, trimmed, within_spare
 from .nodes import RoleMember
 from .planning import Planner
 from .plans import PlannedStart
@@ -45,7 +45,8 @@ def binds(plan: PlannedStart, client: RoleMember, now_us: int) -> bool:
     """Whether the client, which comes after the plan's job, may take only what is spare."""
     if client is plan.client or not plan.is_outlasted_by(client, now_us):
         return False
-    if client.preferences.is_service and client.has_run:  # a failed copy must not stay down for hours
+    # A failed copy must not stay down for hours.
+    if client.preferences.is_service and client.has_run and not client.is_elastic:
         return False
     if client.account is None or plan.client.account is None:
         return True
@@ -85,9 +86,14 @@ class Backfill:
     def cut(self, client: RoleMember, pool: AgentPool, bundle: Bundle, ahead: int, taken: Vector) -> Bundle | None:
         """The part of `bundle` that delays none of the first `ahead` blocked clients; None if that is of no use."""
         state = self._state
-        claim = state.claims.get(pool)
-        if not ahead or (claim is not None and claim.client is client):
+        if not ahead:
             return bundle
+
+        claim = state.claims.get(pool)
+        if claim is not None and claim.client is client:
+            claimed = trimmed(bundle, claim.vector, state.kinds) if claim.is_exact else bundle
+            if state.is_useful(client, claimed[1]):
+                return claimed
 
         self.plan_all()
         for position, plan in self._plans.items():

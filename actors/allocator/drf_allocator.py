@@ -25,6 +25,7 @@ from . import run
 from .agent_pool import AgentPool
 from .backfill import beside, binds
 from .demand import WORK_PER_BATCH, Suitability, Wanted
+from .elastic import count_elastic_work
 from .interface import Allocation, Allocator, Refusal
 from .nodes import FrameworkState, Group, RoleMember, RoleNode
 from .quota_book import QuotaBook
@@ -173,7 +174,10 @@ def _check_book(state: AllocatorState, book: QuotaBook) -> None:
         fresh.set_idle(pool.agent_id, idle_charges(fresh, pool, state.kinds))
     for role in ("", *book.accounts):
         kept, true = (
-            [(meter.consumed, meter.headroom, meter.limit) for meter in quota_book.account_of(role).meters]
+            [
+                (meter.consumed, meter.headroom, meter.limit - meter.reclaimable)
+                for meter in quota_book.account_of(role).meters
+            ]
             for quota_book in (book, fresh)
         )
         assert kept == true, f"the consumption, headroom and limits of '{role}' are {true}, kept {kept}"
@@ -288,6 +292,7 @@ class DrfAllocator:
             state.is_known = state.is_active = False
             state.roles = frozenset()
             self.state.borrowers.pop(framework, None)
+            self.state.preemptible.pop(framework, None)
             self.state.prioritized.discard(framework)
             self.state.update_clients(state)
             if not state.clients:
@@ -467,6 +472,8 @@ class DrfAllocator:
             candidates = [pool for pool in state.dirty if pool in state.open]
         state.dirty = {}
         state.all_dirty = False
+        if candidates:
+            count_elastic_work(state)
         offers = run.run(state, candidates, rng, budget) if candidates else []
         while offers and state.all_dirty and state.book is not None:  # the offers made room for others
             state.all_dirty = False

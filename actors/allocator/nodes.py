@@ -32,6 +32,8 @@ class Preferences(msgspec.Struct, frozen=True):
     always_declares: bool = False
     """Whether it is of a kind that declares its demand, and so needs no offer before."""
     is_service: bool = False
+    min_tasks: int | None = None
+    """If it is preemptible, how many of its tasks never yield."""
 
 
 class Node:
@@ -131,10 +133,12 @@ class RoleMember(Node):
         "accepts",
         "account",
         "all_filtered_at",
+        "borrows_guarantees",
         "filters",
         "framework_id",
         "has_run",
         "holds",
+        "is_elastic",
         "is_unplaceable",
         "preferences",
         "rests_until_us",
@@ -169,6 +173,9 @@ class RoleMember(Node):
         """How many offers it has used while it had declared demand."""
         self.has_run = False
         """Whether it has had a task under this leader."""
+        self.is_elastic = False
+        self.borrows_guarantees = False
+        """Whether it is preemptible and has its minimum, and whether it may use idle guarantees now (elastic.py)."""
         self.waits_since_us = 0
         """When it was last offered anything, or began to wait."""
         self.is_unplaceable = False
@@ -177,6 +184,16 @@ class RoleMember(Node):
         """Until then, a costly search for its gang is not repeated."""
         self.all_filtered_at = -1
         """The value of `AllocatorState.growth` when filters blocked every agent; valid until `growth` changes."""
+
+    def charge_quota(self, vector: Vector, sign: int) -> None:
+        """For planning: count tasks of this client in the quotas, or with `sign` -1 as ended."""
+        if self.account is None:
+            return
+        if self.borrows_guarantees:
+            with self.account.counting_as_reclaimable():
+                self.account.charge(vector, sign)
+        else:
+            self.account.charge(vector, sign)
 
     def has_declined(self, agent: AgentId, resources: Resources) -> bool:
         """Whether one of its filters covers these resources."""

@@ -408,10 +408,10 @@ class _Search:
             if release.moment <= moment and release.moment.time_us <= plan.start_us and not release.is_offer
         ]
         _charge(ended, -1)
-        account.charge(size)
+        self._client.charge_quota(size, 1)
         meters = (outer for meter in account.meters if size[meter.place] for outer in meter.chain)
         plan.spare_quota = {meter: meter.limit - meter.load for meter in meters if meter.limit < UNLIMITED}
-        account.charge(size, -1)
+        self._client.charge_quota(size, -1)
         _charge(ended, 1)
         return plan
 
@@ -455,5 +455,5 @@ def _group_simultaneous(events: Iterable[Release], now: Moment) -> list[list[Rel
 def _charge(releases: Iterable[Release], sign: int) -> None:
     """Change the real meters, since only they know how guarantees add up. The caller takes the change back."""
     for release in releases:
-        if release.holder is not None and release.holder.account is not None:
-            release.holder.account.charge(release.vector, sign)
+        if release.holder is not None:
+            release.holder.charge_quota(release.vector, sign)

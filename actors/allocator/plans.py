@@ -70,6 +70,10 @@ class HostFacts:
         """Whether the demand allows one task for each agent, and the client has one there."""
         return False
 
+    def minimum_held(self, client: RoleMember) -> Resources | None:
+        """What the tasks hold that a preemptible client keeps; None while it has fewer."""
+        return Resources()
+
     def longest_run_us(self, principal: str) -> int:
         """How long the longest of the principal's tasks has run that have finished under this leader."""
         return 0
@@ -104,7 +108,11 @@ class PlannedStart(msgspec.Struct, eq=False):
         """The meters of `spare_quota` on which the client's offers count."""
         if client.account is None:
             return []
-        return [outer for meter in client.account.meters for outer in meter.chain if outer in self.spare_quota]
+
+        meters = [outer for meter in client.account.meters for outer in meter.chain if outer in self.spare_quota]
+        if client.borrows_guarantees:
+            return [meter for meter in meters if meter.parent is not None]
+        return meters
 
     def deduct(self, client: RoleMember, pool: AgentPool, vector: Vector) -> None:
         """Count an offer to a client that outlasts the plan."""

@@ -8,7 +8,8 @@ its total. (Mesos: hierarchical.cpp `__generateOffers`, which has quotas for top
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import TypeAlias
 
 from ...protocol.ids import Role
@@ -26,7 +27,7 @@ Charges: TypeAlias = "tuple[tuple[Account, Vector], ...]"
 class Meter:
     """One scalar kind in one account. All amounts are thousandths."""
 
-    __slots__ = ("below", "chain", "guarantee", "limit", "load", "parent", "place")
+    __slots__ = ("below", "chain", "guarantee", "limit", "load", "parent", "place", "reclaimable")
 
     def __init__(self, place: int, parent: Meter | None, guarantee: int, limit: int) -> None:
         self.place = place
@@ -36,6 +37,8 @@ class Meter:
         self.parent = parent
         self.guarantee = guarantee
         self.limit = limit
+        self.reclaimable = 0
+        """Of the cluster: what elastic work would give back for guarantees. It is included in `limit`."""
         self.below = 0
         """The sum of its children's headroom."""
         self.load = 0
@@ -67,6 +70,10 @@ class Meter:
             if before < guarantee or load < guarantee:
                 change = (load if load > guarantee else guarantee) - (before if before > guarantee else guarantee)
         return has_room
+
+    def add_reclaimable(self, amount: int) -> None:
+        self.reclaimable += amount
+        self.limit += amount
 
     def room(self, depth: int = 0) -> int:
         """How much more the account's frameworks may get: within every limit, and without the headroom of other roles.
@@ -107,6 +114,15 @@ class Account:
         for meter in self.meters:
             meter.add(sign * vector[meter.place])
 
+    @contextmanager
+    def counting_as_reclaimable(self) -> Iterator[None]:
+        """The charges in this block are of elastic work, and so leave the others' room in the cluster as it is."""
+        meters = self.chain[0].meters
+        loads = [meter.load for meter in meters]
+        yield
+        for meter, load in zip(meters, loads, strict=True):
+            meter.add_reclaimable(meter.load - load)
+
     def consume(self, vector: Vector) -> bool:
         """A faster `charge` for a vector without negative amounts. Returns whether this account and every ancestor can
         still keep its children's headroom within its limit, with room to spare."""
@@ -143,15 +159,17 @@ class Account:
                     break
         return True
 
-    def room(self, zero: Vector, reserved_for: str = "*") -> list[int]:
+    def room(self, zero: Vector, reserved_for: str = "*", *, borrows: bool = False) -> list[int]:
         """The room for each kind. Resources that are reserved for a role count as consumed by it and its ancestors
-        already, so only the accounts below that role bound them."""
+        already, so only the accounts below that role bound them. Who `borrows` need not leave other guarantees free."""
         room = [UNLIMITED] * len(zero)
         depth = (
             0
             if reserved_for in ("*", REVOCABLE)
             else sum(len(account.role) <= len(reserved_for) for account in self.chain)
         )
+        if borrows:
+            depth = max(depth, 1)
         for meter in self.meters:
             room[meter.place] = meter.room(depth)
         return room
@@ -193,7 +211,7 @@ class QuotaBook:
 
     def set_totals(self, totals: Vector) -> None:
         for meter in self.root.meters:
-            meter.limit = totals[meter.place]
+            meter.limit = totals[meter.place] + meter.reclaimable
 
     def hand_over(self, agent: str, account: Account, vector: Vector) -> bool:
         """Note that a framework of `account` now holds `vector` on the agent, if that is exactly the agent's idle

@@ -34,13 +34,13 @@ def idle_charges(book: QuotaBook, pool: AgentPool, kinds: Kinds) -> Charges:
     )
 
 
-def within_quota(account: Account, bundle: Bundle, kinds: Kinds) -> Bundle | None:
+def within_quota(account: Account, bundle: Bundle, kinds: Kinds, *, borrows: bool) -> Bundle | None:
     """The part of `bundle` for which the account has room: `bundle` itself if that is all, None if it is useless."""
     resources, vector = bundle
     is_reserved = vector[0] and vector[1] and resources.entries[0].role == account.role != "*"
     if (is_reserved and len(resources.roles()) == 1) or account.admits(vector):  # own reservations count already
         return bundle
-    rooms = {role: account.room(kinds.zero, role) for role in {"*", *resources.roles()}}
+    rooms = {role: account.room(kinds.zero, role, borrows=borrows) for role in {"*", *resources.roles()}}
     if len(rooms) == 1 and not all(rooms["*"][place] for place in ESSENTIAL):  # a role at its limit: no need to cut
         return None
     kept = {}

@@ -346,6 +346,11 @@ class RoleTree:
         share: int = max(map(mul, amounts, self._factors)) + node.past
         return share if node.weight_milli == DEFAULT_WEIGHT_MILLI else share * DEFAULT_WEIGHT_MILLI // node.weight_milli
 
+    def present_share(self, node: Node, amounts: Iterable[int]) -> int:
+        """Like `key_of`, without the past."""
+        share: int = max(map(mul, amounts, self._factors))
+        return share * DEFAULT_WEIGHT_MILLI // node.weight_milli
+
     def _replace(self, node: Node) -> None:
         if node.entry is not None and node.parent is not None:
             order = node.parent.order

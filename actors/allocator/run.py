@@ -5,7 +5,8 @@
 3. The jobs with a firm planned start (backfill.py), and then the overdue ones.
 4. Everybody, by fair share (role_tree.py).
 
-A client's turn goes first to the higher priorities of its group, and to the jobs before it in its user's queue.
+A client's turn goes first to the higher priorities of its group, and to the jobs before it in its user's queue. That of
+elastic work goes first to those who could take the room back (elastic.py).
 
 Agents are visited in random order. A client without declared demand gets all that it may use on the visited agent
 (Mesos: hierarchical.cpp `__generateOffers`). One with demand gets the agent that suits it best (placement.py). If none
@@ -24,6 +25,7 @@ from ...protocol.resources.details import REVOCABLE
 from .agent_pool import AgentPool
 from .backfill import Backfill
 from .demand import Wanted
+from .elastic import is_owed, poorer_rivals, share_with_next
 from .interface import Allocation
 from .nodes import Group, JobQueue, Node, RoleMember, UserNode
 from .placement import Part, Placer
@@ -225,9 +227,16 @@ class _Run:
             state.end_wait(turn)  # or its owner could send any number of jobs ahead in its name
 
         for part in parts:
-            state.grant(part.pool, client, part.bundle, part.counts)
-            resources, _ = part.bundle
-            self.offers.append(Allocation(client.framework_id, part.pool.agent_id, client.role, resources))
+            if client.borrows_guarantees and client.account is not None:
+                with client.account.counting_as_reclaimable():
+                    self._offer(client, part)
+            else:
+                self._offer(client, part)
+
+    def _offer(self, client: RoleMember, part: Part) -> None:
+        self.state.grant(part.pool, client, part.bundle, part.counts)
+        resources, _ = part.bundle
+        self.offers.append(Allocation(client.framework_id, part.pool.agent_id, client.role, resources))
 
     def _all_of(self, client: RoleMember, pool: AgentPool) -> list[Part]:
         """The offer for a client without declared demand."""
@@ -332,8 +341,13 @@ class _Run:
             self._to_park.append(queue)
 
     def _takers_of(self, turn: RoleMember) -> Iterator[RoleMember]:
-        """Yield those who may use this client's turn, in order. They are all of its role, so that gains nothing."""
+        """Yield those who may use this client's turn, in order."""
         state = self.state
+        if turn.is_elastic and not is_owed(turn):
+            for rival, share in poorer_rivals(state.tree, turn):
+                yield from self._walk(rival, partial(self._could_reclaim, turn, rival, share))
+
+        # These are all of its role, so that gains nothing.
         priority = turn.preferences.priority
         if state.prioritized and priority < max(state.priorities, default=priority):
             level = (state.priority_group(turn), priority)
@@ -345,6 +359,12 @@ class _Run:
             place = state.tree.entry_of(turn)
             yield from takewhile(lambda job: state.tree.entry_of(job) < place, self._walk_queue(turn.user.jobs))
         yield turn
+
+    def _could_reclaim(self, elastic: RoleMember, owner: Group, share: int, client: RoleMember) -> bool:
+        """Whether `client`, of the role or user `owner`, could preempt elastic work whose own has `share`."""
+        if client.wanted is None or self.state.outranks(elastic, client):
+            return False
+        return share_with_next(self.state.tree, owner, client) < share
 
     def _outranking(self, client: RoleMember) -> list[RoleMember]:
         """The waiting clients of higher priority in the client's group, highest first."""

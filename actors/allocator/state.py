@@ -110,6 +110,8 @@ class AllocatorState:
         """The known frameworks that take revocable resources."""
         self.prioritized: set[FrameworkId] = set()
         """The known frameworks with a priority other than 0."""
+        self.preemptible: dict[FrameworkId, None] = {}
+        """The known frameworks whose tasks may yield for fair share."""
         self.are_roles_teams: Callable[[], bool] = lambda: False
         """Whether only the members of a team can use its role."""
         self.suitability = Suitability(lambda _demand, _agent: None)
@@ -162,6 +164,10 @@ class AllocatorState:
 
     def priority_of(self, client: RoleMember) -> int:
         return client.preferences.priority
+
+    def preemptible_clients(self) -> Iterator[RoleMember]:
+        for framework in self.preemptible:
+            yield from self.frameworks[framework].clients.values()
 
     def preferred(self) -> Iterator[RoleMember]:
         """Yield the waiting clients that go first whatever their share."""
@@ -228,7 +234,9 @@ class AllocatorState:
 
     def room(self, client: RoleMember) -> list[int]:
         """How much more of each unreserved kind the quotas allow `client`."""
-        return [UNLIMITED] * len(self.totals) if client.account is None else client.account.room(self.kinds.zero)
+        if client.account is None:
+            return [UNLIMITED] * len(self.totals)
+        return client.account.room(self.kinds.zero, borrows=client.borrows_guarantees)
 
     def has_no_room(self, client: RoleMember) -> bool:
         """Whether `room` keeps all unreserved resources from the client, or so much that none of its tasks fits."""
@@ -251,7 +259,7 @@ class AllocatorState:
             if not self.is_useful_part(client, pool, bundle, whole):
                 return "claimed"
         if client.account is not None and self.book is not None:
-            cut = within_quota(client.account, bundle, self.kinds)
+            cut = within_quota(client.account, bundle, self.kinds, borrows=client.borrows_guarantees)
             if cut is not bundle:
                 self.book.is_holding_back = True
                 if cut is None or not self.is_useful(client, cut[1]):
@@ -365,6 +373,9 @@ class AllocatorState:
         known = self.frameworks[framework]
         self.prioritized.discard(framework)
         self.borrowers.pop(framework, None)
+        self.preemptible.pop(framework, None)
+        if preferences.min_tasks is not None:
+            self.preemptible[framework] = None
         if preferences.priority:
             self.prioritized.add(framework)
         if preferences.takes_revocable:
@@ -380,6 +391,8 @@ class AllocatorState:
             client.scopes ^= {REVOCABLE}
             self.filters.drop_client(client)
         if preferences != client.preferences:
+            client.is_elastic = preferences.min_tasks == 0
+            client.borrows_guarantees = False
             self.tree.set_preferences(client, preferences)
 
     # -- clients

@@ -168,7 +168,8 @@ class Availability:
         # The cluster's own account matters only for what it keeps free, and that is kept for the roles that are owed.
         root, *roles = client.account.chain
         accounts = [account for account in roles if any(meter.limit < UNLIMITED for meter in account.meters)]
-        if any(meter.below for meter in root.meters) and not any(account.is_owed() for account in roles):
+        may_use_headroom = client.borrows_guarantees or any(account.is_owed() for account in roles)
+        if any(meter.below for meter in root.meters) and not may_use_headroom:
             accounts.append(root)
         return [self._quota_profile(account, is_root=account is root) for account in accounts]
 

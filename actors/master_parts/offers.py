@@ -236,9 +236,14 @@ class Offers(TermPart):
         self.schedule_preemption(ctx)
 
     def schedule_preemption(self, ctx: Context) -> None:
-        """Schedule a pass of preemption if demand is waiting, and anybody has a guarantee or a priority."""
+        """Schedule a pass of preemption if anybody waits, and there are guarantees, priorities or elastic work."""
         state = self.allocator_state
-        if state is not None and state.waiting and (state.prioritized or (state.book and state.book.guaranteed)):
+        if state is None:
+            return
+
+        has_guarantees = state.book is not None and state.book.guaranteed
+        may_recall = has_guarantees and state.preemptible and state.undeclared
+        if may_recall or (state.waiting and (state.prioritized or state.preemptible or has_guarantees)):
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
     def _send_offers(self, ctx: Context, allocations: list[Allocation]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -10,6 +11,7 @@ from ...protocol.ids import AgentId, is_sidecar
 from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.values import Demand
 from ...protocol.priorities import EXCLUSIVE_LABEL
+from ...protocol.resources.bundle import Resources, total
 from ...protocol.task_state import TaskState
 from ..actor import Context
 from ..allocator.nodes import RoleMember
@@ -99,6 +101,18 @@ class MasterFacts(HostFacts):
     def has_its_one_task(self, client: RoleMember, demand: Demand, agent_id: AgentId) -> bool:
         runs_there = (client.framework_id, client.role) in self._cluster.agents[agent_id].used
         return runs_there and not demand.gang and is_unique(demand)
+
+    def minimum_held(self, client: RoleMember) -> Resources | None:
+        count = client.preferences.min_tasks
+        if not count:
+            return Resources()
+
+        tasks = self._cluster.frameworks[client.framework_id].tasks.values()
+        held = [task for task in tasks if task.held and task.role == client.role]
+        kept = set(islice((task.task_id for task in held if not is_sidecar(task.task_id)), count))
+        if len(kept) < count:
+            return None
+        return total(task.resources for task in held if task.task_id.partition(":")[0] in kept)
 
     def longest_run_us(self, principal: str) -> int:
         return self._cluster.longest_runs_us.get(principal, 0)

@@ -1,4 +1,4 @@
-"""Makes room by preemption for declared demand that has a guarantee or a higher priority.
+"""Makes room by preemption for declared demand that has a guarantee, a higher priority, or less than its fair share.
 
 A periodic pass plans for the waiting frameworks (victims.py), claims the agents in the allocator, and kills the
 victims. An effort claims all agents that it needs at once, and an agent has one claim, so efforts cannot deadlock.
@@ -15,12 +15,14 @@ from itertools import islice
 from operator import itemgetter
 
 import msgspec
+from msgspec.structs import replace
 
 from ...protocol.ids import AgentId
 from ...protocol.messages.agents import ShutdownExecutor
 from ...protocol.ownership import PREEMPTION
 from ..actor import SECOND_US, Context
 from ..allocator.agent_pool import AgentPool, Claim
+from ..allocator.elastic import count_elastic_work, has_guarantee, is_owed
 from ..allocator.nodes import RoleMember, Waiting
 from ..allocator.quota_book import Meter
 from ..allocator.state import AllocatorState
@@ -31,6 +33,7 @@ from ..master_parts.kills import Kills
 from ..master_parts.offers import CLAIMS_PASS_US, Offers
 from ..tables.entries import ExecutorEntry, TaskEntry
 from ..tables.term_tables import TermPart, TermTables
+from .elastic_victims import ElasticPlanner, ElasticTasks
 from .victims import Holding, Need, Site, Sites, VictimPlanner, has_not_ended, is_ending, tasks_of
 
 VICTIMS_PER_PASS = 2_000
@@ -56,6 +59,10 @@ class Effort(msgspec.Struct, eq=False):
     unasked: deque[tuple[AgentId, Holding]] = msgspec.field(default_factory=deque)
     #: whether the victims were told to end at once
     is_forced: bool = False
+    #: whether they are elastic tasks, and no guarantee is the reason
+    is_for_fair_share: bool = False
+    #: whether it only frees lent guarantees, and claims nothing
+    is_recall: bool = False
 
     @classmethod
     def begin(cls, client: RoleMember, owner: Owner, now_us: int, timeout_us: int) -> Effort:
@@ -96,8 +103,7 @@ class Evictions:
         assert not isinstance(subject, str)
         if isinstance(subject, ExecutorEntry) and not subject.held:  # its id may be a new executor's by now
             return
-        outranks = self.state.outranks(effort.client, victim.client)
-        why = "has a higher priority" if outranks else "is guaranteed"
+        why = self._reason(effort, victim)
         is_seen = self.cluster.access.may_see_role(victim.client.preferences.principal, effort.client.role)
         whose = f"in role '{effort.client.role}'" if is_seen else "of another team"
         cause = f"for a task {whose} that {why}"
@@ -117,6 +123,11 @@ class Evictions:
             if not is_ending(agent, task):
                 task.killed_by = PREEMPTION
                 self.kills.kill(ctx, task, -1)
+
+    def _reason(self, effort: Effort, victim: Holding) -> str:
+        if self.state.outranks(effort.client, victim.client):
+            return "has a higher priority"
+        return "is within its fair share" if effort.is_for_fair_share else "is guaranteed"
 
     def follow(self, ctx: Context, effort: Effort) -> None:
         """Forget the victims that have ended. When the longest grace period is over, end the others at once, whatever
@@ -161,6 +172,7 @@ class Preemption(TermPart):
 
     def __init__(self, tables: TermTables, offers: Offers, kills: Kills) -> None:
         super().__init__(tables)
+        self.tables = tables
         self.offers = offers
         self.efforts: dict[RoleMember, Effort] = {}
         #: owner -> (its efforts in a row that were of no use, when it may begin the next)
@@ -183,6 +195,7 @@ class Preemption(TermPart):
     def run_pass(self, ctx: Context, _rest: str) -> None:
         self.cluster.flush()
         self.state.refresh()
+        count_elastic_work(self.state)
         for effort in self._lingering:
             self._evictions.follow(ctx, effort)
         self._lingering = [effort for effort in self._lingering if effort.victims and not effort.is_forced]
@@ -210,10 +223,13 @@ class Preemption(TermPart):
         ranges = self.state.priority_ranges()
         self._retries = {client: self._retries.get(client, 0) for client in self._applicants()}
         self._work = WORK_PER_PASS
+        elastic = ElasticTasks(self.tables, self.state, ctx.now_us)
+        self._recall_guarantees(ctx, elastic)
         for client in self._due(ctx, self._retries):
             owner = (client.preferences.principal, client.role)
             if client in self.state.waiting and not self._is_paused(ctx, owner):
-                is_begun = self._preempt(ctx, client, owner, ranges.outranks_a_holder(client))
+                is_begun = self._reclaim(ctx, client, owner, elastic)
+                is_begun = is_begun or self._preempt(ctx, client, owner, ranges.outranks_a_holder(client))
                 self._retries[client] = ctx.now_us + (0 if is_begun else RETRY_US)
         return self._work > 0
 
@@ -230,21 +246,88 @@ class Preemption(TermPart):
         due = sorted((item for item in times_us.items() if item[1] <= ctx.now_us), key=itemgetter(1))
         return (client for client, _ in due if self._work > 0)
 
+    def _reclaim(self, ctx: Context, client: RoleMember, owner: Owner, elastic: ElasticTasks) -> bool:
+        """Let elastic tasks yield to the client. Returns whether there was a plan."""
+        if not elastic.holders or self._has_effort_for_queue(client):
+            return False
+
+        planner = ElasticPlanner(self.state, client, self._offered, elastic)
+        needs = self._with_equal_jobs(client, self._needs(client, MAX_PLANNED_TASKS))
+        holders = {holder.user: holder for holder in sorted(elastic.holders, key=self.state.priority_of, reverse=True)}
+        self._work -= len(holders) * len(needs)
+        if not any(planner.evictable(need.shape, holders.values()) for need in needs):
+            return False
+
+        is_guaranteed = any(planner.is_guaranteed(need.shape) for need in needs)
+        sites = self._plan(ctx, client, planner, needs)
+        if sites:
+            self._begin(ctx, client, owner, sites, is_for_fair_share=not is_guaranteed)
+        return bool(sites)
+
+    def _has_effort_for_queue(self, client: RoleMember) -> bool:
+        efforts = (effort for effort in self.efforts.values() if effort.is_for_fair_share)
+        return client.preferences.is_queued and any(effort.client.parent is client.parent for effort in efforts)
+
+    def _with_equal_jobs(self, client: RoleMember, needs: list[Need]) -> list[Need]:
+        """Add a task for each equal job in the client's queue. An agent has one claim, so they would otherwise wait
+        for one grace period after another."""
+        waiting = self.state.waiting[client]
+        if waiting.queue is None or len(needs) != 1 or needs[0].demand.gang or is_owed(client):
+            return needs
+
+        demand, shape, count = needs[0]
+        count = min(MAX_PLANNED_TASKS, count + waiting.queue.signatures[waiting.signature] - 1)
+        return [Need(replace(demand, count=count), shape, count)]
+
+    def _recall_guarantees(self, ctx: Context, elastic: ElasticTasks) -> None:
+        """Free the lent guarantees if a framework wants its own, and does not say for what."""
+        state = self.state
+        client = next(filter(has_guarantee, state.undeclared), None)
+        if client is None or not elastic.holders or any(effort.is_recall for effort in self._lingering):
+            return
+
+        effort = Effort.begin(client, (client.preferences.principal, client.role), ctx.now_us, KILL_SLACK_US)
+        effort.is_recall = True
+        holders = set(elastic.holders)
+        pools = (pool for pool in state.agents.values() if pool.active and not holders.isdisjoint(pool.taken))
+        sites = (self.sites.site(client, pool, holders) for pool in pools)
+        for site, victim in ElasticPlanner(state, client, self._offered, elastic).recall(sites, VICTIMS_PER_PASS):
+            self._evictions.begin(ctx, effort, site.pool.agent_id, victim)
+
+        if effort.victims:
+            self._evictions.ask(ctx, effort)
+            self._lingering.append(effort)
+
     def _preempt(self, ctx: Context, client: RoleMember, owner: Owner, outranks: bool) -> bool:
         """Preempt for the client's waiting tasks. Returns whether there was a plan."""
         planner = VictimPlanner(self.state, client, offered=self._offered)
         needs = self._needs(client, MAX_PLANNED_TASKS)
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
-        sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified)
-        if not sites:
+        if self._is_elastic_work_claimed(planner, justified):
             return False
+
+        sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified)
+        if sites:
+            self._begin(ctx, client, owner, sites, is_for_fair_share=False)
+        return bool(sites)
+
+    def _is_elastic_work_claimed(self, planner: VictimPlanner, needs: list[Need]) -> bool:
+        """Whether a lent guarantee is out of reach only until another effort ends. Nobody else must die for that."""
+        if not self.state.preemptible:
+            return False
+        borrowers = [holder for pool in self.state.claims for holder in pool.taken if holder.borrows_guarantees]
+        return any(planner.evictable(need.shape, borrowers) for need in needs)
+
+    def _begin(
+        self, ctx: Context, client: RoleMember, owner: Owner, sites: list[Site], *, is_for_fair_share: bool
+    ) -> None:
         effort = Effort.begin(client, owner, ctx.now_us, self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US)
+        effort.is_for_fair_share = is_for_fair_share
         self._claim(ctx, effort, sites)
         for site in sites:
             for victim in site.victims:
                 self._evictions.begin(ctx, effort, site.pool.agent_id, victim)
         self._evictions.ask(ctx, effort)
-        return True
 
     def _is_paused(self, ctx: Context, owner: Owner) -> bool:
         return self.pauses.get(owner, (0, 0))[1] > ctx.now_us
@@ -282,7 +365,7 @@ class Preemption(TermPart):
     ) -> Iterator[Site]:
         """Yield the agents on which a task fits or has victims, from a random one on, while the pass has work left."""
         pools = list(self.state.agents.values())
-        if not any(planner.is_guaranteed(need.shape) for need in needs):
+        if not (planner.respects_planned_starts or any(planner.is_guaranteed(need.shape) for need in needs)):
             kept = self._kept_for_other_teams(client)
             pools = [pool for pool in pools if pool not in kept]
 
@@ -324,7 +407,7 @@ class Preemption(TermPart):
     def _claim(self, ctx: Context, effort: Effort, sites: list[Site]) -> None:
         """Claim the sites for the effort."""
         for site in sites:
-            claim = Claim(effort.client, site.claimed)
+            claim = Claim(effort.client, site.claimed, is_exact=effort.is_for_fair_share)
             effort.claims[site.pool] = self.state.claims[site.pool] = claim
             self.state.filters.drop_agent([effort.client], site.pool.agent_id)
             self.state.mark_changed(site.pool)

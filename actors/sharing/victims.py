@@ -7,6 +7,8 @@ A task may be preempted for one of two reasons, and neither can apply in both di
   if its role is above the guarantee without its offers and claims.
 - Priority: the victim is in the same priority group, and has a lower priority.
 
+Elastic tasks have a third reason, and go before all others (elastic_victims.py).
+
 While it plans, the planner charges its decisions to the allocator's quota accounts, and takes all of that back at the
 end. So each decision sees the quotas as the earlier ones would leave them.
 """
@@ -89,6 +91,8 @@ class Need(NamedTuple):
 class VictimPlanner:
     """Makes one plan for one client.
     `offered` returns how much of a guaranteed meter's consumption is in unanswered offers."""
+
+    respects_planned_starts = False
 
     def __init__(self, state: AllocatorState, client: RoleMember, offered: Callable[[Meter], int]) -> None:
         self._state = state
@@ -281,7 +285,7 @@ class VictimPlanner:
 
     def _count(self, client: RoleMember, vector: Vector, is_promise: bool, sign: int) -> None:
         if client.account is not None:
-            client.account.charge(vector, sign)
+            client.charge_quota(vector, sign)
             for meter in (
                 (meter for account in client.account.chain for meter in account.guaranteed) if is_promise else ()
             ):

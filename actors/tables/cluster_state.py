@@ -34,7 +34,7 @@ from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
 from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
 from ...protocol.ownership import TRUSTED
-from ...protocol.priorities import REVOCABLE_LABEL, nice_of, priority_of
+from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of, nice_of, priority_of
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ...protocol.validation.hosts import canonical, machine_ids
@@ -686,6 +686,7 @@ def _preferences_of(framework: FrameworkEntry) -> Preferences:
         is_queued=kind.runs_to_completion,
         always_declares=claimed_properties(info.labels).declares_batch_demand,
         is_service=kind.runs_until_stopped,
+        min_tasks=min_tasks_of(info.labels),
     )
 
 

@@ -38,7 +38,7 @@ from ..messages.values import (
     Task,
     TaskReport,
 )
-from ..priorities import NICE_LABEL, PRIORITY_LABEL, nice_error, priority_error
+from ..priorities import NICE_LABEL, PREEMPTIBLE_LABEL, PRIORITY_LABEL, min_tasks_of, nice_error, priority_error
 from ..resources.bundle import Resources
 from ..resources.operations import checkpointed
 from ..resources.text import shown
@@ -365,12 +365,18 @@ def framework_error(info: FrameworkInfo, suppressed: Sequence[Role], principal: 
         return f"Suppressed role {unknown} is not one of the framework's roles"
     if len(info.name) > MAX_NAME_CHARS:
         return f"FrameworkInfo.name must not be longer than {MAX_NAME_CHARS} characters"
+    if info.user and not _USER(info.user):
+        return f"FrameworkInfo.user {shown(info.user)} is not the name of a Unix user"
+    return _sharing_labels_error(info)
+
+
+def _sharing_labels_error(info: FrameworkInfo) -> str | None:
     if problem := priority_error(info.labels.get(PRIORITY_LABEL, 0)):
         return f"FrameworkInfo.labels: {PRIORITY_LABEL}: {problem}"
     if problem := nice_error(info.labels.get(NICE_LABEL, 0)):
         return f"FrameworkInfo.labels: {NICE_LABEL}: {problem}"
-    if info.user and not _USER(info.user):
-        return f"FrameworkInfo.user {shown(info.user)} is not the name of a Unix user"
+    if PREEMPTIBLE_LABEL in info.labels and min_tasks_of(info.labels) is None:
+        return f"FrameworkInfo.labels: {PREEMPTIBLE_LABEL}: write the number of tasks that never yield, such as 0"
     return None
 
 

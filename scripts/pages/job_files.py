@@ -50,6 +50,7 @@ EXAMPLES = {
     "task": '[{name = "map", shell = "./map"}]',
     "role": '"ads"',
     "priority": "10",
+    "preemptible": "true",
     "nice": "100",
     "batch.name": '"count"',
     "task.name": '"map"',

@@ -92,7 +92,7 @@ class DemandIsServed(OffersInvariant):
     def _overdue(self, state: AllocatorState) -> Iterator[RoleMember]:
         latest_us = state.now_us - state.overdue_after_us - AGING_US
         for client in state.waiting:
-            if client.waits_since_us < latest_us:
+            if client.waits_since_us < latest_us and not client.is_elastic:  # that passes its turns on
                 jobs = client.user.jobs
                 if not client.preferences.is_queued or (client is jobs.head() and jobs.advanced_us < latest_us):
                     yield client
@@ -141,7 +141,7 @@ class BackfillDelaysNobody(OffersInvariant):
             return state.tree.entry_of(client)[:3] > state.tree.entry_of(planned)[:3]
         if client is planned or client.preferences.is_service or state.outranks(client, planned):
             return False
-        is_firm = planned is self._first_firm and planned in state.firm
+        is_firm = planned is self._first_firm and planned in state.firm and not planned.is_elastic
         return is_firm and not (state.book and state.book.guaranteed)
 
     def _check_host(self, master: Master, state: AllocatorState, plan: PlannedStart, outstanding: Outstanding) -> None:

@@ -9,19 +9,21 @@ from typing import ClassVar
 
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.allocator.agent_pool import Claim
+from ...actors.allocator.elastic import may_lend
 from ...actors.allocator.state import state_of
 from ...actors.inspection.consumption import consumed as in_use
 from ...actors.inspection.consumption import consumption
 from ...actors.master import Master
+from ...actors.sharing.host_facts import running_since_us
 from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...actors.tables.offer_table import Outstanding
 from ...protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
-from ...protocol.ids import address, host_of
+from ...protocol.ids import FrameworkId, address, host_of, is_sidecar
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
 from ...protocol.messages.scheduler import AcceptGang
 from ...protocol.ownership import PREEMPTION
-from ...protocol.priorities import REVOCABLE_LABEL, priority_of
+from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of, priority_of
 from ...protocol.resources.bundle import MIB, MILLI, total
 from ...protocol.validation.quotas import lineage
 from ..cluster.cluster import SimCluster
@@ -35,6 +37,34 @@ def role_consumption(master: Master, roles: Collection[str] = ()) -> dict[str, C
     held = [(role, used) for agent in agents for (_, role), used in agent.used.items()]
     held += [(outstanding.offer.role, outstanding.offer.resources) for outstanding in master.offers.all()]
     return consumption(roles or master.cluster.quotas, held, (agent.total for agent in agents if agent.registered))
+
+
+def _is_preemptible(master: Master, framework_id: FrameworkId) -> bool:
+    framework = master.cluster.frameworks.get(framework_id)
+    return framework is not None and min_tasks_of(framework.info.labels) is not None
+
+
+def _owner_path(framework: FrameworkEntry, role: str) -> list[str]:
+    """Its roles from the top, the role's own users as a whole, and its user."""
+    return [*lineage(role), f"{role}/.", f"{role}/./{framework.info.principal}"]
+
+
+def _present_shares(master: Master) -> dict[str, float]:
+    """The weighted dominant share of the tasks of each step of an `_owner_path`."""
+    state = state_of(master.allocator)
+    assert state is not None
+    capacity: Counter[str] = Counter()
+    held: dict[str, Counter[str]] = {}
+    for agent in master.cluster.agents.values():
+        capacity.update(agent.total.scalars() if agent.registered else {})
+        for (framework_id, role), used in agent.used.items():
+            for owner in _owner_path(master.cluster.frameworks[framework_id], role):
+                held.setdefault(owner, Counter()).update(used.scalars())
+
+    return {
+        owner: max(amounts[name] / amount for name, amount in capacity.items()) / state.tree.weights.get(owner, 1_000)
+        for owner, amounts in held.items()
+    }
 
 
 class OffersInvariant(ClusterInvariant):
@@ -68,7 +98,8 @@ class OffersInvariant(ClusterInvariant):
 
 
 class QuotasHold(OffersInvariant):
-    """No offer takes a role above a limit, or takes what the guarantee of another top-level role needs."""
+    """No offer takes a role above a limit, or takes what the guarantee of another top-level role needs. What
+    preemptible frameworks hold counts as free for that."""
 
     name = "quotas-hold"
 
@@ -78,9 +109,10 @@ class QuotasHold(OffersInvariant):
             return
         consumed = role_consumption(master)
         free = self._free(master)
-        for offer in (outstanding.offer for outstanding in new):
+        for outstanding in new:
+            offer = outstanding.offer
             own = [quotas[role] for role in lineage(offer.role) if role in quotas]
-            is_guaranteed = any(
+            may_use_headroom = _is_preemptible(master, outstanding.framework_id) or any(
                 lineage(role)[0] == lineage(offer.role)[0] and quotas[role].guarantees for role in quotas
             )
             for name in offer.resources.unreserved().scalars():
@@ -92,7 +124,7 @@ class QuotasHold(OffersInvariant):
                     for role, quota in quotas.items()
                     if "/" not in role
                 )
-                if not is_guaranteed and free[name] < (needed := sum(max(0, amount) for amount in unmet)):
+                if not may_use_headroom and free[name] < (needed := sum(max(0, amount) for amount in unmet)):
                     self.fail(f"{offer.offer_id} leaves {name} {free[name]} free, and guarantees need {needed}")
 
     def _free(self, master: Master) -> Counter[str]:
@@ -100,14 +132,21 @@ class QuotasHold(OffersInvariant):
         for agent in master.cluster.agents.values():
             free.update(agent.total.unreserved().scalars())
             free.subtract(master.cluster.in_use(agent).unreserved().scalars())
-        free.subtract(total(outstanding.offer.resources for outstanding in master.offers.all()).unreserved().scalars())
+            for (framework_id, _), used in agent.used.items():
+                if _is_preemptible(master, framework_id):
+                    free.update(used.unreserved().scalars())
+
+        for outstanding in master.offers.all():
+            if not _is_preemptible(master, outstanding.framework_id):
+                free.subtract(outstanding.offer.resources.unreserved().scalars())
         return free
 
 
 class PreemptionIsJustified(ClusterInvariant):
     """A task is preempted only while its own team has demand of a higher priority, or while another role with a
     guarantee has demand and the task's role is above its own guarantee, without its offers. A victim has neither
-    claim on its preemptor."""
+    claim on its preemptor. Only a preemptible framework's task may also end for fair share: after its minimum age,
+    above the framework's minimum, and while a role or user that holds less has demand."""
 
     name = "preemption-is-justified"
     looks_at = ("timer claims",)
@@ -122,9 +161,32 @@ class PreemptionIsJustified(ClusterInvariant):
         for framework in master.cluster.frameworks.values():
             for task in framework.tasks.values():
                 if task.killed_by == PREEMPTION and task.held and task not in self._judged:
-                    self._judged.add(task)
-                    if not self._is_justified(master, framework, task):
+                    self._judged.update((task, *task.queue))
+                    if not (self._is_justified(master, framework, task) or self._must_yield(master, framework, task)):
                         self.fail(f"{task.task_id} in role '{task.role}' is preempted, and nobody may claim its place")
+
+    def _must_yield(self, master: Master, owner: FrameworkEntry, task: TaskEntry) -> bool:
+        state = state_of(master.allocator)
+        min_tasks = min_tasks_of(owner.info.labels)
+        staying = [other for other in owner.tasks.values() if other.held and other.killed_by != PREEMPTION]
+        if state is None or min_tasks is None or sum(not is_sidecar(other.task_id) for other in staying) < min_tasks:
+            return False
+        if not may_lend(state):  # guarantees are recalled at any age
+            return True
+
+        min_age_us = master.cluster.settings.preemption_min_age_ms * 1_000
+        began_us = max((effort.began_us for effort in master.led.preemption.efforts.values()), default=0)
+        if began_us - running_since_us(task) < min_age_us:
+            return False
+
+        shares = _present_shares(master)
+        for client in master.led.preemption.efforts:
+            path = _owner_path(master.cluster.frameworks[client.framework_id], client.role)
+            pairs = zip(path, _owner_path(owner, task.role), strict=False)
+            rival, own = next((pair for pair in pairs if pair[0] != pair[1]), ("", ""))
+            if shares.get(rival, 0) < shares.get(own, 0):
+                return True
+        return False
 
     def _is_justified(self, master: Master, owner: FrameworkEntry, task: TaskEntry) -> bool:
         quotas = {str(role): quota.guarantees for role, quota in master.cluster.quotas.items() if quota.guarantees}

@@ -248,6 +248,9 @@ def batch_from_options(
     priority: Annotated[
         int, Option(metavar="N", help="From -1000 to 1000; it preempts your role's tasks of lower priority.")
     ] = 0,
+    preemptible: Annotated[
+        bool, Option("--preemptible", help="Yield to those below their fair share; use idle guarantees.")
+    ] = False,
     gang: Annotated[bool, Option("--gang", help="Start all instances together, or none.")] = False,
     revocable: Annotated[
         bool, Option("--revocable", help="Run on what other tasks hold but do not use, until they need it.")
@@ -286,6 +289,7 @@ def batch_from_options(
     requeues: Annotated[int, number_option("Run it again so often after its time limit, or exit status 75.", 0)] = 0,
     exclusive: Annotated[bool, Option("--exclusive", help="Give each task a whole host.")] = False,
     kill_grace: Annotated[str, Option(metavar="TIME", help="From SIGTERM to SIGKILL when it is killed.")] = "3s",
+    stop_signal: Annotated[str, Option(metavar="SIGNAL", help="Sent in place of SIGTERM.")] = "",
     health_cmd: Annotated[
         str, Option(metavar="LINE", help="Health check for /bin/sh, every 2 s; 3 failures in a row kill a task.")
     ] = "",
@@ -407,6 +411,7 @@ def batch_from_options(
     }
     optional = {
         "placement": placement,
+        "stop_signal": stop_signal,
         "gpus": gpus,
         "custom_resources": limit_pairs(resource, "--resource"),
         "secrets": secret,
@@ -432,9 +437,7 @@ def batch_from_options(
         group["command"] = command
 
     batch: dict[str, Any] = {"name": name or program, "role": role, "task": [group]}
-    if priority:
-        batch["priority"] = priority
-    return batch
+    return batch | _without_empty({"priority": priority, "preemptible": preemptible})
 
 
 def _without_empty(keys: dict[str, Any]) -> dict[str, Any]:
@@ -477,7 +480,9 @@ def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str)
     """Replace the spec location in the error with the option, or else `word`: the user wrote no keys."""
     name = batch["task"][0]["name"]
     text = str(error).replace(f"task[0] ({name})", word)
-    others = {key: key for key in ("array", "shell", "stdout", "stderr")} | {"output_file": "output_files"}
+    others = {key: key for key in ("array", "shell", "stdout", "stderr", "stop_signal")} | {
+        "output_file": "output_files"
+    }
     for option, key in (CHANGEABLE | others).items():
         text = re.sub(rf"^{word}\.{key}: ({option}: )?", f"{_option(option)}: ", text)
     return InvalidInput(text)

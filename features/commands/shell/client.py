@@ -56,6 +56,7 @@ class Commands:
         name: The framework's name in listings.
         role: The role whose share and quota the commands use.
         priority: From -1000 to 1000. Waiting commands preempt the team's tasks of lower priority.
+        preemptible: The commands yield to users and roles below their fair share, and may use idle guarantees.
         failover_timeout_s: For how many seconds the commands run on if this program dies or is cut off from the
             masters. The cluster then kills them. Here they become LOST, and new ones can be started.
         listening: If the commands make connections of their own, who accepts those: `"program"`, `"jobs"` (the
@@ -77,6 +78,7 @@ class Commands:
         name: str = "Commands",
         role: str = "*",
         priority: int = 0,
+        preemptible: bool = False,
         failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         listening: nat.Listening | None = None,
         key_dir: str | Path | None = None,
@@ -89,6 +91,7 @@ class Commands:
         scheduler.name = name
         scheduler.roles = (role,)
         scheduler.priority = priority
+        scheduler.preemptible = preemptible
         scheduler.failover_timeout_s = failover_timeout_s
         scheduler.info()  # raises for an invalid attribute
         self._token = random_tokens.token_hex(3)
@@ -127,6 +130,8 @@ class Commands:
         limits: Mapping[str, float | str] | None = None,
         time_limit_s: float = 0,
         kill_grace_s: float = 3,
+        stop_signal: str = "",
+        packages: Sequence[str] = (),
         retries: int = 0,
         on_output: OnOutput | None = None,
         _gang: list[CommandRun] | None = None,
@@ -158,6 +163,8 @@ class Commands:
             limits: What it may never exceed, apart from its reservation, such as `{"mem": "1GiB", "pids": 100}`.
             time_limit_s: An attempt fails after this many seconds; 0: no limit.
             kill_grace_s: The seconds from SIGTERM to SIGKILL when it is killed.
+            stop_signal: The signal that it gets in place of SIGTERM, such as `"PWR"`.
+            packages: Python packages to install for it, such as `["numpy==2.2.1"]`, or a requirements file in `files`.
             retries: How often it may run again after it failed, was lost or was evicted.
             on_output: Called with `"stdout"` or `"stderr"` and the next bytes, in the thread of `Commands`. The command
                 is then done only after its last output.
@@ -199,6 +206,8 @@ class Commands:
             "limits": dict(limits or {}),
             "time_limit": _duration(time_limit_s),
             "kill_grace": _duration(kill_grace_s),
+            "stop_signal": stop_signal,
+            "packages": packages,
             "retries": retries,
         }
         spec = _checked(fields)

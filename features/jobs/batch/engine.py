@@ -52,6 +52,7 @@ class Engine(Framework):
         self.name = spec.name
         self.roles = (spec.role,)
         self.priority = spec.priority
+        self.preemptible = spec.preemptible
         self.takes_revocable = any(group.revocable for group in spec.task)
         self.labels = {"mesos-actor/kind": "batch"}
 

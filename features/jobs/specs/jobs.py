@@ -448,6 +448,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
+    preemptible: bool = False
+    """Its tasks [yield](../work/elastic.md) to those below their fair share, and may use idle guarantees."""
     nice: int = 0
     """Among your waiting batches of one role and priority, the lower value starts first. It preempts nothing."""
     after: tuple[str, ...] = ()

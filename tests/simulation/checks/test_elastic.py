@@ -1,0 +1,218 @@
+"""Elastic work yields for fair share and borrows guarantees, in a simulated cluster. With planted bugs."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from mesos_actor import Framework
+from mesos_actor.actors.sharing.elastic_victims import ElasticPlanner, ElasticTasks
+from mesos_actor.actors.tables import cluster_state
+from mesos_actor.protocol.ids import Role
+from mesos_actor.testing import InvariantViolation
+from tests.actors.allocator.quotas import quota
+from tests.repetitions import seeds
+from tests.simulation.checks.elastic_scene import GRACE_S, MIN_AGE_S, Scene
+from tests.simulation.checks.sharing_scene import set_quotas
+
+SETTLED_S = MIN_AGE_S + GRACE_S + 3
+
+
+@pytest.mark.parametrize("roles", [("a", "b"), ("a", "a"), ("a/x", "a")])
+def test_a_newcomer_gets_half_after_the_minimum_age_and_the_grace(roles: tuple[str, str]) -> None:
+    scene = Scene(3, 4)
+    scene.job("ann", 20, role=roles[0], preemptible=True)
+    scene.job("bob", 20, role=roles[1], preemptible=True)
+    assert scene.running(MIN_AGE_S - 2) == {"ann": 7}
+    assert scene.running(GRACE_S + 4) == {"ann": 4, "bob": 3}
+    scene.sim.run(SETTLED_S)
+    assert scene.launches == {"ann": 7, "bob": 3}
+
+
+def test_nothing_else_is_killed_for_fairness() -> None:
+    scene = Scene(6)
+    scene.job("ann", 4)
+    scene.job("spare", 2, by="ann", preemptible=True)
+    scene.job("bob", 9)
+    assert scene.running(SETTLED_S) == {"ann": 4, "bob": 2}
+
+
+def test_nobody_yields_to_a_richer_user_or_to_itself() -> None:
+    scene = Scene(4)
+    scene.job("ann", 1, preemptible=True)
+    scene.job("bob", 9)
+    scene.job("more", by="ann")
+    assert scene.running(SETTLED_S) == {"ann": 1, "bob": 3}
+
+
+def test_weights_and_limits_count() -> None:
+    scene = Scene(8)
+    scene.sim.leader.allocator.set_weight(Role("b"), 3_000)
+    set_quotas(scene.sim, quota("b", "", "cpus:2"))
+    scene.job("ann", 20, role="a", preemptible=True)
+    scene.job("bob", 20, role="b")
+    assert scene.running(SETTLED_S) == {"ann": 6, "bob": 2}
+    set_quotas(scene.sim, quota("b", "", "cpus:8"))
+    assert scene.running(SETTLED_S) == {"ann": 2, "bob": 6}
+    assert scene.launches["ann"] == 8
+
+
+def test_a_colleague_gets_half_of_the_teams_limit() -> None:
+    scene = Scene(8)
+    set_quotas(scene.sim, quota("a", "", "cpus:4"))
+    scene.job("ann", 20, role="a", preemptible=True)
+    scene.job("bob", 20, role="a")
+    assert scene.running(SETTLED_S) == {"ann": 2, "bob": 2}
+
+
+def test_the_richest_yield_first() -> None:
+    scene = Scene(6, 6)
+    scene.job("ann", 6, preemptible=True)
+    scene.job("bob", 6, preemptible=True)
+    scene.sim.run(MIN_AGE_S)
+    scene.job("cid", 20)
+    assert scene.running(SETTLED_S) == {"ann": 4, "bob": 4, "cid": 4}
+    assert scene.launches.total() == 16
+
+
+@pytest.mark.parametrize("cpus", [1, 2])
+def test_past_use_does_not_hand_the_room_back(cpus: int) -> None:
+    scene = Scene(4, fair_share_half_life_ms=60_000)
+    scene.job("bob", 4, run_s=100)
+    scene.sim.run(101)
+    scene.job("ann", 20, cpus=cpus, preemptible=True)
+    scene.job("bob", 99, run_s=2)
+    scene.sim.run(3 * SETTLED_S)
+    assert scene.launches["ann"] == 4 // cpus
+    assert scene.launches["bob"] > 24
+
+
+def test_separate_jobs_share_one_grace_period() -> None:
+    scene = Scene(8)
+    scene.job("ann", 20, preemptible=True)
+    for _ in range(3):
+        scene.job("bob")
+    assert scene.running(SETTLED_S - 1) == {"ann": 5, "bob": 3}
+    assert scene.launches["ann"] == 8
+
+
+@pytest.mark.parametrize(("ranks", "expected"), [(3, {"ann": 3, "bob": 3}), (4, {"ann": 6})])
+def test_a_gang_gets_all_or_nothing(ranks: int, expected: dict[str, int]) -> None:
+    scene = Scene(2, 2, 2)
+    scene.job("ann", 20, preemptible=True)
+    scene.job("bob", ranks, gang=True)
+    assert scene.running(SETTLED_S) == expected
+    assert scene.launches["ann"] == 6
+
+
+def test_a_new_leader_completes_it_without_further_victims() -> None:
+    scene = Scene(3, 3, masters=3)
+    scene.job("ann", 20, preemptible=True, kill_grace=15)
+    scene.job("bob", 20)
+    assert scene.running(MIN_AGE_S + 2) == {"ann": 3}
+    scene.crash_leader()
+    assert scene.running(20) == {"ann": 3, "bob": 3}
+    assert scene.launches["ann"] == 6
+
+
+def test_a_planned_start_keeps_its_room() -> None:
+    scene = Scene(5)
+    scene.job("first", 1, cpus=2, run_s=20, time_limit=21)
+    scene.job("ann", 2, run_s=20, time_limit=21, preemptible=True)
+    scene.job("wide", cpus=5)
+    scene.job("bob", 9)
+    assert scene.running(22) == {"wide": 1}
+
+
+# -- guarantees
+
+
+def lent() -> Scene:
+    scene = Scene(4, 4)
+    set_quotas(scene.sim, quota("g", "cpus:4;mem:512"))
+    scene.job("ann", 20, role="a", preemptible=True)
+    assert scene.running(1) == {"ann": 8}
+    return scene
+
+
+def test_an_idle_guarantee_is_lent_and_returns_at_any_age() -> None:
+    scene = lent()
+    scene.job("gil", 4, role="g")
+    assert scene.running(GRACE_S + 0.5) == {"ann": 4, "gil": 4}
+
+
+def test_lending_costs_a_third_team_nothing() -> None:
+    scene = lent()
+    scene.job("bob", 20, role="b")
+    assert scene.running(SETTLED_S) == {"ann": 4, "bob": 4}
+    scene.job("gil", 4, role="g")
+    assert scene.running(SETTLED_S) == {"bob": 4, "gil": 4}
+    assert scene.launches.total() == 16
+
+
+def test_a_framework_without_declared_demand_gets_its_guarantee_back() -> None:
+    class Undeclared(Framework):
+        roles = ("g",)
+
+        def on_offers(self, offers: Any) -> None:
+            self.decline(offers)
+
+    scene = lent()
+    scene.sim.add_framework(Undeclared)
+    assert scene.running(SETTLED_S) == {"ann": 4}
+    assert scene.launches["ann"] == 8
+
+
+def test_nothing_within_a_guarantee_yields() -> None:
+    scene = Scene(8)
+    set_quotas(scene.sim, quota("a", "cpus:6;mem:512"))
+    scene.job("ann", 20, role="a", preemptible=True)
+    scene.job("bob", 20, role="b")
+    assert scene.running(SETTLED_S) == {"ann": 6, "bob": 2}
+    assert scene.launches["ann"] == 8
+
+
+@pytest.mark.parametrize("seed", seeds(1, 40))
+def test_any_mix_of_endless_work_comes_to_rest(seed: int) -> None:
+    rng = random.Random(seed)
+    scene = Scene(*(rng.randint(3, 6) for _ in range(3)), fair_share_half_life_ms=30_000)
+    if rng.random() < 0.5:
+        set_quotas(scene.sim, quota("a", "cpus:3;mem:512"), quota("b", "", "cpus:6"))
+
+    for number in range(5):
+        is_gang = rng.random() < 0.2
+        scene.job(
+            f"job{number}",
+            2 if is_gang else rng.randint(1, 12),
+            by=rng.choice(("ann", "bob")),
+            role=rng.choice(("a", "b", "b/x", "c")),
+            cpus=rng.randint(1, 3),
+            mem=rng.choice((32, 32, 1_500)),
+            gang=is_gang,
+            preemptible=rng.random() < 0.8,
+        )
+        scene.sim.run(rng.randrange(5))
+
+    scene.sim.run(6 * SETTLED_S)
+    launches = scene.launches.copy()
+    scene.sim.run(4 * SETTLED_S)
+    assert scene.launches == launches
+
+
+@pytest.mark.parametrize(
+    ("scenario", "owner", "name", "result"),
+    [
+        (test_nothing_else_is_killed_for_fairness, cluster_state, "min_tasks_of", 0),
+        (test_nothing_else_is_killed_for_fairness, ElasticTasks, "has_min_age", True),
+        (test_nobody_yields_to_a_richer_user_or_to_itself, ElasticPlanner, "_is_richer", True),
+    ],
+)
+def test_a_planted_bug_is_found(
+    monkeypatch: pytest.MonkeyPatch, scenario: Callable[[], None], owner: object, name: str, result: object
+) -> None:
+    monkeypatch.setattr(owner, name, lambda *_: result)
+    with pytest.raises(InvariantViolation, match="preemption-is-justified"):
+        scenario()

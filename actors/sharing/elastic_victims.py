@@ -36,6 +36,9 @@ class ElasticTasks:
         client = holding.client
         if not client.is_elastic or not isinstance(holding.subject, TaskEntry):
             return False
+        if client.preferences.is_service and is_sidecar(holding.subject.task_id):  # it reads the number to scale by
+            return False
+
         if client not in self._minimums:
             self._minimums[client] = self._minimum_of(client)
         return holding.subject not in self._minimums[client]

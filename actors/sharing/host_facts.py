@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from ...protocol.ids import AgentId, is_sidecar
 from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.values import Demand
+from ...protocol.ownership import PREEMPTION
 from ...protocol.priorities import EXCLUSIVE_LABEL
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.task_state import TaskState
@@ -61,6 +62,8 @@ class MasterFacts(HostFacts):
             kind = claimed_properties(self._cluster.frameworks[task.framework_id].info.labels)
             limit_us = task.summary.max_completion_ms * 1_000
             occupant = Occupant(client, task.resources, running_since_us(task), limit_us, kind.runs_until_stopped)
+            if client.is_elastic and task.killed_by == PREEMPTION:  # plans deduct its claimant's room already
+                occupant = replace(occupant, since_us=self._state.now_us, time_limit_us=1, runs_until_stopped=False)
             served[task.framework_id, task.executor_id or task.task_id] = occupant
             yield occupant
 

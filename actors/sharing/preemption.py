@@ -423,7 +423,12 @@ class Preemption(TermPart):
         client = effort.client
         claims = effort.claims
         lost = any(self.state.agents.get(pool.agent_id) is not pool or not pool.active for pool in claims)
-        if lost or ctx.now_us >= effort.deadline_us or not any(any(claim.vector) for claim in claims.values()):
+        if lost or ctx.now_us >= effort.deadline_us:
+            return True
+        # The client may have started in room that is kept for a planned start. The victims' room makes up for that.
+        if effort.is_for_fair_share and effort.victims and client.holds:
+            return False
+        if not any(any(claim.vector) for claim in claims.values()):
             return True
         return client not in self.state.waiting and not self.outstanding.count_of(client.framework_id)
 

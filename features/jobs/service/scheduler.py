@@ -28,7 +28,8 @@ from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.containers import SampleJob
 from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.scheduler import Instruction, OperationResult
-from ....protocol.messages.values import Demand, Launch, Offer, Status, Task
+from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status, Task
+from ....protocol.priorities import PREEMPTIBLE_LABEL
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from ..placement import HostPorts, lowest_ports, named_ports, take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, has_zone
@@ -257,6 +258,8 @@ class Service(Framework):
         self.state = MovableService(spec)
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
+        #: The `_elastic_minimum` that the master was told last.
+        self._announced_minimum: int | None = None
         #: The deadline of the wake-up timer; 0 if it is not set.
         self.wake_us = 0
         #: Why the latest task could not be started; empty after any other update.
@@ -278,6 +281,20 @@ class Service(Framework):
         """Called after the service has processed this update."""
 
     # -- the framework ----------------------------------------------------------------------------------------------
+
+    def info(self) -> FrameworkInfo:
+        info = super().info()
+        self._announced_minimum = self._elastic_minimum()
+        if self._announced_minimum is None:
+            return info
+        return msgspec.structs.replace(info, labels=info.labels | {PREEMPTIBLE_LABEL: str(self._announced_minimum)})
+
+    def _elastic_minimum(self) -> int | None:
+        """The copies that never yield for fair share; None: all."""
+        spec = self.state.spec
+        if spec.scaling is None:
+            return None
+        return max(spec.scaling.min, spec.min_instances or 0)
 
     def on_start(self) -> None:
         self.state = MovableService(self.spec, self.kept)
@@ -615,6 +632,8 @@ class Service(Framework):
         if self.state.finished:
             self.stop(outcome="removed")
             return
+        if self._elastic_minimum() != self._announced_minimum:
+            self.update_info()
 
         now_us = self._now_us()
         needs_offers = self._declare_demand(now_us)

@@ -28,7 +28,7 @@ class Scene:
         self.sim = cluster(agents=0, runs=self._run, masters=masters, master=master)
         self.launches: Counter[str] = Counter()
         for count in cpus:
-            self.sim.add_agent(f"cpus:{count};mem:4096;ports:[1000-1099]")
+            self.sim.add_agent(f"cpus:{count};mem:4096;ports:[1000-1099]").gauge = 99
         self.sim.run(2)
 
     def _run(self, launch: LaunchContainer) -> Run:

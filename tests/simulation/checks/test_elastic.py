@@ -14,8 +14,9 @@ from mesos_actor.actors.tables import cluster_state
 from mesos_actor.protocol.ids import Role
 from mesos_actor.testing import InvariantViolation
 from tests.actors.allocator.quotas import quota
+from tests.features.jobs.job_cluster import instruct, submit
 from tests.repetitions import seeds
-from tests.simulation.checks.elastic_scene import GRACE_S, MIN_AGE_S, Scene
+from tests.simulation.checks.elastic_scene import GRACE_S, MIN_AGE_S, Scene, task
 from tests.simulation.checks.sharing_scene import set_quotas
 
 SETTLED_S = MIN_AGE_S + GRACE_S + 3
@@ -118,6 +119,34 @@ def test_a_new_leader_completes_it_without_further_victims() -> None:
     assert scene.launches["ann"] == 6
 
 
+def scaling(minimum: int) -> dict[str, Any]:
+    return task("web", scale={"min": minimum, "max": 9, "shell": "count", "interval": 1})
+
+
+def test_a_service_yields_down_to_its_present_minimum_and_grows_again() -> None:
+    scene = Scene(4, 4)
+    service = submit(scene.sim, "service", scaling(6))
+    assert scene.running(MIN_AGE_S) == {"web": 8}
+    scene.job("bob", 4, run_s=25)
+    assert scene.running(SETTLED_S) == {"web": 6, "bob": 2}
+    instruct(scene.sim, service, "apply", spec=scaling(1))
+    assert scene.running(SETTLED_S) == {"web": 4, "bob": 4}
+    assert scene.running(25) == {"web": 8}
+    assert scene.launches["web"] == 12
+
+
+def test_a_service_yields_beside_a_planned_start() -> None:
+    scene = Scene(9)
+    scene.job("first", by="cid", cpus=3, run_s=30, time_limit=31)
+    submit(scene.sim, "service", task("web", scale={"max": 5, "shell": "count", "interval": 1}))
+    scene.sim.run(MIN_AGE_S)
+    scene.job("wide", by="cid", cpus=4)
+    scene.job("later", by="cid")
+    scene.job("bob", 2)
+    assert scene.running(SETTLED_S) == {"first": 1, "later": 1, "web": 2, "bob": 2}
+    assert scene.running(15) == {"wide": 1, "later": 1, "web": 2, "bob": 2}
+
+
 def test_a_planned_start_keeps_its_room() -> None:
     scene = Scene(5)
     scene.job("first", 1, cpus=2, run_s=20, time_limit=21)
@@ -207,6 +236,7 @@ def test_any_mix_of_endless_work_comes_to_rest(seed: int) -> None:
     [
         (test_nothing_else_is_killed_for_fairness, cluster_state, "min_tasks_of", 0),
         (test_nothing_else_is_killed_for_fairness, ElasticTasks, "has_min_age", True),
+        (test_a_service_yields_down_to_its_present_minimum_and_grows_again, ElasticTasks, "_minimum_of", ()),
         (test_nobody_yields_to_a_richer_user_or_to_itself, ElasticPlanner, "_is_richer", True),
     ],
 )

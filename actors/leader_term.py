@@ -45,6 +45,7 @@ from .master_parts.term_metrics import TermMetrics
 from .problems.reports import ProgressReports
 from .registry_client import COLLECT_INTERVAL_US, RegistryClient
 from .settings import MasterSettings
+from .sharing.first_in import FirstIn
 from .sharing.gang_launches import GangLaunches
 from .sharing.host_facts import MasterFacts
 from .sharing.past_use import PastUseWriter
@@ -131,6 +132,9 @@ class LeaderTerm:
         if self.offers.allocator_state is not None:
             self.host_facts = MasterFacts(tables, self.offers.allocator_state)
             self.offers.allocator_state.hosts = self.host_facts
+            self.first_in = FirstIn(tables, self.offers, self.offers.allocator_state)
+            self.offers.before_allocation = self.first_in.hold_opened_hosts
+            self.progress_reports.on_stored = self.first_in.note_report
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.time_limits = TimeLimits(tables, self.registry, self.offers, self.operators)
         self.authorizer.on_change = self.offers.apply_access

@@ -86,7 +86,7 @@ class Backfill:
     def cut(self, client: RoleMember, pool: AgentPool, bundle: Bundle, ahead: int, taken: Vector) -> Bundle | None:
         """The part of `bundle` that delays none of the first `ahead` blocked clients; None if that is of no use."""
         state = self._state
-        if not ahead:
+        if not ahead or pool.agent_id in state.kept_for:
             return bundle
 
         claim = state.claims.get(pool)

@@ -100,6 +100,8 @@ def _why_not_offered(state: AllocatorState, client: RoleMember, pool: AgentPool,
     if obstacle == "quota" and state.book is not None and client.account is not None:
         wanted = bundle[1] if client.wanted is None else client.wanted.smallest()
         return "quota", quota_text(state.book, client.account, wanted)
+    if obstacle == "every-host":
+        return "every-host", "the host has just opened, and the services with every_host start first"
     if obstacle == "claimed":
         return "claimed", f"what is free is kept for a waiting task in role '{state.claims[pool].client.role}'"
     if obstacle == "too-small":
@@ -353,6 +355,7 @@ class DrfAllocator:
         self.state.learn(total)
         pool = self.state.agents[agent] = AgentPool(agent, total, attributes, self.state.kinds)
         self.state.add_total(pool.total_vector)
+        self.state.opened[agent] = None
         for (framework, role), resources in used.items():
             if resources:
                 client = self.state.client(framework, role)
@@ -378,6 +381,7 @@ class DrfAllocator:
         if pool is None:
             return
         self.state.open.pop(pool, None)
+        self.state.opened.pop(agent, None)
         self.state.dirty.pop(pool, None)
         self.state.claims.pop(pool, None)
         if self.state.book is not None:
@@ -395,6 +399,8 @@ class DrfAllocator:
     def set_agent_active(self, agent: AgentId, active: bool) -> None:
         pool = self.state.agents.get(agent)
         if pool is not None:
+            if active and not pool.active:
+                self.state.opened[agent] = None
             pool.active = active
             self.state.mark_changed(pool)
 

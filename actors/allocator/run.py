@@ -64,7 +64,7 @@ def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random, 
     owed = current.owed
     move = state.tree.move
     still_open = state.open
-    has_rules = bool(state.offer_limit.is_set or state.waiting or state.claims or state.borrowers)
+    has_rules = bool(state.offer_limit.is_set or state.waiting or state.claims or state.borrowers or state.kept_for)
     for pool in candidates:
         client = owed.first() if owed is not None and owed.order else first()
         if client is None:

@@ -6,7 +6,7 @@ drf_allocator.py updates the state and checks its redundant data, and run.py all
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
 from operator import add, sub
 from typing import NamedTuple, TypeVar
 
@@ -106,6 +106,10 @@ class AllocatorState:
         self.book: QuotaBook | None = None
         """None while no role has a quota."""
         self.claims: dict[AgentPool, Claim] = {}
+        self.opened: dict[AgentId, None] = {}
+        """The agents that were added or activated, until the master has looked at them."""
+        self.kept_for: dict[AgentId, Container[FrameworkId]] = {}
+        """The agents that are offered only to these services, whose copies go first (sharing/first_in.py)."""
         self.borrowers: dict[FrameworkId, None] = {}
         """The known frameworks that take revocable resources."""
         self.prioritized: set[FrameworkId] = set()
@@ -249,6 +253,9 @@ class AllocatorState:
 
     def offer_for(self, client: RoleMember, pool: AgentPool) -> Bundle | str:
         """All that `client` may be offered on the agent now, or the `Refusal` reason why that is nothing."""
+        if self.kept_for and self.is_kept_from(client, pool):
+            return "every-host"
+
         whole = bundle = pool.offerable(client)
         if not self.is_useful(client, whole[1]):
             return "too-small"
@@ -282,6 +289,10 @@ class AllocatorState:
             ):
                 return "filtered"
         return bundle
+
+    def is_kept_from(self, client: RoleMember, pool: AgentPool) -> bool:
+        """Whether the agent waits for the copies of other frameworks."""
+        return pool.agent_id in self.kept_for and client.framework_id not in self.kept_for[pool.agent_id]
 
     def _obstacle(self, client: RoleMember, pool: AgentPool) -> str:
         """What keeps the client from an agent that has room for it; empty if nothing does."""

@@ -79,6 +79,7 @@ class Offers(TermPart):
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
         self.allocator_state = state_of(tables.allocator)
+        self.before_allocation: Callable[[Context], None] = lambda _ctx: None
         self.on_allocation: Callable[[Context], None] = lambda _ctx: None
         #: offers to frameworks that had not answered any offer, in the order in which they are checked
         self._first_offers: deque[OfferId] = deque(maxlen=MAX_FIRST_OFFERS)
@@ -213,6 +214,7 @@ class Offers(TermPart):
         """Make the offers that the previous turn's changes allow."""
         self.cluster.flush()
         if self._may_offer(ctx):
+            self.before_allocation(ctx)
             self._send_offers(ctx, self.allocator.allocate(ctx.now_us, ctx.rng))
 
     def _may_offer(self, ctx: Context) -> bool:
@@ -232,6 +234,7 @@ class Offers(TermPart):
         self.timers.arm(ctx, "batch", self.settings.allocation_interval_ms * 1_000)
         self.cluster.flush()
         if self._may_offer(ctx):
+            self.before_allocation(ctx)
             self._send_offers(ctx, self.allocator.allocate_all(ctx.now_us, ctx.rng))
         self.schedule_preemption(ctx)
 

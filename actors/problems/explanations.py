@@ -64,6 +64,7 @@ MAX_DETAILED = 100
 _UNNAMED = {
     "taken": "nothing is free",
     "reserved": "what is free is reserved for other roles",
+    "every-host": "the services with every_host start first",
     "claimed": "what is free is kept for another waiting task",
     "quota": "a quota leaves too little of it",
 }
@@ -259,6 +260,8 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
         return ""
     if not agent.connected:
         return "waiting for the host to reconnect"
+    if framework.is_on_every_host and framework.connected:
+        return "stop last, when the other tasks have ended"
     if agent.drain.force or HANDLES_DRAINS not in framework.info.labels:
         return "being killed" if view.now_us >= agent.deadline_us else "may run until the deadline"
     if not framework.connected:

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from ...protocol.messages.jobs import Progress, ReportProgress
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..tables.entries import FrameworkEntry
-from ..tables.term_tables import TermPart
+from ..tables.term_tables import TermPart, TermTables
 
 
 class ProgressReports(TermPart):
     """Keeps the latest report of each job in memory. Only that of a dormant job outlives the leader."""
+
+    def __init__(self, tables: TermTables) -> None:
+        super().__init__(tables)
+        self.on_stored: Callable[[FrameworkEntry], None] = lambda _job: None
 
     @handles(ReportProgress, sender=Sender.FRAMEWORK)
     def on_report(self, ctx: Context, framework: FrameworkEntry, message: ReportProgress) -> None:
@@ -31,6 +37,7 @@ class ProgressReports(TermPart):
         framework.progress = new
         framework.faults_since_us = {fault.kind: before.get(fault.kind, ctx.now_us) for fault in new.faults}
         self.cluster.changes.note(("framework", framework.framework_id))
+        self.on_stored(framework)
 
 
 def _change(old: Progress, new: Progress) -> str:

@@ -30,7 +30,7 @@ from ...protocol.ids import (
 )
 from ...protocol.messages.agents import RunTasks, UpdateAccess
 from ...protocol.messages.base import Message
-from ...protocol.messages.hosts import Cordon, Drain
+from ...protocol.messages.hosts import EVERY_HOST, Cordon, Drain
 from ...protocol.messages.jobs import Job, Progress
 from ...protocol.messages.registry import FrameworkRecord
 from ...protocol.messages.values import (
@@ -482,6 +482,13 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     def is_active(self) -> bool:
         """Whether it takes offers and instructions."""
         return self.connected or self.is_dormant
+
+    @property
+    def is_on_every_host(self) -> bool:
+        """Whether it is a service with `every_host`."""
+        if self.progress is None:
+            return EVERY_HOST in self.info.labels
+        return self.progress.per_host is not None
 
     @property
     def wants_gang(self) -> bool:

@@ -7,6 +7,8 @@ from .values import Unavailability
 
 HANDLES_DRAINS = "mesos-actor/handles-drains"
 """A framework with this label ends its own tasks on a draining agent. Only a forced drain kills them."""
+EVERY_HOST = "mesos-actor/every-host"
+"""The label of a service that had `every_host` when its scheduler started. Its progress says whether it still has."""
 
 
 class Drain(Value, frozen=True):
@@ -65,6 +67,8 @@ class InverseOffer(Value, frozen=True):
     """Whether the drain's deadline has passed."""
     agent_address: Id[Address] = Address("")
     http_port: int = 0
+    is_in_use: bool = False
+    """Whether a draining agent has other tasks than those of services with `every_host`. Only those are told."""
 
 
 class CordonAgent(Message, frozen=True):

@@ -318,6 +318,8 @@ class Progress(Value, frozen=True):
     paused: Id[str] = ""
     """Why a batch starts nothing now, if that is its own wish: `held`, `starts later`, `waits for job 7`."""
     scaling: Scaling | None = None
+    per_host: Pending | None = None
+    """The copy that a service with `every_host` wants on each host."""
 
     def counts(self) -> ProgressCounts:
         """Return the numbers that a job's row has."""

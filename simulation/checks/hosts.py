@@ -161,3 +161,34 @@ class RestoresEndNoWork(ClusterInvariant):
             records = filter(None, (master.replica.machine.state.cluster for master in self.sim.masters if master.up))
             if any(first <= number <= last for record in records for first, last in record.skipped_frameworks):
                 self.fail(f"{event.host} is told to end {message.framework_id}, which is newer than the backup")
+
+
+class EveryHostIsLastOut(ClusterInvariant):
+    """A drain neither kills the copy of a service with `every_host`, nor lets its scheduler stop it, while the host has
+    a task of other work. Services that were updated are not judged."""
+
+    name = "every-host-is-last-out"
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        sim.world.listen(KillTask, self._sent)
+
+    def _sent(self, host: str, message: Message) -> None:
+        assert isinstance(message, KillTask)
+        leader = self.sim.leading()
+        if leader is None or all(master.name != host for master in self.sim.masters):
+            return
+
+        frameworks = leader.cluster.frameworks
+        service = frameworks.get(message.framework_id)
+        if service is None or service.progress is None or service.progress.per_host is None:
+            return
+
+        copy = service.tasks.get(message.task_id)
+        if copy is None or copy.killed_by not in ("", DRAIN) or service.progress.version:
+            return  # an operator or an update may stop a copy at any time
+
+        agent = leader.cluster.agents[copy.agent_id]
+        for task in agent.tasks if agent.drain is not None else ():
+            if task.is_live and not frameworks[task.framework_id].is_on_every_host:
+                self.fail_later(f"{copy.task_id} is stopped on a draining host where {task.task_id} still runs")

@@ -26,7 +26,7 @@ from .sharing import OffersInvariant
 
 class AJobThatFitsStarts(ClusterInvariant):
     """Declared demand does not wait for three batch allocations beside free hosts that could hold it, unless a quota,
-    a planned start, a preemption, a maintenance or the job's own refusal keeps it from them."""
+    a planned start, a preemption, a maintenance, `every_host` or the job's own refusal keeps it from them."""
 
     name = "a-job-that-fits-starts"
     looks_at = ("timer batch",)
@@ -61,7 +61,7 @@ class AJobThatFitsStarts(ClusterInvariant):
         room = 0
         for pool in state.open:
             is_barred = pool.agent_id in master.cluster.vacating or state.suitability.unmet(demand, pool.agent_id)
-            if pool.is_plain and pool not in kept and not is_barred:
+            if pool.is_plain and pool not in kept and not is_barred and not state.is_kept_from(client, pool):
                 room += count_fitting(pool.free_vector, shape, most_on_one_agent(demand, needed, pool.free))
         return count_fitting(tuple(state.room(client)), shape, room) >= needed
 

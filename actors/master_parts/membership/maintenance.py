@@ -88,10 +88,20 @@ class Drains(TermPart):
         framework = self.cluster.frameworks.get(framework_id)
         return framework is not None and HANDLES_DRAINS in framework.info.labels
 
+    def _is_last_out(self, framework_id: FrameworkId) -> bool:
+        return self._handles_drains(framework_id) and self.cluster.frameworks[framework_id].is_on_every_host
+
+    def _is_in_use(self, agent: AgentEntry) -> bool:
+        """Whether a task may still need the host's own services. Before the agent has reported, that is not known."""
+        others = (task for task in agent.tasks if not self._is_last_out(task.framework_id))
+        return not agent.registered or any(task.state not in TERMINAL for task in others)
+
     def _evict(self, ctx: Context, agent: AgentEntry, drain: Drain) -> None:
         """Kill the tasks that no framework moves, and shut down their executors afterwards."""
         live = [task for task in agent.tasks if task.state not in TERMINAL]
         doomed = (task for task in live if drain.force or not self._handles_drains(task.framework_id))
+        if self._is_in_use(agent):
+            doomed = (task for task in doomed if not self._is_last_out(task.framework_id))
         due = (task for task in doomed if self.kills.would_hasten(task, drain.max_grace_ms))
         for task in islice(due, self._kills_left):
             self._kills_left -= 1
@@ -140,8 +150,9 @@ class Drains(TermPart):
             if when is not None:
                 info = agent.info
                 overdue = draining and ctx.now_us >= agent.deadline_us
+                is_in_use = draining and self._is_last_out(framework_id) and self._is_in_use(agent)
                 offer = InverseOffer(
-                    agent.agent_id, info.hostname, when, draining, overdue, info.address, info.http_port
+                    agent.agent_id, info.hostname, when, draining, overdue, info.address, info.http_port, is_in_use
                 )
                 wanted.setdefault(framework_id, []).append(offer)
                 answers[framework_id] = ("UNKNOWN", ctx.now_us)

@@ -105,6 +105,12 @@ def _service_progress(service: Service, now_us: int) -> Progress:
     if service.autoscaler.error:
         faults.append(Fault("not-scaling", text=_cut(service.autoscaler.error)))
 
+    per_host = None
+    if state.spec.every_host and not state.removing:
+        # The leader parses these, so none may be cut.
+        constraints = tuple(text for text in map(str, state.wanted.constraints) if len(text) <= MAX_ID_CHARS)
+        per_host = Pending("", 1, state.wanted.resources, constraints)
+
     return Progress(
         wanted=state.spec.instances,
         running=state.running,
@@ -115,6 +121,7 @@ def _service_progress(service: Service, now_us: int) -> Progress:
         pending=pending,
         faults=() if state.removing else tuple(faults),
         scaling=service.autoscaler.report(),
+        per_host=per_host,
     )
 
 

@@ -214,6 +214,8 @@ class ServiceCopies:
         self.sites = Sites(kept)
         #: draining agent -> whether its deadline has passed
         self.draining: dict[AgentId, bool] = {}
+        #: With `every_host`, the agents that keep their copy but take no new task. An update passes them over.
+        self.closed_hosts = set(_load(kept, "closed-hosts", list[AgentId]) or ())
         #: The slots that should have a task; those of them that are outdated; the others that still have one.
         self.members: set[int] = set()
         self.behind: set[int] = set()
@@ -331,6 +333,8 @@ class ServiceCopies:
 
     def is_behind(self, copy: Copy) -> bool:
         """Whether the slot's task must be replaced, because of an update or a restart."""
+        if self.spec.every_host and copy.agent_id in self.closed_hosts:
+            return False
         if copy.task_id:
             return copy.version != self.version or copy.is_stale
         return self.version_for(copy) is not self.wanted

@@ -200,11 +200,18 @@ class DesiredService(ServiceCopies):
 
     # -- the number of copies ---------------------------------------------------------------------------------------
 
-    def cover(self, hosts: set[AgentId]) -> None:
-        """Have a slot for each of these agents. Without any there is one, so that the service says why it waits."""
-        self.hosts = hosts
+    def cover(self, hosts: Mapping[AgentId, bool]) -> None:
+        """Have a slot for each of these agents, which are given with whether they take new tasks."""
+        self.hosts = hosts.keys() - self.draining.keys()
+        closed = {agent_id for agent_id, is_open in hosts.items() if not is_open}
+        if closed != self.closed_hosts:
+            self.closed_hosts = closed
+            self.changed["closed-hosts"] = msgspec.msgpack.encode(sorted(closed))
+            self._apply_settings(self.spec)
+
+        # A version that has never run keeps one slot, so that the service says why it waits.
+        instances = len(self.hosts) if self.is_proven else max(1, len(self.hosts))
         kept = self.kept_instances
-        instances = max(1, len(hosts))
         if instances != self.spec.instances:
             self._change_service(replace(self.spec, instances=instances))
             self.kept_instances = kept  # the copies that an update's constraints exclude stay until it has succeeded
@@ -288,6 +295,7 @@ class DesiredService(ServiceCopies):
         if spec.every_host:
             # One copy on each host that should have one comes before all others.
             first_on_host = {copy.agent_id: copy.index for copy in reversed(slots) if copy.agent_id in self.hosts}
+            slots.sort(key=lambda copy: copy.agent_id in self.draining)
             slots.sort(key=lambda copy: first_on_host.get(copy.agent_id) != copy.index)
         elif spec.instances < len(slots) and spec.scale_down == spec.placement == SPREAD and not spec.volumes:
             slots = [*self._spread(filter(is_ready, slots)), *(copy for copy in slots if not is_ready(copy))]

@@ -5,6 +5,7 @@ empty one, with the same version, so a drain is independent of updates. The pred
 healthy. (Kubernetes: PodDisruptionBudget; Nomad: migrate)
 
 With `stop-first`, a copy is stopped only when an offer has shown that it has somewhere to go, or at the deadline.
+With `every_host`, nothing moves: an agent counts as draining once its other tasks have ended, and its copy then stops.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class MovableService(ServiceState):
 
     def stranded(self) -> list[Copy]:
         """The tasks on draining agents for which no replacement has been placed."""
-        if not self.draining:
+        if not self.draining or self.spec.every_host:
             return []
 
         holders = [copy if copy.task_id else copy.predecessor for copy in self.slots() if not copy.ending]
@@ -64,7 +65,9 @@ class MovableService(ServiceState):
 
     def _step(self, now_us: int) -> None:
         super()._step(now_us)
-        if self.draining or self.moving:
+        if self.draining and self.spec.every_host and not self.moving:
+            self._leave_drained_hosts()
+        elif self.draining or self.moving:
             for predecessor in list(self.moving.values()):
                 self._settle_predecessor(predecessor, now_us)
             for copy in self.slots():
@@ -73,6 +76,15 @@ class MovableService(ServiceState):
                 if copy.agent_id in self.draining and not copy.ending:
                     self._vacate(copy, now_us)
             self._stop_above_minimum(now_us)
+
+    def _leave_drained_hosts(self) -> None:
+        """Give up the slots on these hosts, and stop their copies. A slot may remain for a host that lacks its copy."""
+        if not self.hosts.isdisjoint(self.draining):
+            self.cover({agent_id: agent_id not in self.closed_hosts for agent_id in self.hosts})
+
+        for copy in self.copies.values():
+            if copy.agent_id in self.draining:
+                self._kill_task(copy)
 
     def _settle_predecessor(self, predecessor: Copy, now_us: int) -> None:
         """Kill a predecessor that is no longer needed, or return it to its slot if the drain was cancelled."""

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 ASK_AGAIN_US = 3_000_000
 """The pause after each page of agents, so that a large cluster costs its leader no more a second than a small one."""
 _ADMITTED = ("active", "disconnected", "recovering")
-_LEAVING = ("draining", "drained", "down")
+_CLOSED = ("cordoned", "draining", "drained", "down")
 
 
 class MatchingHosts:
@@ -30,7 +30,7 @@ class MatchingHosts:
         self.ask_at_us = 0
         self.after = ""
         """The cursor of the page to ask for."""
-        self._found: set[AgentId] = set()
+        self._found: dict[AgentId, bool] = {}
 
     def next_query_id(self, now_us: int) -> str:
         """Return the id of the query to send now; empty if it is too early."""
@@ -41,27 +41,25 @@ class MatchingHosts:
 
     def apply_rows(
         self, result: QueryResult, constraints: Sequence[Constraint], occupied: Collection[AgentId]
-    ) -> set[AgentId] | None:
-        """Take in a page. Returns the agents that should have a copy once the last page is in. A cordoned agent counts
-        only while it has one."""
+    ) -> dict[AgentId, bool] | None:
+        """Take in a page. After the last, returns the agents that should have a copy, and whether each takes new
+        tasks. One that does not counts only while it has a copy."""
         if result.operation_id != f"hosts-{self.after}":
             return None
 
         rows: list[HostRow] = [json.loads(row) for row in result.rows]
         for row in rows:
             agent_id = row["agent_id"]
-            mode = row["mode"]
+            is_open = row["mode"] not in _CLOSED
             site = row["attributes"] | {"hostname": row["hostname"], "agent": agent_id, "isolation": row["isolation"]}
-            is_open = (
-                row["state"] in _ADMITTED and mode not in _LEAVING and (mode != "cordoned" or agent_id in occupied)
-            )
-            if is_open and all(constraint.holds_at(site) for constraint in constraints):
-                self._found.add(agent_id)
+            counts = row["state"] in _ADMITTED and (is_open or agent_id in occupied)
+            if counts and all(constraint.holds_at(site) for constraint in constraints):
+                self._found[agent_id] = is_open
 
         self.after = result.next
         if result.next:
             return None
 
         found = self._found
-        self._found = set()
+        self._found = {}
         return found

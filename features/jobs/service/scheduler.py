@@ -26,7 +26,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, TaskId, is_sidecar
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.containers import SampleJob
-from ....protocol.messages.hosts import InverseOffer
+from ....protocol.messages.hosts import EVERY_HOST, InverseOffer
 from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status, Task
 from ....protocol.priorities import PREEMPTIBLE_LABEL
@@ -256,6 +256,7 @@ class Service(Framework):
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "service"}
         self.state = MovableService(spec)
+        self._label_every_host()
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
         #: The `_elastic_minimum` that the master was told last.
@@ -298,11 +299,18 @@ class Service(Framework):
 
     def on_start(self) -> None:
         self.state = MovableService(self.spec, self.kept)
+        self._label_every_host()
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
         self.volumes = ServiceVolumes(self.state, self.kept, self.persist)
         self.autoscaler = Autoscaler(self.state, self.kept, self.persist)
         self.probe_task = ProbeTask(self.state, self.kept, self.persist)
         self.counts = CopyCounts(self.state, self.volumes.homes)
+
+    def _label_every_host(self) -> None:
+        labels = {name: value for name, value in self.labels.items() if name != EVERY_HOST}
+        if self.state.spec.every_host:
+            labels[EVERY_HOST] = "true"
+        self.labels = labels
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.autoscaler.awaited = ""
@@ -460,7 +468,8 @@ class Service(Framework):
             self._wake_by(self._now_us())
 
     def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
-        self.state.draining = {offer.agent_id: offer.overdue for offer in offers if offer.draining}
+        leaving = (offer for offer in offers if offer.draining and not offer.is_in_use)
+        self.state.draining = {offer.agent_id: offer.overdue for offer in leaving}
         self._wake_by(self._now_us())
 
     def on_timer(self, name: str) -> None:

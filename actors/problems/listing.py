@@ -375,7 +375,11 @@ def _of_fault(
 ) -> Problem:
     name = framework.info.name
     framework_id = framework.framework_id
-    severity: Severity = "critical" if progress.ready < progress.wanted else "warning"
+    required = progress.wanted
+    if progress.scaling is not None:  # the copies above its minimum take only what room there is
+        required = min(required, max(1, progress.scaling.min_copies))
+
+    severity: Severity = "critical" if progress.ready < required else "warning"
     unit = (framework.job.properties if framework.job else PLAIN_FRAMEWORK).unit
     ready = f"{name} has {progress.ready:,} of {counted(progress.wanted, *unit)} ready"
     copies = counted(fault.count, *unit)

@@ -398,6 +398,16 @@ def _fail_if_given_up(name: str, row: Row, problem: str) -> None:
             fail(_failing(row, copy))
 
 
+def _is_up_to_date(row: Row) -> bool:
+    """A service that scales by itself may always want more copies than find room."""
+    update = row["update"]
+    healthy = update["healthy"]
+    table = row["spec"].get("scale")
+    if table and update["missing"] and not update["behind"] and healthy >= max(1, table["min"]):
+        return bool(healthy + update["missing"] == row["instances"])
+    return bool(healthy == row["instances"] and update["done"])
+
+
 def _wait_until_updated(cluster: Connection, name: str, wanted: _Wanted) -> None:
     """Return when every copy runs the version and is healthy, or its canaries wait for promotion. Ends with status 1
     when the update has failed, or a new service does not come up."""
@@ -412,7 +422,7 @@ def _wait_until_updated(cluster: Connection, name: str, wanted: _Wanted) -> None
             if row["version"] != version:
                 other = f"{name}: version {row['version']} was asked for meanwhile, in place of {version}"
                 fail(_rolled_back(row) if update["failed_version"] == version else other)
-            if update["healthy"] == row["instances"] and update["done"]:
+            if _is_up_to_date(row):
                 return
             if update["canaries"] and not update["paused"] and (order := _awaited_order(row)):
                 note(order)

@@ -5,6 +5,7 @@
 - It goes down to the most that any reading has needed within `down_after`.
 - A reading that lacks some tasks is a lower bound: it can add copies, but remove none.
 - A time without complete readings counts as if all copies had been needed. So a restart needs no stored window.
+- A service that has filled all room could never be updated. It has one copy fewer than fit, until the update is over.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ from .desired import DesiredService
 DECISION = "scale-decision"
 GAP_INTERVALS = 3
 """Complete readings that are further apart begin `down_after` anew."""
+STARVED_US = 10_000_000
+"""A replacement that has waited this long for a host finds no room."""
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -55,6 +58,8 @@ class Autoscaler:
         self.error = ""
         self._value_milli: int | None = None
         self._read_us = 0
+        #: The most copies during this update.
+        self._ceiling: int | None = None
         self._complete_us: int | None = None
         #: Fewer copies with each entry, so the first is the window's maximum.
         self._needs: deque[_Need] = deque()
@@ -74,6 +79,8 @@ class Autoscaler:
 
         self._value_milli = reading.value_milli
         self._read_us = now_us
+        self._make_room_for_update(table, now_us)
+
         present = self._state.spec.instances
         needed = table.bounded(-(-reading.value_milli // self._per_copy_milli(table)))
         self._note_need(needed, now_us)
@@ -83,10 +90,26 @@ class Autoscaler:
             retained = min(present, self._most_needed(table, now_us))
 
         wanted = table.bounded(max(needed, retained))
+        if self._ceiling is not None:
+            wanted = min(wanted, self._ceiling)
         if wanted != present:
             self._state.set_instances(wanted)
             self._decision = ScaleDecision(now_us, present, wanted, reading.value_milli)
             self._persist(DECISION, msgspec.msgpack.encode(self._decision))
+
+    def _make_room_for_update(self, table: ScaleTable, now_us: int) -> None:
+        state = self._state
+        if not state.behind or state.trial.stopped:
+            self._ceiling = None
+            return
+
+        successors = [copy.successor for copy in state.watched() if copy.successor is not None]
+        is_starved = any(not successor.task_id and now_us - successor.since_us > STARVED_US for successor in successors)
+        empty = [copy for copy in state.watched() if not copy.task_id and not copy.failures]
+        if self._ceiling is None and is_starved and empty and not state.trial.failures:
+            placed = state.spec.instances - len(empty)
+            self._ceiling = table.bounded(max(1, placed - 1))
+            state.set_instances(self._ceiling)
 
     def _per_copy_milli(self, table: ScaleTable) -> int:
         return max(1, table.per_copy_milli(self._state.spec.resources("service").millicpus()))

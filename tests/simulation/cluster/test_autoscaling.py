@@ -167,3 +167,18 @@ def test_a_retired_copy_stays_away_and_disturbs_no_other() -> None:
 
     instruct(sim, job, "apply", spec={"name": "web", **IDLE, "scale_down": "highest"})
     assert "only web.3" in refusal(sim, job, do="retire", copy="web.2")
+
+
+@pytest.mark.parametrize("order", ["start-first", *thorough(["stop-first"])])
+def test_an_update_succeeds_although_the_service_has_scaled_beyond_the_cluster(order: str) -> None:
+    sim = cluster(1, resources=HOST)
+    spec = web(max=20, **COMMAND) | {"update": {"start_within": "30s", "order": order}}
+    job = submit(sim, "service", spec)
+    assert tasks_after(sim, 20, 60) == 8
+    assert [problem["severity"] for problem in rows(sim, "problems")] == ["warning"]
+
+    instruct(sim, job, "apply", spec=spec | {"env": {"NEW": "1"}})
+    assert tasks_after(sim, 20, 150) == 8
+    shown = instruct(sim, job)
+    assert [copy["version"] for copy in shown["copies"] if copy["task_id"]] == [1] * 8
+    assert shown["update"]["done"] and not shown["update"]["failure"]

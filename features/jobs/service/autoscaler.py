@@ -24,7 +24,7 @@ DECISION = "scale-decision"
 GAP_INTERVALS = 3
 """Complete readings that are further apart begin `down_after` anew."""
 STARVED_US = 10_000_000
-"""A replacement that has waited this long for a host finds no room."""
+"""An update that has launched no replacement for this long, while copies wait for a host, lacks room."""
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -103,9 +103,9 @@ class Autoscaler:
             self._ceiling = None
             return
 
-        successors = [copy.successor for copy in state.watched() if copy.successor is not None]
-        is_starved = any(not successor.task_id and now_us - successor.since_us > STARVED_US for successor in successors)
-        empty = [copy for copy in state.watched() if not copy.task_id and not copy.failures]
+        is_replacing = any(copy.successor and copy.successor.task_id for copy in state.watched())
+        is_starved = 0 < state.trial.since_us < now_us - STARVED_US and not is_replacing
+        empty = state.empty_slots(now_us)
         if self._ceiling is None and is_starved and empty and not state.trial.failures:
             placed = state.spec.instances - len(empty)
             self._ceiling = table.bounded(max(1, placed - 1))

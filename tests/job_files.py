@@ -25,6 +25,7 @@ _SMALLEST: dict[str, dict[str, Any]] = {
     "init": _TASK,
     "template": {"path": "a", "text": "a"},
     "update": {},
+    "scale": {"max": 10, "http": "/"},
     "volume": {"name": "data", "size": 1},
     "container": {"image": "x", "network": "bridge"},
     "health_check": {"tcp": True},
@@ -54,8 +55,10 @@ def file_with(key: Key, value: Any) -> dict[str, Any]:
     name = TABLES[key.of]
     rivals: tuple[str, ...] = ("command", "shell", "tcp") if key.name in ("command", "shell", "http", "https") else ()
     rivals += ("text",) * (key.name == "source")
+    if name == "scale" and key.name in ("cpu", "https", "command", "shell"):
+        rivals += ("http",)
     table = {one: it for one, it in _SMALLEST[name].items() if one not in (key.name, *rivals)}
-    table |= ({} if name == "sidecar" else _NEEDS.get(key.name, {})) | {key.name: value}
+    table |= ({} if name in ("sidecar", "scale") else _NEEDS.get(key.name, {})) | {key.name: value}
     if name == "task":
         return {"name": "b", "task": [{**_TASK, "name": "first" if key.name == "name" else "map"}, table]}
     if name in ("sidecar", "init", "template"):

@@ -48,7 +48,7 @@ class FirstIn(TermPart):
 
     def note_report(self, job: FrameworkEntry) -> None:
         """Take note of a job whose progress has changed."""
-        if not job.is_on_every_host:
+        if job.progress is None or job.progress.per_host is None:
             self._services.pop(job.framework_id, None)
         elif job.framework_id not in self._services:
             for ended in self._services.keys() - self.cluster.frameworks.keys():

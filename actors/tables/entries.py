@@ -486,9 +486,7 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     @property
     def is_on_every_host(self) -> bool:
         """Whether it is a service with `every_host`."""
-        if self.progress is None:
-            return EVERY_HOST in self.info.labels
-        return self.progress.per_host is not None
+        return EVERY_HOST in self.info.labels
 
     @property
     def wants_gang(self) -> bool:

@@ -8,7 +8,7 @@ from .values import Unavailability
 HANDLES_DRAINS = "mesos-actor/handles-drains"
 """A framework with this label ends its own tasks on a draining agent. Only a forced drain kills them."""
 EVERY_HOST = "mesos-actor/every-host"
-"""The label of a service that had `every_host` when its scheduler started. Its progress says whether it still has."""
+"""The label of a service with `every_host`, which a drain stops last."""
 
 
 class Drain(Value, frozen=True):

@@ -256,11 +256,10 @@ class Service(Framework):
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "service"}
         self.state = MovableService(spec)
-        self._label_every_host()
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
-        #: The `_elastic_minimum` that the master was told last.
-        self._announced_minimum: int | None = None
+        #: The `_spec_labels` that the master was told last.
+        self._announced_labels: dict[str, str] = {}
         #: The deadline of the wake-up timer; 0 if it is not set.
         self.wake_us = 0
         #: Why the latest task could not be started; empty after any other update.
@@ -285,32 +284,25 @@ class Service(Framework):
 
     def info(self) -> FrameworkInfo:
         info = super().info()
-        self._announced_minimum = self._elastic_minimum()
-        if self._announced_minimum is None:
-            return info
-        return msgspec.structs.replace(info, labels=info.labels | {PREEMPTIBLE_LABEL: str(self._announced_minimum)})
+        self._announced_labels = self._spec_labels()
+        return msgspec.structs.replace(info, labels=info.labels | self._announced_labels)
 
-    def _elastic_minimum(self) -> int | None:
-        """The copies that never yield for fair share; None: all."""
+    def _spec_labels(self) -> dict[str, str]:
+        """What the master must know of the spec, also while the scheduler is away."""
         spec = self.state.spec
-        if spec.scaling is None:
-            return None
-        return max(spec.scaling.min, spec.min_instances or 0)
+        if spec.every_host:
+            return {EVERY_HOST: "true"}
+        if spec.scaling is not None:  # so many copies never yield for fair share
+            return {PREEMPTIBLE_LABEL: str(max(spec.scaling.min, spec.min_instances or 0))}
+        return {}
 
     def on_start(self) -> None:
         self.state = MovableService(self.spec, self.kept)
-        self._label_every_host()
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
         self.volumes = ServiceVolumes(self.state, self.kept, self.persist)
         self.autoscaler = Autoscaler(self.state, self.kept, self.persist)
         self.probe_task = ProbeTask(self.state, self.kept, self.persist)
         self.counts = CopyCounts(self.state, self.volumes.homes)
-
-    def _label_every_host(self) -> None:
-        labels = {name: value for name, value in self.labels.items() if name != EVERY_HOST}
-        if self.state.spec.every_host:
-            labels[EVERY_HOST] = "true"
-        self.labels = labels
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.autoscaler.awaited = ""
@@ -641,7 +633,7 @@ class Service(Framework):
         if self.state.finished:
             self.stop(outcome="removed")
             return
-        if self._elastic_minimum() != self._announced_minimum:
+        if self._spec_labels() != self._announced_labels:
             self.update_info()
 
         now_us = self._now_us()

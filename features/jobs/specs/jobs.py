@@ -782,6 +782,12 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise InvalidInput("scale: with every_host there are as many copies as hosts; leave out one of them")
         if table.job == self.name:
             raise InvalidInput("scale.job: names the service itself; leave it out")
+        if isinstance(table.port, str) and not table.job:
+            names = {
+                name for index, port in enumerate(self.port_list()) for name in (port.name.lower(), f"port{index}")
+            }
+            if table.port.lower() not in names:
+                raise InvalidInput(f"scale.port: the copies have no port {shown(table.port)}; add it to `ports`")
         if (table.http or table.https) and not (table.job or self.ports or self.fixed_ports()):
             raise InvalidInput(
                 f"scale.{table.kind}: the copies have no port to ask; add `ports`, or name another `job`"

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from typing import Literal
 
 import msgspec
 
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
+from ....protocol.ids import id_error
 from ....protocol.messages.containers import CPU, Gauge
 from ....protocol.messages.values import COMMAND, HTTP, HTTPS, Check
 from ....protocol.resources.text import milli_of, shown
 from ....protocol.validation.gauges import MAX_SAMPLE_MS, gauge_error
 from ....protocol.variables import VARIABLE
-from .fields import MAX_COPIES, Amount, Duration, check_name, check_range, check_text
+from .fields import MAX_COPIES, Amount, Duration, check_range, check_text
 
 MIN_INTERVAL_MS = 1_000
 _SOURCES = (CPU, HTTP, HTTPS, COMMAND, "shell")
@@ -143,11 +145,13 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
                 'cluster, write shell = "curl -fsS URL"'
             )
 
-        if self.job:
-            check_name(self.job, "scale.job")
-        command = " ".join((*self.command, self.shell))
-        check_text(f"{command}{self.json}{self.metric}{self.port}", "scale")
-        if VARIABLE.search(command):
+        for key in ("command", "shell", "json", "metric", "job"):
+            check_text("".join(getattr(self, key)), f"scale.{key}")
+        if self.job and id_error(self.job):
+            raise InvalidInput(f"scale.job: {id_error(self.job)}; give a name or number from: mesos-actor jobs")
+        if self.port is not None and not re.fullmatch(r"\w[\w-]*", str(self.port), re.ASCII):
+            raise InvalidInput(f"scale.port: {shown(self.port)} is not a port; give a name or number in `ports`")
+        if VARIABLE.search(" ".join((*self.command, self.shell))):
             raise InvalidInput("scale: variables are not replaced in its command; put them into `env`, and use those")
 
         problem = gauge_error(self.to_gauge())

@@ -62,6 +62,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "service retry": ("name",),
     "service rollback": ("name",),
     "service scale": ("name", "2"),
+    "service retire": ("name.0",),
     "submit": ("@batch",),
     "teardown": ("framework",),
     "trace": ("task",),

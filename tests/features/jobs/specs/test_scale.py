@@ -27,6 +27,7 @@ WEB = {"name": "web", "command": ["serve"], "ports": 1}
         ({"cpu": 0.5, "interval": "10ms"}, "too short"),
         ({"http": "http://queue/"}, "is a URL"),
         ({"http": "/", "per_copy": 0}, "would handle nothing"),
+        ({"http": "/", "port": "admin"}, "no port 'admin'"),
         ({"http": "/", "timeout": 0}, "'timeout' must"),
         ({"http": "/", "job": "web"}, "the service itself"),
         ({"http": "/", "metric": "rate(x[1m])"}, "PromQL"),

@@ -1,4 +1,4 @@
-"""The features that can be deleted, and the schedulers that they add.
+"""The features that can be deleted, and the schedulers and shortcuts that they add.
 
 Apart from `extensions`, because a scheduler process must not load the master, nor a master the schedulers.
 """
@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
     from ..actors.framework import Framework
+    from ..isolation.containerizer import FindShortcut
 
 OptionalFeature = Literal["slurm", "user_actors"]
 """The features whose folder can be deleted without any other change."""
@@ -34,3 +35,13 @@ def load_schedulers() -> dict[str, Callable[[Any], Framework]]:
 
         schedulers["slurm"] = SlurmJob
     return schedulers
+
+
+def load_shortcuts() -> FindShortcut | None:
+    """Return an agent's `ContainerizerConfig.find_shortcut`."""
+    if not has_feature("slurm"):
+        return None
+
+    from .slurm.shell.plain import plan_shortcut
+
+    return plan_shortcut

@@ -42,7 +42,11 @@ def _process(config: ContainerizerConfig) -> Containerizer:
     from .pipeline.pipeline import ProcessContainerizer
 
     return ProcessContainerizer(
-        config.work_dir, config.executor_environment, sources=config.sources, settings=config.settings
+        config.work_dir,
+        config.executor_environment,
+        sources=config.sources,
+        settings=config.settings,
+        find_shortcut=config.find_shortcut,
     )
 
 

@@ -29,7 +29,7 @@ Mesos: src/slave/containerizer/containerizer.hpp.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Protocol
 
@@ -37,9 +37,13 @@ import msgspec
 
 from ..protocol.container_settings import ContainerSettings
 from ..protocol.ids import ContainerId
+from ..protocol.messages.values import Command
 from ..protocol.ports import Batching, Port
 from ..protocol.validation.network import DEFAULT_SUBNET
+from .launcher.shortcut import Shortcut
 from .pipeline.fetch import DEFAULT_SOURCES, Sources
+
+FindShortcut = Callable[[Command, Mapping[str, str]], Shortcut | None]
 
 
 class Containerizer(Port, Batching, Protocol):
@@ -78,3 +82,5 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """HOST or HOST:PORT of registries that may answer without TLS."""
     allowed_devices: tuple[str, ...] = ()
     """Devices, or directories of them, that every task may use."""
+    find_shortcut: FindShortcut | None = None
+    """Returns a cheaper way to run a command with these variables. A containerizer is free to ignore it."""

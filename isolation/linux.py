@@ -58,6 +58,7 @@ class LinuxContainerizer(ProcessContainerizer):
             (*isolators_of(config), *more),
             config.sources,
             config.settings,
+            config.find_shortcut,
         )
 
 

@@ -3,7 +3,6 @@ submitted jobs use its name."""
 
 import sys
 
-from mesos_actor.features.slurm.shell import node as node  # a zygote comes this far
 from mesos_actor.features.slurm.shell.main import main
 
 if __name__ == "__main__":

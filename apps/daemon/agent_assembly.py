@@ -16,6 +16,7 @@ from mesos_actor._version import __version__
 
 from ...actors.agent import Agent
 from ...features.history.accountant import Accountant
+from ...features.optional import load_shortcuts
 from ...isolation.checks.factory import checks_port
 from ...isolation.composing import ComposingContainerizer, find
 from ...isolation.containerizer import Containerizer, ContainerizerConfig
@@ -232,6 +233,7 @@ class AgentAssembly:
             insecure_registries=self.config.insecure_registries,
             settings=settings,
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
+            find_shortcut=load_shortcuts(),
         )
         names = self._containerizer_names(isolation)
         try:

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from ...actors.constraints import parse_constraint
-from ...protocol.environment import FORKABLE, PYTHON
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import plain_name
 from ...protocol.messages.bounds import MAX_GANG_TASKS
@@ -29,7 +28,7 @@ from .options import (
     read_nice,
     read_node_range,
 )
-from .request import MAX_ARRAY_TASKS, Request, array_text, runs_of
+from .request import MAX_ARRAY_TASKS, NODE_COMMAND, PLAIN_COMMAND, Request, array_text, runs_of
 from .steps import spread
 
 KILL_WAIT_S = 30
@@ -40,9 +39,6 @@ EARLIEST_WARNING_S = 30
 MEM_PER_CPU_MIB = 1_024
 """The default in a cluster without hosts."""
 MAX_GANG_ARRAY = 1_000
-NODE_MODULE = "mesos_actor.slurm_node"
-MIN_FORKED = 20
-"""The tasks of an array of this size are forked from a zygote, whose start costs as much as about ten of theirs."""
 _OPTION_VARIABLES = {
     "cpus-per-task": "SLURM_CPUS_PER_TASK",
     "ntasks-per-node": "SLURM_NTASKS_PER_NODE",
@@ -368,7 +364,8 @@ def parse_dependencies(text: str) -> list[tuple[str, str]]:
 def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequence[str]) -> dict[str, Any]:
     """Return the spec of the batch. Its groups have the keys `shared`, and `after` has ids of frameworks."""
     env = {**shared.get("env", {}), REQUEST: request.encode()}
-    template = {**shared, "command": _node_command(request), "env": env}
+    command = PLAIN_COMMAND if request.is_plain else NODE_COMMAND
+    template = {**shared, "command": list(command), "env": env}
     if len(request.layout) == 1:
         groups = [_single_node_group(request, template)]
     else:
@@ -386,14 +383,6 @@ def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequenc
     if request.nice:  # masters of the previous release do not know the key
         spec["nice"] = request.nice
     return spec
-
-
-def _node_command(request: Request) -> list[str]:
-    # The shell's $0 tells the launcher whether it may fork the module from a zygote instead.
-    name = "sh"
-    if len(request.layout) == 1 and len(request.indexes()) >= MIN_FORKED:
-        name = FORKABLE + NODE_MODULE
-    return ["/bin/sh", "-c", f'exec "${PYTHON}" -E -P -m {NODE_MODULE}', name]
 
 
 def _single_node_group(request: Request, template: dict[str, Any]) -> dict[str, Any]:

@@ -9,6 +9,11 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from ...protocol.environment import PYTHON
+
+NODE_COMMAND = ("/bin/sh", "-c", f'exec "${PYTHON}" -E -P -m mesos_actor.slurm_node')
+PLAIN_COMMAND = (*NODE_COMMAND, "plain")
+"""The shell's $0 tells an agent that it may start the script itself. One of 0.2.0 just runs the command."""
 LABEL = "slurm/request"
 """The label of the job's framework that holds its request, as JSON."""
 MAX_ARRAY_TASKS = 100_000
@@ -59,6 +64,12 @@ class Request(NamedTuple):
     account: str = ""
     comment: str = ""
     nice: int = 0
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the script can run without a process of ours beside it. That translates the agent's warning into
+        the job's signal, and looks up the name by which several tasks find each other."""
+        return self.layout == [1] and self.warning is None and not self.is_attended
 
     def encode(self) -> str:
         """Return JSON without `{{`, which would begin a variable of a job file."""

@@ -34,6 +34,7 @@ from ...protocol.messages.exec_sessions import (
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from ..confinement.wait_loops import INPUT, TERMINAL
+from ..launcher.process_tree import signal_session
 from ..launcher.stopping import programs
 from ..output.files import STREAMS
 from ..pipeline.command import CommandError
@@ -41,7 +42,7 @@ from ..portable_calls import pidfd_send_signal
 from ..sandbox import ReadError, read_piece
 from .forwarding import Forwarding
 from .session import SessionProcess, Streams
-from .target import Targets
+from .target import Target, Targets
 
 POLL_LEAST_S = 0.002
 POLL_MOST_S = 0.1
@@ -154,17 +155,15 @@ class ExecPort:
             elif isinstance(request, OpenForward):
                 self._sessions[name] = Forwarding(request, targets, send, self._sessions.values())
             elif container := targets.engine_name(request.launch):
+                if request.to_session:
+                    raise CommandError("Docker Engine signals only a container's command, not its session")
                 sent = asyncio.get_running_loop().run_in_executor(
                     _engine_threads(), _signal_in_engine, container, request
                 )
                 sent.add_done_callback(lambda done: send(done.result()))
             else:
                 with targets.open(request.launch, request.pid) as target:
-                    for pid in programs(target.pid, request.signal) if request.to_programs else (target.pid,):
-                        if pid == target.pid:
-                            pidfd_send_signal(target.pidfd, request.signal)
-                        else:
-                            os.kill(pid, request.signal)
+                    _signal_target(target, request)
                 send(ExecResult(request.operation_id, name))
         except (MesosActorError, OSError) as error:
             send(ExecResult(request.operation_id, name, error=f"cannot {action}: {error!s:.1000}"))
@@ -173,6 +172,18 @@ class ExecPort:
         """Kill all sessions. The port stays usable."""
         while self._sessions:
             self._sessions.popitem()[1].close()
+
+
+def _signal_target(target: Target, request: SendSignal) -> None:
+    if request.to_session:
+        signal_session(target.pid, request.signal)
+        return
+
+    for pid in programs(target.pid, request.signal) if request.to_programs else (target.pid,):
+        if pid == target.pid:
+            pidfd_send_signal(target.pidfd, request.signal)
+        else:
+            os.kill(pid, request.signal)
 
 
 @functools.cache

@@ -189,6 +189,19 @@ def family_of(pid: int, times: tuple[int, int], container_id: str) -> dict[int, 
     return {p: stat for p, stat in found.items() if stat.alive}
 
 
+def signal_session(leader: int, number: int) -> int:
+    """Signal the live processes of a session, its leader first, and return how many there are. Scans all of /proc."""
+    count = 0
+    for pid in dict.fromkeys((leader, *all_pids())):
+        with contextlib.suppress(OSError):  # it has ended, or runs as another user
+            if os.getsid(pid) != leader:
+                continue
+            stat = stat_of(pid)
+            if stat is not None and stat.alive and stat.session == leader and signal_if_same(pid, stat, number):
+                count += 1
+    return count
+
+
 def signal_if_same(pid: int, stat: Stat, number: int) -> bool:
     """Signal `pid` if it is still the process described by `stat`, and return whether it is. Raises PermissionError."""
     try:

@@ -14,11 +14,14 @@ import resource
 import signal
 import stat
 from collections.abc import Callable
-from typing import Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from ..portable_calls import spawn_in_session
 from ..spawn_errors import SpawnError, error_text, step
 from .cgroup_members import write_file
+
+if TYPE_CHECKING:
+    from .shortcut import Shortcut
 
 RESET_SIGNALS = [
     signal.SIGPIPE,
@@ -82,6 +85,7 @@ class Program:
         #: Programs with the same text here may reuse a container (reuse/), while fewer than `max_reused` exist.
         self.reuse = _text(fields, "reuse", "")
         self.max_reused = int(fields.get("max_reused", 0))
+        self.shortcut = _read_shortcut(fields)
         self.fields = fields
         self.stdin = -1
 
@@ -89,6 +93,16 @@ class Program:
     def cgroup_directory(self) -> str:
         """The directory of `cgroup`; empty without one."""
         return self.cgroup.removesuffix("/cgroup.procs")
+
+
+def _read_shortcut(fields: dict[str, Any]) -> Shortcut | None:
+    if "shortcut" not in fields:
+        return None
+
+    from .shortcut import Shortcut  # most launchers never need it
+
+    known = {name: value for name, value in dict(fields["shortcut"]).items() if name in Shortcut._fields}
+    return Shortcut(**known)
 
 
 def _text(fields: dict[str, Any], name: str, default: str | None = None) -> str:
@@ -142,6 +156,7 @@ def spawn(program: Program) -> tuple[int, int]:
     if (
         program.confine
         or program.output_files
+        or program.shortcut
         or not _is_own_user(program.user)
         or (program.limits and not program.cgroup)
     ):
@@ -364,6 +379,15 @@ def _limit(program: Program) -> None:
         raise SpawnError("spawn", f"cannot set the resource limits {raised}: {error_text(error)}") from None
 
 
+def _execute_shortcut(shortcut: Shortcut | None) -> None:
+    """Returns only if the task's own command must run, which meets the same error and reports it."""
+    if shortcut is not None:
+        from .shortcut import prepare
+
+        with contextlib.suppress(OSError, ValueError), prepare(shortcut) as env:
+            os.execve(shortcut.argv[0], shortcut.argv, env)
+
+
 def _become(program: Program, path: str, identity: tuple[int, int, str] | None, writer: int) -> NoReturn:
     """The forked child: everything up to the exec. Never returns."""
     try:
@@ -402,6 +426,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
             from .output_files import redirect
 
             redirect(program.output_files, redirect_stream)
+        _execute_shortcut(program.shortcut)
         try:
             execute(file, program.argv, program.env)
         except OSError as error:

@@ -39,6 +39,7 @@ from .adoption import Adoption
 from .container import ENDED_WITH_LAUNCHER, NO_INPUT, Container, InputPipe, replay, signal_one
 from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
 from .spawn import Program, read_report
+from .stop_hooks import StopHooks, hook_of
 from .stopping import helpers_and_command, receivers
 from .wire import MAX_CONTAINERS
 from .zygotes import Zygotes
@@ -106,6 +107,7 @@ class Watcher:
         self._deadlines: list[tuple[float, str]] = []
         self._children = tree.OwnChildren()
         self.starts = Starts()
+        self._stop_hooks = StopHooks()
         self.zygotes = Zygotes(say)
         self.reused = Pool(say)
         self.adoption = Adoption(self._end, say)
@@ -164,6 +166,7 @@ class Watcher:
         container.times = (tree.boot_ticks(), 0)
         self.containers[container.id] = container
         self.running += 1
+        container.stop_hook = hook_of(program)
         if program.stop_signal:
             container.stop_signal = program.stop_signal
             self._log.add(["stops", container.id, program.stop_signal])
@@ -210,7 +213,7 @@ class Watcher:
                 self._mains.pop(container.pid, None)
                 container.code, *container.used = values
                 container.main_gone = True
-                if container.cgroup:
+                if container.cgroup or container.strays:  # a stop hook is our child, not the runner's
                     self._changed[container.id] = container
                 else:
                     self._end(container)  # its runner has seen that no process is left
@@ -309,6 +312,7 @@ class Watcher:
                 container = self._strays.pop(pid, None)
                 if container is not None:
                     container.strays.discard(pid)
+                self._stop_after_hook(pid, status)
             if container is not None:
                 container.add_usage(usage)
                 self._changed[container.id] = container
@@ -382,6 +386,7 @@ class Watcher:
             container.note(ENDED_WITH_LAUNCHER)
         container.ended = True
         container.deadline = None
+        container.stop_hook = None
         self.running -= 1
         self.reused.on_ended(container)
         if container.failure is not None:
@@ -466,13 +471,42 @@ class Watcher:
         if not container.killed:
             container.killed = True
             self._log.add(["kill", container.id, int(grace_s * 1000)])
-            if grace_s > 0:
-                self._find_strays()
-                self._signal_family(container, signal.SIGCONT)  # a stopped process cannot handle TERM
-                if container.stop_signal:
-                    self._stop_command(container)
-                else:
-                    self._signal_family(container, signal.SIGTERM)
+            if grace_s > 0 and not self._start_stop_hook(container, grace_s):
+                self._send_stop_signal(container)
+
+    def _start_stop_hook(self, container: Container, grace_s: float) -> bool:
+        """Returns whether the stop signal must wait for it."""
+        if container.stop_hook is None or container.main_gone or not container.command_pid:
+            return False
+
+        try:
+            self._track_stray(self._stop_hooks.start(container, grace_s), container)
+        except SpawnError as error:
+            self._say(f"{container.id}: its stop hook did not start: {error}")
+            return False
+        finally:
+            os.fchdir(self._directory)
+        return True
+
+    def _stop_after_hook(self, pid: int, wait_status: int) -> None:
+        container = self._stop_hooks.take_ended(pid)
+        if container is None:
+            return
+
+        if wait_status:
+            self._say(f"{container.id}: its stop hook ended with {os.waitstatus_to_exitcode(wait_status)}")
+        self._send_stop_signal(container)
+
+    def _send_stop_signal(self, container: Container) -> None:
+        if container.ended:
+            return
+
+        self._find_strays()
+        self._signal_family(container, signal.SIGCONT)  # a stopped process cannot handle TERM
+        if container.stop_signal:
+            self._stop_command(container)
+        else:
+            self._signal_family(container, signal.SIGTERM)
 
     def _stop_command(self, container: Container) -> None:
         if container.main_gone or not container.command_pid:
@@ -499,6 +533,8 @@ class Watcher:
                 self._find_strays()
                 looked = True
             self._signal_family(container, signal.SIGKILL)
+        for container in self._stop_hooks.take_overdue(now):
+            self._send_stop_signal(container)
         self.adoption.on_time()
         self.reused.on_time(now)
         self.zygotes.on_time(now, self._mains.keys())
@@ -508,7 +544,7 @@ class Watcher:
     def next_time(self) -> float | None:
         """When `on_time` or `flush` is due, on the monotonic clock."""
         due = (self.adoption.look_again_at, self._log_retry_at, self.sync.next_time(), self.zygotes.next_time())
-        times = [t for t in (*due, self.reused.next_time()) if t is not None]
+        times = [t for t in (*due, self.reused.next_time(), self._stop_hooks.next_time()) if t is not None]
         if self._deadlines:
             times.append(self._deadlines[0][0])
         return min(times, default=None)

@@ -35,6 +35,7 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.messages.values import Command
 from ...protocol.ports import Outlet
+from ..containerizer import FindShortcut
 from ..disk.homes import Homes
 from ..disk.usage import LoopSchedule
 from ..launcher.client import IDLE_S
@@ -45,7 +46,7 @@ from .fetch import DEFAULT_SOURCES, Sources
 from .isolator import BaseIsolator, Contribution, Isolation, IsolatorError, Limitation
 from .paths import make_sandboxes
 from .ports import taken_port_error
-from .preparation import Preparation, Sandbox, may_reuse_container, queue_of
+from .preparation import Preparation, Sandbox, may_reuse_container, may_take_shortcut, queue_of
 from .threads import Threads
 from .usage import Measurements
 
@@ -78,12 +79,14 @@ class ProcessContainerizer:
         isolators: Sequence[BaseIsolator] = (),
         sources: Sources = DEFAULT_SOURCES,
         settings: ContainerSettings = ContainerSettings(),  # noqa: B008 - frozen
+        find_shortcut: FindShortcut | None = None,
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._isolation = Isolation(isolators, self._work_dir)
         self._homes = Homes(self._work_dir, settings, lambda: self._table.containers)
         self._preparation = Preparation(self._work_dir, self._isolation, executor_environment, sources, self._homes)
         self._max_reused = settings.max_reused_containers
+        self._find_shortcut = find_shortcut
         self._exit_repeat_us = exit_repeat_us
         self._table = ContainerTable(self._work_dir, self._isolation, launcher_idle_s)
         self._client = self._table.client
@@ -183,6 +186,7 @@ class ProcessContainerizer:
     def _launch(self, message: LaunchContainer, sandbox: Sandbox, contribution: Contribution) -> None:
         try:
             fields = self._preparation.fields(message, sandbox, contribution)
+            self._add_shortcut(message, fields)
             if self._max_reused and may_reuse_container(message):
                 fields["reuse"] = f"{message.framework_id!r} of {message.principal!r}"
                 fields["max_reused"] = self._max_reused
@@ -191,6 +195,15 @@ class ProcessContainerizer:
             self._table.fail(message.container_id, error.reason, str(error))
         except ValueError as error:
             self._table.fail(message.container_id, "spawn", str(error))
+
+    def _add_shortcut(self, message: LaunchContainer, fields: dict[str, Any]) -> None:
+        if self._find_shortcut is None or self.has_old_launcher:
+            return
+
+        shortcut = self._find_shortcut(message.command, fields["env"])
+        if shortcut is not None and may_take_shortcut(message):
+            fields["shortcut"] = shortcut._asdict()
+            fields.pop("stop_signal", None)  # no wrapper passes it on, so all processes get SIGTERM
 
     def _prepare_slowly(self, message: LaunchContainer, sandbox: Sandbox) -> None:
         container = self._containers[message.container_id]

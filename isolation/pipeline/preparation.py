@@ -22,6 +22,8 @@ import msgspec
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.values import ContainerSpec
+from ...protocol.validation.network import BRIDGE
 from ..disk.homes import Homes
 from ..images.errors import FULL_ERRNOS
 from ..privacy.plan import with_privacy
@@ -60,6 +62,15 @@ def may_reuse_container(launch: LaunchContainer) -> bool:
     if not launch.private or launch.executor or launch.volumes or launch.command.group_volumes:
         return False
     return not 0 < (launch.limits.pids or 0) < MIN_PIDS_FOR_REUSE
+
+
+def may_take_shortcut(launch: LaunchContainer) -> bool:
+    """Whether the launch has the usual streams, and no mounts of its own choice. A shortcut's stop hook repeats the
+    confinement while the task runs, and so could interfere with those."""
+    command = launch.command
+    if launch.volumes or command.group_volumes or command.terminal or command.input or command.output_files:
+        return False
+    return command.container in (None, ContainerSpec(), ContainerSpec(network=BRIDGE))
 
 
 def queue_of(launch: LaunchContainer) -> str:

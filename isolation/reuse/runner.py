@@ -12,7 +12,7 @@ import socket
 from ..confinement import entry
 from ..confinement import syscalls as linux_calls
 from ..confinement.namespaces import close_all_but
-from ..launcher import spawn
+from ..launcher import shortcut, spawn
 from ..launcher.output_files import redirect
 from ..launcher.process_tree import OwnChildren
 from ..launcher.wire import pack
@@ -88,6 +88,11 @@ def _start(program: spawn.Program, streams: list[int]) -> int:
         entry.change_directory_inside(program.confine["cwd"])
     else:
         spawn.change_directory(program.chdir)
+
+    if program.shortcut is not None:
+        with shortcut.prepare(program.shortcut) as env:
+            return spawn_in_session(program.shortcut.argv[0], program.shortcut.argv, env, [])
+
     file = spawn.resolve(program.argv[0], program.env.get("PATH") or spawn.DEFAULT_PATH)
     redirect(program.output_files)
 

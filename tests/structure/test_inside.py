@@ -18,6 +18,7 @@ MODULES = sorted(ISOLATION.rglob("*.py"))
 
 RESOLVERS = {"open_inside", "make_inside", "open_through", "Tree", "open_at"}
 CALLERS = {
+    "launcher/shortcut.py": {"open_inside"},
     "launcher/output_files.py": {"open_inside"},
     "confinement/entry.py": {"open_inside"},  # the working directory
     "privacy/hiding.py": {"make_inside", "open_inside"},  # the temporary directories in a sandbox
@@ -71,6 +72,7 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "launcher/shortcut._open_existing": "the number of a descriptor that `open_inside` has returned",
     "empty_sandboxes._locate": "the names are only hashed, and the file is named by a number",
     "disk/homes.provide": "a `directory_name`, in a directory that only the agent can write",
     "output/files.is_empty": "our own names, directly in the sandbox; no link is followed, and nothing is opened",

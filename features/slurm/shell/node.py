@@ -1,11 +1,10 @@
 """The first process of a job on each of its nodes, like Slurm's slurmstepd. On the first node it runs the script and
-ends as that does. Everywhere it passes signals to the steps, and lets them have their grace period."""
+ends as that does. Everywhere it passes signals to the steps, and lets them have their grace period.
+A plain job does without it; see plain.py."""
 
 from __future__ import annotations
 
-import json
 import os
-import re
 import select
 import signal
 import sys
@@ -16,29 +15,22 @@ from typing import Any
 from ....isolation.portable_calls import pidfd_open, spawn_in_session
 from ....protocol import environment
 from ....protocol.errors import MesosActorError
-from ..allocation import NODES, PACKED, Allocation
-from . import sandbox
+from ..allocation import PACKED, Allocation
+from . import sandbox, script
 from .commands import write_commands
 from .sandbox import FORWARDED, SHELL, STEPS
 
 ATTEND_WITHIN_S = 60
 """A job of `srun` fails if that has not begun its step by then: it has died while the job waited."""
 POLL_INTERVAL_S = 0.05
-_IS_OUR_DEFAULT = re.compile(
-    rf".*_NUM_THREADS|(LOCAL_)?(RANK|WORLD_SIZE)|MASTER_(ADDR|PORT)|PORTS?\d*|GLOO_SOCKET_IFNAME|{PACKED}"
-).fullmatch
-"""Tests for the variables that our tasks get, and Slurm's jobs do not."""
-_USER_VARIABLES = ("HOME", "USER", "LOGNAME", "XDG_RUNTIME_DIR")
 
 
 def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
     """Change to the job's directory and umask, and return the script's environment. Raises MesosActorError."""
-    task_env = {name: value for name, value in os.environ.items() if not _IS_OUR_DEFAULT(name)}
+    task_env = script.without_our_defaults(os.environ)
 
-    # The submitter's TMPDIR may not exist on this host, and the job may run as another user.
+    # The submitter's TMPDIR may not exist on this host.
     submitted_env = {name: value for name, value in passed["env"].items() if name != "TMPDIR" or os.path.isdir(value)}
-    if task_env.get("USER") != job.request.user:
-        submitted_env = {name: value for name, value in submitted_env.items() if name not in _USER_VARIABLES}
 
     directory = passed["directory"]
     try:
@@ -56,11 +48,7 @@ def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
             nodes = [node._replace(name=address) for node, address in zip(job.nodes, addresses, strict=True)]
             job = job._replace(nodes=nodes)
 
-    env = task_env | submitted_env | job.variables()
-    env[NODES] = json.dumps(job.nodes)
-    env["PWD"] = directory
-    env["PATH"] = sandbox.with_commands(env["PATH"])
-    return env
+    return script.build_environment(job, task_env, submitted_env, directory)
 
 
 def _resolves(name: str) -> bool:
@@ -75,41 +63,35 @@ def _resolves(name: str) -> bool:
 def _start_script(job: Allocation) -> int:
     """Start the script in a session of its own, and return its pid. Our standard error becomes the script's."""
     passed = sandbox.unpack(os.environ[PACKED])
-    script = f"{os.environ[environment.SANDBOX]}/{sandbox.SCRIPT}"
+    script_path = f"{os.environ[environment.SANDBOX]}/{sandbox.SCRIPT}"
     env = enter_job(job, passed)
-    if _uses_login_shell(script):
-        env.setdefault("BASH_ENV", _write_bash_env())
+    with open(script_path, "rb") as file:
+        if script.uses_login_shell(file.readline()):
+            env.setdefault("BASH_ENV", _write_bash_env())
 
     input_path, output_path, error_path = (job.file_name(pattern) for pattern in job.request.files)
     appends = job.request.variables.get("SLURM_OPEN_MODE") == "append"
     descriptors = {path: sandbox.open_output(path, appends) for path in (output_path, error_path)}
 
-    # Our own output is what `mesos-actor logs` shows.
-    os.write(1, os.fsencode(f"the output of job {job.job_id} is in {os.path.abspath(output_path)}\n"))
+    os.write(1, os.fsencode(script.describe_output(job, os.path.abspath(output_path))))
     os.dup2(descriptors[error_path], 2)
     redirections = [
         (os.POSIX_SPAWN_DUP2, os.open(input_path, os.O_RDONLY), 0),
         (os.POSIX_SPAWN_DUP2, descriptors[output_path], 1),
     ]
 
-    argv = [script, *passed["arguments"]]
+    argv = [script_path, *passed["arguments"]]
     signals_to_reset = (signal.SIGPIPE, signal.SIGXFSZ)  # Python ignores these, and the script would inherit that
     try:
-        return spawn_in_session(script, argv, env, redirections, signals_to_reset)
+        return spawn_in_session(script_path, argv, env, redirections, signals_to_reset)
     except OSError as error:
         raise MesosActorError(f"execve(): the interpreter in the script's first line: {error.strerror}") from None
 
 
-def _uses_login_shell(script: str) -> bool:
-    with open(script, "rb") as file:
-        return re.search(rb"bash\s+(-\w*l|--login)", file.readline(200)) is not None
-
-
 def _write_bash_env() -> str:
-    """Write a file that puts our commands back on the PATH, which /etc/profile replaces. Returns its path."""
     path = sandbox.path_of("bash_env")
-    with open(path, "w", encoding="utf-8") as file:
-        file.write(f'PATH="${environment.SANDBOX}/{sandbox.FOLDER}/bin:$PATH"; unset BASH_ENV\n')
+    with open(path, "wb") as file:
+        file.write(script.BASH_ENV)
     return path
 
 
@@ -138,34 +120,21 @@ def _await_srun() -> int:
 
 def _signal_session(session: int, number: int) -> int:
     """Signal the live processes of the script's session, and return how many there are."""
-    from ....isolation.launcher.process_tree import all_pids, stat_of
+    from ....isolation.launcher.process_tree import signal_session
 
     if not session:  # no script runs on this node
         return 0
-
-    count = 0
-    for pid in all_pids():
-        try:
-            if os.getsid(pid) != session:
-                continue
-            stat = stat_of(pid)
-            if stat is not None and stat.alive:
-                os.kill(pid, number)
-                count += 1
-        except OSError:
-            continue  # it has ended, or runs as another user
-    return count
+    return signal_session(session, number)
 
 
 def _terminate(job: Allocation, script_pid: int, elapsed_s: float) -> int:
     """Ask all processes to end, and wait for them; the agent kills them after the grace period."""
-    text = f"JOB {job.job_id} ON {job.nodes[job.node].name} CANCELLED AT {time.strftime('%Y-%m-%dT%H:%M:%S')}"
-    # SIGTERM carries no cause, so the time limit is recognised by when it comes.
-    if job.request.limit_s > 0 and abs(elapsed_s - job.request.limit_s) < 2:
-        text += " DUE TO TIME LIMIT"
+    text = f"{script.begin_cancelled_line(job)} {time.strftime('%Y-%m-%dT%H:%M:%S')}"
+    if job.request.limit_s > 0 and abs(elapsed_s - job.request.limit_s) < script.LIMIT_TOLERANCE_S:
+        text += script.DUE_TO_LIMIT
 
     try:
-        print(f"slurmstepd: error: *** {text} ***", file=sys.stderr, flush=True)
+        print(f"{text} ***", file=sys.stderr, flush=True)
     finally:  # also if the disk is full
         for number in (signal.SIGCONT, signal.SIGTERM):
             _signal_session(script_pid, number)

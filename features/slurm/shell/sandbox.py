@@ -7,6 +7,7 @@ received that signal itself. A FIFO without a reader belongs to a step that has 
 from __future__ import annotations
 
 import binascii
+import contextlib
 import json
 import os
 import signal
@@ -18,8 +19,14 @@ from ....protocol.environment import SANDBOX
 
 FOLDER = ".slurm"
 SCRIPT = "slurm_script"
+PLAIN_WRAPPER = "plain-wrapper"
+"""Only a plain job (plain.py) has this file in its folder."""
 STEPS = 64
 SHELL = 128
+STOPPING = SHELL + signal.SIGTERM
+"""Tells a step that the script and all its descendants are about to get SIGTERM."""
+ORDER_STEPS = f'for step in "${SANDBOX}/{FOLDER}"/step-*; do [ ! -p "$step" ] || printf "$0" 1<>"$step"; done'
+"""Shell code that writes the byte `$0` to all steps. It opens their FIFOs for reading too, so that it never waits."""
 FORWARDED = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGTERM)
 
 
@@ -32,10 +39,8 @@ def path_of(name: str) -> str:
 
 def fifo(name: str) -> str:
     """Like `path_of`, for a FIFO, which whoever comes first creates."""
-    try:  # noqa: SIM105 - contextlib is not loaded yet
+    with contextlib.suppress(FileExistsError):
         os.mkfifo(path_of(name), 0o600)
-    except FileExistsError:
-        pass
     return path_of(name)
 
 
@@ -69,10 +74,10 @@ def signal_steps(number: int) -> int:
     return steps
 
 
-def with_commands(path: str) -> str:
+def with_commands(path: str, sandbox: str) -> str:
     """Return a value of PATH that begins with this node's commands, in place of another job's or node's."""
     others = [directory for directory in path.split(":") if not directory.endswith(f"/{FOLDER}/bin")]
-    return ":".join([path_of("bin"), *others])
+    return ":".join([f"{sandbox}/{FOLDER}/bin", *others])
 
 
 def open_output(path: str, appends: bool) -> int:
@@ -85,6 +90,11 @@ def open_output(path: str, appends: bool) -> int:
     if not appends:
         flags |= os.O_TRUNC
     return os.open(path, flags, 0o666)
+
+
+def escape_order(order: int) -> str:
+    """Return a byte for a FIFO as the shell's printf takes it."""
+    return f"\\{order:o}"
 
 
 def pack(value: Any) -> str:

@@ -136,7 +136,7 @@ def _step_environment(options: Options, env: dict[str, str]) -> dict[str, str]:
     return step_env
 
 
-def run_step(options: Options, argv: list[str]) -> int:
+def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int:
     """Run a step in the job that this process belongs to, and return its exit status."""
     job = Allocation.of(os.environ)
     env = dict(os.environ)
@@ -170,7 +170,7 @@ def run_step(options: Options, argv: list[str]) -> int:
         umask=inherited.umask(),
     )
     if step.nodes == [job.node]:
-        return local.run(job, step)
+        return local.run(job, step, is_below_script=is_below_script)
     from .sessions import run_on_nodes
 
     return run_on_nodes(job, step)
@@ -187,7 +187,7 @@ def enter() -> int:
     os.environ.clear()
     os.environ.update(env)
 
-    code = run_step(options, argv)
+    code = run_step(options, argv, is_below_script=False)
     os.write(status, b"%d" % code)
     return code
 
@@ -212,7 +212,7 @@ def main(options: Options, argv: list[str]) -> int:
     if job_id and only_for_jobs:
         raise BadOption(f"--{min(only_for_jobs)} is not supported for a step; give it to sbatch")
     if enclosing_id and job_id == enclosing_id:
-        return run_step(options, argv)
+        return run_step(options, argv, is_below_script=True)
 
     from .sessions import run_from_outside
 

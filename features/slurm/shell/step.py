@@ -15,7 +15,7 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ....protocol.environment import VISIBLE_GPUS
+from ....protocol.environment import SANDBOX, VISIBLE_GPUS
 from .. import hostlist
 from ..allocation import IS_OF_THE_NODE, NODES, PACKED, Allocation, counts_text
 from . import sandbox
@@ -256,7 +256,7 @@ class _Tasks:
         return ready
 
 
-def _supervise(tasks: _Tasks, control: int, deadline_s: float | None) -> None:
+def _supervise(tasks: _Tasks, control: int, deadline_s: float | None, *, is_below_script: bool) -> None:
     """Pass output and signals on until all tasks have ended. At the deadline they get SIGTERM, and later SIGKILL."""
     not_forwarded = {signal.SIGCHLD}
     if "pty" in tasks.step.flags:
@@ -266,7 +266,9 @@ def _supervise(tasks: _Tasks, control: int, deadline_s: float | None) -> None:
         timeout_s = deadline_s and deadline_s - time.monotonic()
         if control in tasks.copy_output(timeout_s, [control]):
             for order in os.read(control, 256):
-                if order not in not_forwarded:
+                if order == sandbox.STOPPING and is_below_script:
+                    tasks.is_terminated = True  # they get the signal directly, and must not get it twice
+                elif order not in not_forwarded:
                     tasks.signal(order % sandbox.STEPS)
             tasks.reap()
 
@@ -277,7 +279,7 @@ def _supervise(tasks: _Tasks, control: int, deadline_s: float | None) -> None:
             deadline_s = time.monotonic() + KILL_WAIT_S
 
 
-def run(job: Allocation, step: Step) -> int:
+def run(job: Allocation, step: Step, *, is_below_script: bool) -> int:
     """Run this node's tasks of the step, and return the highest exit status. Raises OSError for their files."""
     os.chdir(step.directory)
     os.umask(step.umask)
@@ -291,7 +293,7 @@ def run(job: Allocation, step: Step) -> int:
 
     try:
         tasks.start()
-        _supervise(tasks, control, deadline_s)
+        _supervise(tasks, control, deadline_s, is_below_script=is_below_script)
 
         while tasks.copy_output(0):  # a daemon that a task has left may hold a pipe open
             pass
@@ -308,5 +310,5 @@ def main() -> int:
     step = Step(*sandbox.unpack(os.environ.pop(PLAN)))
     own = {name: value for name, value in os.environ.items() if IS_OF_THE_NODE(name) and name not in (NODES, PACKED)}
     interface = {name: value for name, value in os.environ.items() if name == "GLOO_SOCKET_IFNAME"}
-    env = interface | step.env | own | {"PATH": sandbox.with_commands(step.env["PATH"])}
-    return run(Allocation.of(env), step._replace(env=env))
+    env = interface | step.env | own | {"PATH": sandbox.with_commands(step.env["PATH"], own[SANDBOX])}
+    return run(Allocation.of(env), step._replace(env=env), is_below_script=False)

@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.slurm.planning import MIN_FORKED
-from tests.cluster.real_cluster import LIMIT_S, ROOT, Cluster, until
+from tests.cluster.real_cluster import LIMIT_S, ROOT, Cluster
 
 SCRIPT = "#!/bin/sh\n#SBATCH --array=1-3\necho $SLURM_ARRAY_TASK_ID\n"
 
@@ -21,19 +20,6 @@ def test_the_example_of_the_page(shared: Cluster, tmp_path: Path) -> None:
     printed = subprocess.check_output(["bash", "-ec", example], cwd=tmp_path, env=env, text=True, timeout=2 * LIMIT_S)
 
     assert "\n1\n4\n9\n" in printed and printed.count("COMPLETED") >= 4
-
-
-def test_a_forked_task_of_an_array_is_stopped_like_an_executed_one(shared: Cluster, tmp_path: Path) -> None:
-    shared.ok("slurm", "install", str(tmp_path))
-    script = "tr '\\0' ' ' </proc/$PPID/cmdline; sleep 1000 & wait"
-    options = ["--parsable", f"--array=1-{MIN_FORKED}%1", f"--output={tmp_path}/%a", "--wrap", script]
-    job = subprocess.check_output([tmp_path / "sbatch", *options], env=shared.environment(), text=True).strip()
-    try:
-        until(lambda: (tmp_path / "1").exists() and "slurm_node" in (tmp_path / "1").read_text(), "the task runs")
-    finally:
-        shared.ok("cancel", job)
-
-    assert "CANCELLED AT" in (tmp_path / "1").read_text()
 
 
 def test_a_real_slurm_is_never_replaced(bare: Cluster, tmp_path: Path) -> None:

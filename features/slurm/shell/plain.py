@@ -1,0 +1,127 @@
+"""Lets an agent start the script of a plain job as its task's main process, in place of `node`.
+
+    what `node` does                  who does it for a plain job
+    variables, directory, streams     the launcher, by the `Shortcut` from here
+    the CANCELLED line                the shortcut's stop hook. Then the launcher sends SIGTERM to all processes
+    signals                           `scancel`, through the steps' FIFOs and the agent
+
+This runs in the agent, on what a user has written. So it touches no file, and leaves whatever is large or malformed
+to `node`, which runs within the task's limits.
+"""
+
+from __future__ import annotations
+
+import binascii
+import json
+import posixpath
+import time
+import zlib
+from collections.abc import Mapping
+
+import msgspec
+
+from ....isolation.launcher.shortcut import Shortcut
+from ....protocol.environment import SANDBOX
+from ....protocol.errors import MesosActorError
+from ....protocol.messages.values import Command
+from ..allocation import NODES, PACKED, REQUEST, Allocation, Node
+from ..request import PLAIN_COMMAND, Request
+from . import sandbox, script
+from .commands import COMMANDS, shared_wrapper_script
+
+MAX_REQUEST_BYTES = 16 << 10
+MAX_UNPACKED_BYTES = 256 << 10
+MAX_NAME_BYTES = 1 << 10
+
+_STOP_SCRIPT = f"""[ -p "${SANDBOX}/{sandbox.FOLDER}/control" ] && exit
+{sandbox.ORDER_STEPS}
+now=$(date '+%s %Y-%m-%dT%H:%M:%S')
+late_s=$((${{now% *}} - $3))
+[ "${{late_s#-}}" -le {script.LIMIT_TOLERANCE_S} ] && cause='{script.DUE_TO_LIMIT}'
+[ ! -f "$1" ] || printf '%s %s%s ***\\n' "$2" "${{now#* }}" "$cause" >>"$1"
+"""
+"""Takes the order for the steps, the file of errors, the start of the line, and the Unix time of the limit. If there is
+a FIFO, `node` runs after all."""
+
+
+class _Passed(msgspec.Struct):
+    """See `inherited.passed`."""
+
+    env: dict[str, str]
+    arguments: list[str]
+    umask: int
+    directory: str
+
+
+def plan_shortcut(command: Command, env: Mapping[str, str]) -> Shortcut | None:
+    """Return how to start the script of a task with these variables; None if its own command must run."""
+    if command.argv != PLAIN_COMMAND:
+        return None
+
+    try:
+        (carried,) = command.uris
+        return _plan(_read_job(env), _read_passed(env[PACKED]), env, carried.data or b"")
+    except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError, MesosActorError):
+        return None
+
+
+def _read_job(env: Mapping[str, str]) -> Allocation:
+    if len(env[REQUEST]) > MAX_REQUEST_BYTES or len(env[NODES]) > MAX_NAME_BYTES:
+        raise ValueError("the request is large")
+
+    job = Allocation.of(env)
+    request = msgspec.convert(list(job.request), Request)
+    msgspec.convert(job.nodes, tuple[Node])
+    if not request.is_plain or max(map(len, (request.name, request.user, *request.files))) > MAX_NAME_BYTES:
+        raise ValueError("the job is not plain")
+    return job
+
+
+def _read_passed(packed: str) -> _Passed:
+    try:
+        text = zlib.decompressobj().decompress(binascii.a2b_base64(packed), MAX_UNPACKED_BYTES)
+    except zlib.error as error:
+        raise ValueError(error) from None
+    return msgspec.convert(json.loads(text), _Passed)  # a text that was cut short is no JSON
+
+
+def _plan(job: Allocation, passed: _Passed, task_env: Mapping[str, str], content: bytes) -> Shortcut:
+    directory_env = {}
+    if "TMPDIR" in passed.env:  # it may not exist on this host
+        directory_env["TMPDIR"] = passed.env.pop("TMPDIR")
+    env = script.build_environment(job, script.without_our_defaults(task_env), passed.env, passed.directory)
+
+    # The commands are links to one file, because creating a file is among the largest costs of a short task.
+    folder = f"{task_env[SANDBOX]}/{sandbox.FOLDER}"
+    wrapper = f"{folder}/{sandbox.PLAIN_WRAPPER}"
+    scripts = {wrapper: shared_wrapper_script()}
+    if script.uses_login_shell(content):
+        scripts[f"{folder}/bash_env"] = script.BASH_ENV
+        env.setdefault("BASH_ENV", f"{folder}/bash_env")
+
+    input_path, output_path, error_path = (
+        posixpath.join(passed.directory, job.file_name(pattern)) for pattern in job.request.files
+    )
+    return Shortcut(
+        argv=[f"{task_env[SANDBOX]}/{sandbox.SCRIPT}", *passed.arguments],
+        env=env,
+        directory_env=directory_env,
+        directory=passed.directory,
+        umask=passed.umask & 0o777,
+        streams=[input_path, output_path, error_path],
+        appends=job.request.variables.get("SLURM_OPEN_MODE") == "append",
+        notice=script.describe_output(job, posixpath.normpath(output_path)),
+        folders=[folder, f"{folder}/bin"],
+        scripts=scripts,
+        links={f"{folder}/bin/{name}": wrapper for name in COMMANDS},
+        stop_hook=_build_stop_hook(job, error_path),
+    )
+
+
+def _build_stop_hook(job: Allocation, error_path: str) -> list[str]:
+    limit_at_s = 0
+    if job.request.limit_s:
+        limit_at_s = round(time.time()) + job.request.limit_s
+
+    order = sandbox.escape_order(sandbox.STOPPING)
+    return ["/bin/sh", "-c", _STOP_SCRIPT, order, error_path, script.begin_cancelled_line(job), str(limit_at_s)]

@@ -1,0 +1,56 @@
+"""What a job's script gets, and what is said about it, whether `node` starts it or the launcher (`plain`)."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+
+from ....protocol.environment import SANDBOX
+from ..allocation import NODES, PACKED, Allocation
+from . import sandbox
+
+BASH_ENV = f'PATH="${SANDBOX}/{sandbox.FOLDER}/bin:$PATH"; unset BASH_ENV\n'.encode()
+"""Puts our commands back on the PATH of a login shell, which /etc/profile replaces."""
+DUE_TO_LIMIT = " DUE TO TIME LIMIT"
+LIMIT_TOLERANCE_S = 2
+"""A kill carries no cause, so the time limit is recognised by when it comes."""
+_IS_OUR_DEFAULT = re.compile(
+    rf".*_NUM_THREADS|(LOCAL_)?(RANK|WORLD_SIZE)|MASTER_(ADDR|PORT)|PORTS?\d*|GLOO_SOCKET_IFNAME|{PACKED}"
+).fullmatch
+_USER_VARIABLES = ("HOME", "USER", "LOGNAME", "XDG_RUNTIME_DIR")
+
+
+def without_our_defaults(task_env: Mapping[str, str]) -> dict[str, str]:
+    """Leave out the variables that our tasks get, and Slurm's jobs do not."""
+    return {name: value for name, value in task_env.items() if not _IS_OUR_DEFAULT(name)}
+
+
+def build_environment(
+    job: Allocation, task_env: dict[str, str], submitted_env: dict[str, str], directory: str
+) -> dict[str, str]:
+    """Return the script's variables."""
+    if task_env.get("USER") != job.request.user:  # the job runs as another user than its submitter
+        submitted_env = {name: value for name, value in submitted_env.items() if name not in _USER_VARIABLES}
+
+    env = task_env | submitted_env | job.variables()
+    env[NODES] = json.dumps(job.nodes)
+    env["PWD"] = directory
+    env["PATH"] = sandbox.with_commands(env["PATH"], task_env[SANDBOX])
+    return env
+
+
+def uses_login_shell(content: bytes) -> bool:
+    """Whether the first line of a script names one."""
+    first_line, _, _ = content[:200].partition(b"\n")
+    return re.search(rb"bash\s+(-\w*l|--login)", first_line) is not None
+
+
+def describe_output(job: Allocation, path: str) -> str:
+    """Return what `mesos-actor logs` shows."""
+    return f"the output of job {job.job_id} is in {path}\n"
+
+
+def begin_cancelled_line(job: Allocation) -> str:
+    """Return Slurm's line for a job that is killed, up to the time."""
+    return f"slurmstepd: error: *** JOB {job.job_id} ON {job.nodes[job.node].name} CANCELLED AT"

@@ -1,0 +1,116 @@
+"""Starts a program without the wrapper that a task's command names, by doing what that wrapper would do.
+
+This runs just before the exec, so it has the task's user, rights and view of the file system. If a step fails, the
+task's own command runs instead, and reports the error in its own words. So it does under a launcher of 0.2.0, which
+ignores shortcuts. Standard library only.
+"""
+
+# ruff: noqa: PTH102, PTH103, PTH112, PTH120
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import NamedTuple
+
+from ..inside import ROOT_LINKS, closed_after, open_inside
+
+_NULL_DEVICE = os.makedev(1, 3)
+
+
+class Shortcut(NamedTuple):
+    """A program, and what it needs. The launcher gets this as a map, to which fields may only be added."""
+
+    argv: list[str]
+    """The first is an absolute path."""
+    env: dict[str, str]
+    directory_env: dict[str, str]
+    """Further variables, each of which is set only if its value is a directory."""
+    directory: str
+    umask: int
+    streams: list[str]
+    """The absolute paths of standard input, output and error. The directories of the last two are created."""
+    appends: bool
+    notice: str
+    """For the standard output in the sandbox."""
+    folders: list[str]
+    """To create, parents first."""
+    scripts: dict[str, bytes]
+    """Path -> the content of an executable file to create."""
+    links: dict[str, str]
+    """Path -> the file to which it becomes a hard link."""
+    stop_hook: list[str]
+    """The command that runs before the task's processes get SIGTERM (stop_hooks.py)."""
+
+
+@contextmanager
+def prepare(shortcut: Shortcut) -> Iterator[dict[str, str]]:
+    """Enter the program's directory, take its umask and streams for a while, and yield its variables. Raises OSError
+    or ValueError."""
+    _create_files(shortcut)
+    os.chdir(shortcut.directory)
+
+    with ExitStack() as undo:
+        undo.callback(os.umask, os.umask(shortcut.umask))
+        for stream in range(3):
+            original = undo.enter_context(closed_after(os.dup(stream)))
+            undo.callback(os.dup2, original, stream)
+
+        _redirect_streams(shortcut)
+        yield shortcut.env | {name: path for name, path in shortcut.directory_env.items() if os.path.isdir(path)}
+
+
+def _create_files(shortcut: Shortcut) -> None:
+    for path in shortcut.folders:
+        os.mkdir(path)
+
+    for path, content in shortcut.scripts.items():
+        with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o777), "wb") as file:
+            file.write(content)
+
+    for path, target in shortcut.links.items():
+        os.link(target, path)
+
+
+def _redirect_streams(shortcut: Shortcut) -> None:
+    input_path, output_path, error_path = shortcut.streams
+    with ExitStack() as opened:
+        source = opened.enter_context(closed_after(_open_existing(input_path, os.O_RDONLY)))
+        outputs = {
+            path: opened.enter_context(closed_after(_open_output(path, appends=shortcut.appends)))
+            for path in {output_path, error_path}
+        }
+
+        os.write(1, os.fsencode(shortcut.notice))
+        for stream, descriptor in enumerate((source, outputs[output_path], outputs[error_path])):
+            os.dup2(descriptor, stream)
+
+
+def _open_output(path: str, *, appends: bool) -> int:
+    directory = os.path.dirname(path)
+    if not os.path.isdir(directory):
+        os.makedirs(directory, exist_ok=True)
+
+    flags = os.O_WRONLY | os.O_APPEND
+    try:
+        return os.open(path, flags | os.O_CREAT | os.O_EXCL, 0o666)
+    except FileExistsError:
+        return _open_existing(path, flags if appends else flags | os.O_TRUNC)
+
+
+def _open_existing(path: str, flags: int) -> int:
+    """Open /dev/null or an ordinary file. A FIFO would delay the start for any time, and /proc would give the task
+    this process, which has the launcher's memory."""
+    with (
+        closed_after(os.open("/", os.O_PATH)) as root,
+        closed_after(open_inside(root, path, os.O_PATH, ROOT_LINKS)) as place,
+    ):
+        found = os.fstat(place)
+        is_null = stat.S_ISCHR(found.st_mode) and found.st_rdev == _NULL_DEVICE
+        is_stored = stat.S_ISREG(found.st_mode) and os.fstatvfs(place).f_blocks > 0
+        if not (is_null or is_stored):
+            raise OSError(f"{path} is no ordinary file")
+        if is_stored and flags & os.O_WRONLY and found.st_uid != os.geteuid():
+            raise OSError(f"{path} is another user's")  # opening it this way would evade fs.protected_regular
+        return os.open(f"/proc/self/fd/{place}", flags)

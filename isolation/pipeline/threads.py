@@ -25,13 +25,16 @@ class Threads:
         self.is_closed = False
         self._pools: dict[str, ThreadPoolExecutor] = {}
         self._unfinished: Counter[str] = Counter()
+        #: The pool of the named queue that ran empty last. Short tasks would otherwise start a thread each.
+        self._spare: ThreadPoolExecutor | None = None
 
     def run(self, work: Callable[[], T], then: Callable[[T], None] | None = None, queue: str = "") -> None:
         """Call `work` on a thread, then `then` with its result on the loop, unless the pool is closed by then. `work`
         must not raise: the exception would be lost. A named `queue` has threads of its own while it has work."""
         self._loop = self._loop or asyncio.get_running_loop()
         if queue not in self._pools:
-            self._pools[queue] = ThreadPoolExecutor(self._count, thread_name_prefix=self._name)
+            self._pools[queue] = self._spare or ThreadPoolExecutor(self._count, thread_name_prefix=self._name)
+            self._spare = None
 
         def working() -> None:
             result = work()
@@ -51,7 +54,9 @@ class Threads:
         self._unfinished[queue] -= 1
         if not self._unfinished[queue]:
             del self._unfinished[queue]
-            self._pools.pop(queue).shutdown(wait=False)
+            if self._spare is not None:
+                self._spare.shutdown(wait=False)
+            self._spare = self._pools.pop(queue)
 
     def on_loop(self, call: Callable[[], None]) -> bool:
         """Schedule `call` on the loop; it is skipped after `close`. Returns False if the loop is already closed."""
@@ -71,5 +76,7 @@ class Threads:
     def close(self, *, wait: bool = False) -> None:
         """Cancel queued work and discard all results. With `wait`, block until running work finishes."""
         self.is_closed = True
+        if self._spare is not None:
+            self._spare.shutdown(wait=wait)
         for pool in self._pools.values():
             pool.shutdown(wait=wait, cancel_futures=True)

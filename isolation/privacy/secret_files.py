@@ -63,15 +63,18 @@ class SecretFiles:
 
     def write(self, container_id: ContainerId, secrets: Iterable[SecretValue], user_id: int) -> Path:
         """Store a container's secrets for its user, and return their directory. Also raises InvalidInput."""
-        self.remove(container_id)  # left by an agent that died before the launch
         own = self.directory() / directory_name("container_id", container_id)
+        remove_all(own)  # left by an agent that died before the launch
         own.mkdir(mode=0o700)
-        for secret in secrets:
-            path = own / directory_name("secret", secret.name)
-            path.write_bytes(secret.data)
-            path.chmod(0o400)
-            os.chown(path, user_id, -1)
-        os.chown(own, user_id, -1)
+
+        with closed_after(os.open(own, os.O_RDONLY | os.O_DIRECTORY)) as directory:
+            for secret in secrets:
+                name = directory_name("secret", secret.name)
+                descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o400, dir_fd=directory)
+                with open(descriptor, "wb") as file:
+                    file.write(secret.data)
+                    os.fchown(descriptor, user_id, -1)
+            os.fchown(directory, user_id, -1)
         return own
 
     def write_for_all_users(self, container_id: ContainerId, secrets: Iterable[SecretValue]) -> Path:

@@ -56,3 +56,17 @@ def test_a_blocked_queue_delays_no_other() -> None:
         return done.result()
 
     assert asyncio.run(main())
+
+
+def test_a_queue_that_ran_empty_gets_its_thread_back() -> None:
+    async def main() -> int:
+        threads = Threads(1, "t")
+        used: set[threading.Thread] = set()
+        for _ in range(3):
+            threads.run(threading.current_thread, used.add, "team")
+            while threads.unfinished("team"):
+                await asyncio.sleep(0)
+        threads.close(wait=True)
+        return len(used)
+
+    assert asyncio.run(main()) == 1

@@ -67,9 +67,9 @@ class Request(NamedTuple):
 
     @property
     def is_plain(self) -> bool:
-        """Whether the script can run without a process of ours beside it. That translates the agent's warning into
-        the job's signal, and looks up the name by which several tasks find each other."""
-        return self.layout == [1] and self.warning is None and not self.is_attended
+        """Whether the script can run without a process of ours beside it. `--signal` needs one, to turn the agent's
+        warning into the job's signal."""
+        return len(self.layout) == 1 and self.warning is None and not self.is_attended
 
     def encode(self) -> str:
         """Return JSON without `{{`, which would begin a variable of a job file."""

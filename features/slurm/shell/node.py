@@ -41,23 +41,14 @@ def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
     os.umask(passed["umask"])
 
     # Lightning and JAX connect to the first node's name, so addresses replace names that do not resolve.
-    if sum(job.request.layout) > 1 and not all(_resolves(node.name) for node in job.nodes):
+    if len(job.nodes) > 1 and not all(script.resolves(node.name) for node in job.nodes):
         addresses = task_env.get(environment.GANG_HOSTS, task_env[environment.HOST_IP]).split(",")
         task_env["MASTER_ADDR"] = addresses[0]
-        if len(set(addresses)) == len(job.nodes) > 1:
+        if len(set(addresses)) == len(job.nodes):
             nodes = [node._replace(name=address) for node, address in zip(job.nodes, addresses, strict=True)]
             job = job._replace(nodes=nodes)
 
     return script.build_environment(job, task_env, submitted_env, directory)
-
-
-def _resolves(name: str) -> bool:
-    import socket
-
-    try:
-        return bool(socket.getaddrinfo(name, None))
-    except (OSError, UnicodeError):
-        return False
 
 
 def _start_script(job: Allocation) -> int:

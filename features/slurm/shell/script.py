@@ -54,3 +54,13 @@ def describe_output(job: Allocation, path: str) -> str:
 def begin_cancelled_line(job: Allocation) -> str:
     """Return Slurm's line for a job that is killed, up to the time."""
     return f"slurmstepd: error: *** JOB {job.job_id} ON {job.nodes[job.node].name} CANCELLED AT"
+
+
+def resolves(name: str) -> bool:
+    """Whether this host finds an address for a node's name. Blocks."""
+    import socket
+
+    try:
+        return bool(socket.getaddrinfo(name, None))
+    except (OSError, UnicodeError):
+        return False

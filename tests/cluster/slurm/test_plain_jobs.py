@@ -33,7 +33,7 @@ def run(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterato
 
     try:
         cluster.start_master()
-        cluster.start_agent("n1", resources="cpus:1;mem:1024;disk:1024")
+        cluster.start_agent("n1.invalid", resources="cpus:2;mem:1024;disk:1024")
         cluster.ok("slurm", "install", str(cluster.directory / "bin"))
         become_member(cluster)
         yield run_script
@@ -50,7 +50,7 @@ END
 greet() { echo hello; }; export -f greet
 echo input >in
 umask 027
-TMPDIR=/missing status sbatch -W --array=1-12 -i in -o 'new $(x)/%3a' -e parents --open-mode=append job '$(y)'
+TMPDIR=/missing status sbatch -W -c2 --array=1-12 -i in -o 'new $(x)/%3a' -e parents --open-mode=append job '$(y)'
 cat new*/0{01..12} | uniq -c | xargs
 sort -u parents | wc -l
 """
@@ -61,7 +61,7 @@ def test_the_tasks_of_an_array_inherit_everything_and_share_their_parents(run: R
 
     assert status == "status 7"
     assert outputs == "12 hello $(y) input 0027 /tmp <DIR>"
-    assert 1 + can_have_members() <= int(parents) <= 4  # the launcher, and a member's runners
+    assert 1 + can_have_members() <= int(parents) <= 4  # the launcher, and then runners
 
 
 SIGNALS = """
@@ -80,7 +80,7 @@ script <<'END'
 END
 heard() { eventually $1 sh -c 'sort -u signals | wc -l'; sort -u signals | xargs; : >signals; }
 install -m 666 /dev/null signals
-id=$(submit --array=1-$TASKS -o 'out "%a' job)
+id=$(submit -c2 --array=1-$TASKS -o 'out "%a' job)
 await {step,child,script}.begun
 eventually R squeue -h -j ${id}_$TASKS -o %t
 scancel -s USR1 ${id}_$TASKS; heard 1
@@ -97,8 +97,12 @@ def test_each_signal_reaches_whom_it_is_for(run: Run, tasks: int) -> None:
     for_steps, for_batch, for_all, line, *terminated = run(f"TASKS={tasks}{SIGNALS}")
 
     assert (for_steps, for_batch, for_all) == ("step USR1", "script USR2", "child HUP script HUP step HUP")
-    assert re.fullmatch(r"slurmstepd: error: \*\*\* JOB \S+ ON n1 CANCELLED AT <DATE> \*\*\*", line)
+    assert re.fullmatch(r"slurmstepd: error: \*\*\* JOB \S+ ON n1.invalid CANCELLED AT <DATE> \*\*\*", line)
     assert sorted(terminated) == ["child TERM", "script TERM", "step TERM"]
+
+
+def test_the_tasks_of_a_step_get_the_address_of_a_node_whose_name_does_not_resolve(run: Run) -> None:
+    assert run("run -n2 --wrap 'srun printenv MASTER_ADDR'") == ["127.0.0.1", "127.0.0.1"]
 
 
 UNUSUAL = """

@@ -33,7 +33,7 @@ def variables_of(line: str) -> dict[str, str]:
     }
 
 
-@pytest.mark.parametrize("line", ["-N2", "-n2", "-t5 --signal=B:USR1"])
+@pytest.mark.parametrize("line", ["-N2", "-t5 --signal=B:USR1"])
 def test_a_job_that_needs_the_node_has_no_shortcut(line: str) -> None:
     assert plan_shortcut(COMMAND, variables_of(line)) is None
 

@@ -54,6 +54,7 @@ from typing import Any
 
 from ..inside import ROOT_LINKS, closed_after, open_inside
 from ..privacy import hiding
+from ..privacy.locking import lock_mounts
 from ..spawn_errors import SpawnError, step
 from . import mounts, namespaces, privileges, terminal, user_namespace
 from .syscalls import processor_error
@@ -72,9 +73,10 @@ KNOWN = frozenset(
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY
 
 
-def enter(fields: dict[str, Any]) -> Callable[[int, int], object]:
+def enter(fields: dict[str, Any], when_mounted: Callable[[], object] = bool) -> Callable[[int, int], object]:
     """Confine this process according to `fields`. With a pid namespace, returns in a grandchild, while the calling
     process waits and exits with the command's status. Changes the working directory. Raises SpawnError.
+    `when_mounted` is called before the privileges are dropped.
 
     Returns the function that takes the place of `os.dup2` for redirecting standard output or error.
     """
@@ -101,6 +103,7 @@ def enter(fields: dict[str, Any]) -> Callable[[int, int], object]:
         pid_namespace = namespaces.PidNamespace(fields.get("stop_signal", 0))
         pid_namespace.become_init(launcher, pipes_output=bool(fields.get("output_pipes")))
     _set_up_namespaces(fields, team_namespace)
+    when_mounted()
     if pid_namespace is not None:
         pid_namespace.become_command(lambda: privileges.reduce_init(fields))
     if fields.get("terminal"):
@@ -133,6 +136,7 @@ def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None) -> No
         hiding.replace_temporary(*fields["own_temporary"])
     if "hidden" in fields or "own_temporary" in fields:
         hiding.close_directories()
+        lock_mounts()
 
 
 def change_directory_inside(path: str) -> None:

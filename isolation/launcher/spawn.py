@@ -341,7 +341,7 @@ def close_descriptors(*kept: int) -> None:
                 os.close(descriptor)
 
 
-def _confinement() -> Callable[[dict[str, Any]], _Redirect]:
+def _confinement() -> Callable[[dict[str, Any], Callable[[], object]], _Redirect]:
     """Import the confinement function lazily, because most launchers never need it."""
     try:
         from ..confinement.entry import enter
@@ -350,7 +350,7 @@ def _confinement() -> Callable[[dict[str, Any]], _Redirect]:
     return enter
 
 
-def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> _Redirect:
+def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None, when_mounted: Callable[[], object]) -> _Redirect:
     """Confine this process. The user changes last, because mounting needs privileges. That user owns the streams."""
     if identity is not None:
         groups = os.getgrouplist(identity[2], identity[1])
@@ -360,13 +360,35 @@ def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> _
         for descriptor in (0, 1, 2):
             if stat.S_ISFIFO(os.fstat(descriptor).st_mode) or descriptor:
                 os.fchown(descriptor, user[0], user[1])
-    return _confinement()(fields)
+    return _confinement()(fields, when_mounted)
 
 
 def enter_cgroup(path: str, pid: int = 0) -> None:
     """Move this process, or `pid`, into the cgroup, before any of the command's code runs. Raises SpawnError."""
     with step(f"enter the cgroup by {path}"):
         write_file(path, b"%d" % pid)
+
+
+def _begin_entering_cgroup(program: Program) -> Callable[[], object]:
+    """Enter the program's cgroup, or return the function that does so after the mounts: locking them takes a second
+    process, which a limit of one would refuse. Helpers that stay must start in the cgroup. Raises SpawnError."""
+    confine = program.confine
+    if not program.cgroup:
+        return bool
+    if "hidden" not in confine or "terminal" in confine or "pid" in confine["namespaces"]:
+        enter_cgroup(program.cgroup)
+        return bool
+
+    what = f"enter the cgroup by {program.cgroup}"
+    with step(what):
+        members = os.open(program.cgroup, os.O_WRONLY)
+
+    def finish() -> None:
+        with step(what):
+            os.write(members, b"0")
+            os.close(members)
+
+    return finish
 
 
 def _limit(program: Program) -> None:
@@ -394,8 +416,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
         os.setsid()
         signal.set_wakeup_fd(-1)
         close_descriptors(writer, program.stdin)  # a slow child must not hold the lock, or another task's input
-        if program.cgroup:
-            enter_cgroup(program.cgroup)
+        finish_entering = _begin_entering_cgroup(program)
         for number in RESET_SIGNALS:
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
@@ -418,7 +439,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
         _limit(program)  # after opening the streams (nofile may be low), but while root may still raise limits
         if identity is not None and not program.confine:
             os.setresuid(identity[0], identity[0], identity[0])
-        redirect_stream = _confine(program.confine, identity) if program.confine else os.dup2
+        redirect_stream = _confine(program.confine, identity, finish_entering) if program.confine else os.dup2
         if program.chdir:
             change_directory(program.chdir)
         file = resolve(program.argv[0], path)

@@ -20,6 +20,8 @@ import pytest
 
 from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.images.errors import ImageError
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.launcher.process_tree import descendants_of
 from mesos_actor.isolation.pipeline.records import ExecContexts
 from mesos_actor.isolation.privacy import plan, secret_files
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
@@ -27,6 +29,7 @@ from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
+    ContainerStarted,
     ForgetContainer,
     LaunchContainer,
 )
@@ -276,3 +279,21 @@ def test_a_disk_that_is_plugged_in_later_is_masked_too(tmp_path: Path, monkeypat
     while tmp_path.stat().st_ctime_ns == listed_ns:
         tmp_path.touch()
     assert plan._block_devices() == [str(tmp_path / "disk")]
+
+
+@pytest.mark.parametrize("container", [None, ContainerSpec()])
+def test_a_descriptor_that_outlasts_its_task_shows_nothing_hidden(
+    bench: Bench, container: ContainerSpec | None
+) -> None:
+    name = bench.launch("echo ready; exec sleep 100", container)
+    pid = bench.expect(ContainerStarted, name).pid
+    bench.wait_for_file(bench.work_dir / "sandboxes" / "f" / name / "stdout", "ready")
+    command = [pid, *descendants_of(pid)][-1]
+
+    # A task could send this to another over a socket.
+    with closed_after(os.open(f"/proc/{command}/root{bench.keys.parent}", os.O_PATH)) as directory:
+        os.kill(command, signal.SIGKILL)
+        bench.expect(ContainerExited, name)
+
+        assert os.access("keys", os.F_OK, dir_fd=directory)
+        assert not os.access("keys/key", os.F_OK, dir_fd=directory)

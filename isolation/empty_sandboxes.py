@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from .inside import closed_after
 from .output.files import STREAMS
+from .pipeline.paths import TEMPORARY
 
 BUCKETS = 64
 MAX_BUCKET_BYTES = 512 << 10
@@ -61,7 +62,8 @@ def find_tombstone(sandbox: str) -> Tombstone | None:
 
 
 def remove_if_empty(sandbox: str) -> None:
-    """Remove an ended container's sandbox if it holds at most empty streams. Use one thread. Raises OSError."""
+    """Remove an ended container's sandbox if it holds at most empty streams and an empty /tmp. Use one thread.
+    Raises OSError."""
     with closed_after(os.open(sandbox, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)) as directory:
         tombstone = _describe_if_empty(directory)
         if tombstone is None:
@@ -75,11 +77,16 @@ def remove_if_empty(sandbox: str) -> None:
 
 def _describe_if_empty(directory: int) -> Tombstone | None:
     with os.scandir(directory) as entries:
-        names = [entry.name for entry in islice(entries, len(STREAMS) + 1)]
+        names = [entry.name for entry in islice(entries, len(STREAMS) + len(TEMPORARY) + 1)]
 
     modes = dict.fromkeys(STREAMS, 0)
     tombstone = Tombstone()
     for name in names:
+        if name in TEMPORARY.values():
+            with contextlib.suppress(OSError):  # it holds files, or is one
+                os.rmdir(name, dir_fd=directory)
+                continue
+
         found = os.lstat(name, dir_fd=directory)
         if name not in STREAMS or found.st_size or not stat.S_ISREG(found.st_mode):
             return None

@@ -42,6 +42,12 @@ Fields, all optional, built by plan.fields_of:
     seccomp          BPF program
     terminal         true: the standard streams become a pseudo-terminal (terminal.py); set by pipeline/preparation.py
 
+And for a runner, by reuse/shared_view.py:
+
+    mount_points     with hidden: empty directories to create in what is covered
+    hidden_temporary [hidden, kept] once more, in place of own_temporary
+    retained         capabilities that stay permitted until an exec
+
 Standard library only. A failed step raises SpawnError; nothing is skipped silently. An unknown field also raises it,
 because the launcher may be older than the agent.
 """
@@ -68,15 +74,20 @@ KNOWN = frozenset(
         *("hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"),
         *("masked", "read_only_paths", "cwd", "directories", "stop_signal"),
         *("id_mapping", "shm_bytes", "output_pipes"),
+        *("mount_points", "hidden_temporary", "retained"),
     )
 )
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY
 
 
-def enter(fields: dict[str, Any], when_mounted: Callable[[], object] = bool) -> Callable[[int, int], object]:
+def enter(
+    fields: dict[str, Any],
+    when_mounted: Callable[[], object] = bool,
+    pid_namespace: namespaces.PidNamespace | None = None,
+) -> Callable[[int, int], object]:
     """Confine this process according to `fields`. With a pid namespace, returns in a grandchild, while the calling
     process waits and exits with the command's status. Changes the working directory. Raises SpawnError.
-    `when_mounted` is called before the privileges are dropped.
+    `when_mounted` is called before the privileges are dropped. `pid_namespace` replaces the usual one.
 
     Returns the function that takes the place of `os.dup2` for redirecting standard output or error.
     """
@@ -98,9 +109,8 @@ def enter(fields: dict[str, Any], when_mounted: Callable[[], object] = bool) -> 
     maps = {"uid": fields.get("uid_map", []), "gid": fields.get("gid_map", [])}
     namespaces.enter(kinds, fields.get("joined", {}), maps)
 
-    pid_namespace = None
     if "pid" in kinds:
-        pid_namespace = namespaces.PidNamespace(fields.get("stop_signal", 0))
+        pid_namespace = pid_namespace or namespaces.PidNamespace(fields.get("stop_signal", 0))
         pid_namespace.become_init(launcher, pipes_output=bool(fields.get("output_pipes")))
     _set_up_namespaces(fields, team_namespace)
     when_mounted()
@@ -131,7 +141,10 @@ def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None) -> No
     if "mount" in fields.get("namespaces", ()):
         mounts.mount_all(fields, team_namespace)
     if "hidden" in fields:
-        hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
+        hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""), fields.get("mount_points", ()))
+    if "hidden_temporary" in fields:
+        hidden, kept = fields["hidden_temporary"]
+        hiding.hide(hidden, kept, mount_points=fields["mount_points"])
     if "own_temporary" in fields:
         hiding.replace_temporary(*fields["own_temporary"])
     if "hidden" in fields or "own_temporary" in fields:

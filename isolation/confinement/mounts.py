@@ -101,7 +101,7 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None) -> None
     elif fields.get("root"):
         root = _taken_root(fields["root"])
     wanted = (*fields.get("driver_mounts", ()), *fields.get("volumes", ()))
-    volumes = [_taken_volume(volume) for volume in wanted]
+    volumes = [take_volume(volume) for volume in wanted]
     mask = os.umask(0)
     with _step("detach the mounts of the container from the host's"):
         linux_calls.set_propagation(linux_calls.MS_SLAVE if root is None else linux_calls.MS_PRIVATE)
@@ -203,7 +203,7 @@ def _overlay(overlay: Sequence[Any], user_namespace: int | None) -> int:
     return mount
 
 
-def _taken_volume(volume: dict[str, Any]) -> tuple[int, int]:
+def take_volume(volume: dict[str, Any]) -> tuple[int, int]:
     """The volume's detached mount and a descriptor of its source."""
     source = _source(volume)
     with _step(f"take the volume {volume['source']!r}"):

@@ -36,6 +36,7 @@ def reduce(fields: dict[str, Any], user_namespace: int | None = None) -> None:
         _join_as(fields["user"], user_namespace)
     bounding = fields.get("bounding")
     effective = fields.get("effective")
+    retained = fields.get("retained", 0)
     no_new_privs = bool(fields.get("no_new_privs"))
     program = fields.get("seccomp") or b""
     if bounding is not None and bounding != effective:
@@ -44,10 +45,10 @@ def reduce(fields: dict[str, Any], user_namespace: int | None = None) -> None:
     if bounding is not None:
         _bound(bounding)
     if user_namespace is None:
-        _become(fields.get("user"), keep=bool(effective))
+        _become(fields.get("user"), keep=bool(effective or retained))
     _hide_memory()  # a change of user resets it to fs.suid_dumpable
     if effective is not None:
-        _keep_only(effective)
+        _keep_only(effective, retained)
     if no_new_privs:
         with step("set no_new_privs"):
             linux_calls.prctl(linux_calls.PR_SET_NO_NEW_PRIVS, 1)
@@ -127,11 +128,11 @@ def _become(user: list[Any] | None, *, keep: bool) -> None:
         os.setresuid(user_id, user_id, user_id)
 
 
-def _keep_only(effective: int) -> None:
+def _keep_only(effective: int, retained: int) -> None:
     """Keep only the `effective` capabilities. They are made ambient, so they survive exec for any user and program. (An
     exec as root grants the whole bounding set, unless SECBIT_NOROOT is set.)"""
     with step("set the capabilities"):
-        linux_calls.set_capabilities(effective, effective, effective)
+        linux_calls.set_capabilities(effective, effective | retained, effective)
         linux_calls.prctl(linux_calls.PR_CAP_AMBIENT, linux_calls.PR_CAP_AMBIENT_CLEAR_ALL)
         for number in range(MAX_CAPABILITIES):
             if effective >> number & 1:

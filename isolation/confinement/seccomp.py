@@ -29,6 +29,7 @@ LAST_KNOWN: Final = 472
 _X32_BIT: Final = 0x40000000
 _NEW_NAMESPACES: Final = 0x7E020000
 """All CLONE_NEW flags but that of time namespaces, which clone cannot take."""
+_NEW_CGROUP_NAMESPACE: Final = 0x02000000
 _PERSONALITIES: Final = (0x0, 0x8, 0x20000, 0x20008, 0xFFFFFFFF)
 _AF_VSOCK: Final = 40
 _TERMINAL_INJECTION: Final = (0x5412, 0x541C)
@@ -167,6 +168,8 @@ def _judgement(name: str) -> _Block:
         return [(_RETURN, 0, 0, ENOSYS)]
     if name == "clone":
         return [(_LOAD, 0, 0, _ARGUMENTS), (_IF_SET, 0, 1, _NEW_NAMESPACES), deny, allow]
+    if name == "unshare":  # for a reused container's runner; the kernel refuses it to tasks, which lack SYS_ADMIN
+        return [(_LOAD, 0, 0, _ARGUMENTS), (_IF_EQUAL, 1, 0, _NEW_CGROUP_NAMESPACE), deny, allow]
     if name == "socket":
         return [(_LOAD, 0, 0, _ARGUMENTS), (_IF_EQUAL, 0, 1, _AF_VSOCK), deny, allow]
     if name == "ioctl":

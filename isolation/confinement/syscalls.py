@@ -56,7 +56,6 @@ _MOUNT_ATTR_IDMAP = 0x100000
 MS_SLAVE = 1 << 19
 MS_PRIVATE = 1 << 18
 _MNT_DETACH = 2
-_UMOUNT_NOFOLLOW = 8
 
 KEEP_SIZE = 0x01
 PUNCH_HOLE = 0x02
@@ -143,7 +142,7 @@ def unshare(flags: int) -> None:
 
 def setns(descriptor: int, kind: int) -> None:
     """Join the namespace that this descriptor stands for."""
-    _checked(_libc.setns(ctypes.c_int(descriptor), ctypes.c_int(kind)))
+    _checked(_libc.setns(descriptor, kind))
 
 
 def prctl(option: int, second: int, third: int = 0) -> int:
@@ -201,17 +200,9 @@ def clone_mount(descriptor: int) -> int:
     return syscall(_SYS_OPEN_TREE, descriptor, b"", flags)
 
 
-def clone_writable(directory: int) -> int:
-    """Create a detached, writable bind mount of `directory`, without the mounts below it."""
-    mount = syscall(_SYS_OPEN_TREE, directory, b"", _OPEN_TREE_CLONE | _OPEN_TREE_CLOEXEC | _AT_EMPTY_PATH)
-    wanted = _MountAttributes(attr_clr=MOUNT_ATTR_RDONLY, propagation=MS_PRIVATE)
-    syscall(_SYS_MOUNT_SETATTR, mount, b"", _AT_EMPTY_PATH, ctypes.byref(wanted), ctypes.sizeof(wanted))
-    return mount
-
-
 def detach_mount(path: str) -> None:
     """Unmount the topmost mount at `path`, with all below it."""
-    _checked(_libc.umount2(os.fsencode(path), ctypes.c_int(_MNT_DETACH | _UMOUNT_NOFOLLOW)))
+    _checked(_libc.umount2(os.fsencode(path), _MNT_DETACH))
 
 
 def attach_mount(mount: int, target: int) -> None:

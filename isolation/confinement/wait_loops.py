@@ -38,9 +38,11 @@ MAX_LAST_READS = 256
 """Limit on the reads after the command's exit, because its descendants may still be writing."""
 
 PIPE_READ_BYTES = 64 << 10
+KNOWN_TO_INIT = -2
+"""In place of the command's pidfd: init runs one command after another, and takes their signals on its socket."""
 
 DESCRIPTOR = struct.Struct("i")
-_STATUS = struct.Struct("i")
+STATUS = struct.Struct("i")
 
 
 class OutputPipe(NamedTuple):
@@ -59,12 +61,18 @@ def run_init(command: int, waiter: int) -> NoReturn:
     pid = status = 0
     while pid != command:
         pid, status = os.wait()
-    os.write(waiter, _STATUS.pack(status))
-    if (term := signal.sigtimedwait([signal.SIGTERM], 0)) is not None and term.si_pid == 0:
+    os.write(waiter, STATUS.pack(status))
+    if is_being_stopped():
         with contextlib.suppress(ChildProcessError):
             while True:
                 os.wait()
     os._exit(0)  # the kernel then kills all processes in this namespace
+
+
+def is_being_stopped() -> bool:
+    """In init: whether a SIGTERM from outside the namespace is pending."""
+    term = signal.sigtimedwait([signal.SIGTERM], 0)
+    return term is not None and term.si_pid == 0
 
 
 def run_waiter(
@@ -94,18 +102,25 @@ def run_waiter(
         if received.si_signo == signal.SIGCHLD:
             pid, status = os.waitpid(init, os.WNOHANG)
             if pid:
-                _copy_output(pipes, MAX_LAST_READS)
+                copy_output(pipes, MAX_LAST_READS)
                 told = _read(from_init)
-                _end_with(_STATUS.unpack(told)[0] if told else status)
+                _end_with(STATUS.unpack(told)[0] if told else status)
         elif is_stop or received.si_pid != launcher:
-            with contextlib.suppress(OSError):  # the command has just exited
-                pidfd_send_signal(command, stop_signal if is_stop else received.si_signo)
+            _forward(stop_signal if is_stop else received.si_signo, command, from_init)
+
+
+def _forward(number: int, command: int, to_init: int) -> None:
+    with contextlib.suppress(OSError):  # the command has just exited
+        if command == KNOWN_TO_INIT:
+            os.write(to_init, bytes([number]))
+        else:
+            pidfd_send_signal(command, number)
 
 
 def _serve_pipes(pipes: Sequence[OutputPipe], ready: Container[int], poll: select.poll) -> None:
     for pipe in pipes:
         if pipe.reader in ready or pipe.redirections in ready:
-            _copy_output([pipe], max_reads=1)
+            copy_output([pipe], max_reads=1)
 
         if pipe.redirections in ready:
             poll.unregister(pipe.redirections)
@@ -114,7 +129,8 @@ def _serve_pipes(pipes: Sequence[OutputPipe], ready: Container[int], poll: selec
                     os.dup2(DESCRIPTOR.unpack(data)[0], pipe.stream)
 
 
-def _copy_output(pipes: Sequence[OutputPipe], max_reads: int) -> None:
+def copy_output(pipes: Sequence[OutputPipe], max_reads: int) -> None:
+    """Copy what is in the pipes to their streams."""
     for pipe in pipes:
         with contextlib.suppress(OSError):  # the pipe is empty, or a full disk loses output as for other tasks
             for _ in range(max_reads):

@@ -164,7 +164,7 @@ class Container:
         self.pid = 0
         #: In a reused container, the parent of the main process, which may not have told `pid` yet; else 0.
         self.runner = 0
-        self.reuse_key = ""
+        self.reuse_key = b""
         #: The pipe on which the main process reports its start; -1 once it has.
         self.report = -1
         #: Why the main process could not execute the command.

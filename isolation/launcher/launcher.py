@@ -8,6 +8,7 @@ standard library and msgpack, and uses about 10 MB. Its directory contains:
                     recreates a removed socket
     launcher.log    diagnostic output, limited in size
     exits.log       container starts and exits (exit_log.py)
+    parked/         the unchanged writable layers of idle containers (reuse/)
 
 Each loop turn reads requests, launches a bounded batch, reaps children, writes the log once, and replies in one write.
 The log is synced shortly afterwards, beside the loop (exit_log.py). The launcher exits after a period with no

@@ -1,7 +1,7 @@
 """Starts one program, with posix_spawn if possible, else by forking the launcher.
 
 The cost of posix_spawn is independent of the caller's size (it uses vfork), but it cannot change the user, set limits
-or start in a cgroup. vfork.py handles the last two. Standard library only: the launcher imports this.
+or start in a cgroup. Short tasks avoid the fork by reuse/. Standard library only: the launcher imports this.
 """
 
 # ruff: noqa: PTH110, PTH116
@@ -61,7 +61,7 @@ class Program:
         env = fields.get("env")
         if not isinstance(argv, list) or not argv or not all(isinstance(item, str) for item in argv):
             raise ValueError(f"argv: expected a list of at least one string, got {argv!r}")
-        if not isinstance(env, dict) or not all(isinstance(n, str) and isinstance(v, str) for n, v in env.items()):
+        if not isinstance(env, dict) or not {*map(type, env), *map(type, env.values())} <= {str}:
             raise ValueError("env: expected a map of strings to strings")
         self.argv: list[str] = argv
         self.env: dict[str, str] = env
@@ -143,6 +143,11 @@ def resolve(name: str, path: str) -> str:
     raise SpawnError("spawn", f"no such program: {name!r} is in no directory of PATH={path}")
 
 
+def needs_fork(program: Program) -> bool:
+    """Whether posix_spawn cannot start `program`, whatever its user is."""
+    return bool(program.confine or program.cgroup or program.limits or program.output_files or program.shortcut)
+
+
 def spawn(program: Program) -> tuple[int, int]:
     """Start `program` in a session of its own. Changes our working directory. Raises SpawnError.
 
@@ -153,13 +158,7 @@ def spawn(program: Program) -> tuple[int, int]:
     except (OSError, ValueError) as error:
         raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {error_text(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
-    if (
-        program.confine
-        or program.output_files
-        or program.shortcut
-        or not _is_own_user(program.user)
-        or (program.limits and not program.cgroup)
-    ):
+    if needs_fork(program) or not _is_own_user(program.user):
         return _fork(program, path)
     if not program.chdir:
         return _start(program, path)
@@ -174,13 +173,12 @@ def spawn(program: Program) -> tuple[int, int]:
 
 def _start(program: Program, path: str) -> tuple[int, int]:
     """Start `program` in the current directory, as the current user."""
-    begin = _vfork if program.cgroup else _posix_spawn
     file = resolve(program.argv[0], path)
     try:
-        pid = start_like_execvp(lambda file, argv: begin(file, argv, program), file, program.argv)
+        pid = start_like_execvp(lambda file, argv: _posix_spawn(file, argv, program), file, program.argv)
     except (OSError, ValueError) as error:
         raise _explained(error, file, program) from None
-    return _fork(program, path) if pid is None else (pid, -1)
+    return pid, -1
 
 
 def start_like_execvp(begin: Callable[[str, list[str]], _Result], file: str, argv: list[str]) -> _Result:
@@ -207,18 +205,6 @@ def _posix_spawn(file: str, argv: list[str], program: Program) -> int:
         (os.POSIX_SPAWN_OPEN, 2, program.err, OUTPUT_FLAGS, 0o644),
     )
     return spawn_in_session(file, argv, program.env, actions, RESET_SIGNALS)
-
-
-def _vfork(file: str, argv: list[str], program: Program) -> int | None:
-    """Like _posix_spawn, but with a cgroup and limits. Returns None if this host does not support it."""
-    from . import vfork
-
-    source = ("/dev/null", os.O_RDONLY) if program.stdin < 0 else program.stdin
-    files = (source, (program.out, OUTPUT_FLAGS), (program.err, OUTPUT_FLAGS))
-    try:
-        return vfork.start(file, argv, program.env, program.cgroup_directory, files, program.limits, RESET_SIGNALS)
-    except vfork.CgroupRefused as error:
-        raise SpawnError("spawn", f"cannot enter the cgroup by {program.cgroup}: {error_text(error)}") from None
 
 
 def _is_for_the_shell(file: str) -> bool:
@@ -350,7 +336,9 @@ def _confinement() -> Callable[[dict[str, Any], Callable[[], object]], _Redirect
     return enter
 
 
-def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None, when_mounted: Callable[[], object]) -> _Redirect:
+def _confine(
+    fields: dict[str, Any], identity: tuple[int, int, str] | None, when_mounted: Callable[[], object]
+) -> _Redirect:
     """Confine this process. The user changes last, because mounting needs privileges. That user owns the streams."""
     if identity is not None:
         groups = os.getgrouplist(identity[2], identity[1])

@@ -303,6 +303,7 @@ class Watcher:
             if pid == 0:
                 break
             somebody = True
+            is_shared = pid in self.reused.helpers  # its usage includes that of earlier tasks
             container = self._take_main(pid)
             if container is not None:
                 container.main_gone = True
@@ -314,7 +315,8 @@ class Watcher:
                     container.strays.discard(pid)
                 self._stop_after_hook(pid, status)
             if container is not None:
-                container.add_usage(usage)
+                if not is_shared:
+                    container.add_usage(usage)
                 self._changed[container.id] = container
         if somebody or self._changed:
             self._settle()

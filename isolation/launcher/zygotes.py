@@ -53,6 +53,11 @@ def _key_of(program: Program) -> _Key | None:
     return program.env[PYTHON], name.removeprefix(FORKABLE), shared
 
 
+def has_zygote(program: Program) -> bool:
+    """Whether `program` can be forked from a zygote."""
+    return _key_of(program) is not None
+
+
 class _Zygote:
     def __init__(self, control: socket.socket) -> None:
         self.control = control

@@ -59,7 +59,7 @@ def _may_fetch_block(launch: LaunchContainer) -> bool:
 def may_reuse_container(launch: LaunchContainer) -> bool:
     """Whether the launcher may consider a reused container (reuse/terms.py has its own conditions)."""
     # A volume may have been replaced under the same path, and an idle container would keep it busy.
-    if not launch.private or launch.executor or launch.volumes or launch.command.group_volumes:
+    if launch.command.fresh_container or launch.executor or launch.volumes or launch.command.group_volumes:
         return False
     return not 0 < (launch.limits.pids or 0) < MIN_PIDS_FOR_REUSE
 

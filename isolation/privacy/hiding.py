@@ -29,10 +29,12 @@ _ABI_REFER = 2
 _ABI_SCOPES = 6
 
 
-def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str = "") -> None:
+def hide(
+    hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str = "", mount_points: Sequence[str] = ()
+) -> None:
     """Cover each `(path, device, inode)` of `hidden` with an empty file system, in which only the directories `kept`
-    remain, and the directory `own_memory` with a writable one. The caller must be in its own mount namespace.
-    Afterwards it must call `close_directories`, and leave a hidden working directory."""
+    and the empty `mount_points` remain, and the directory `own_memory` with a writable one. The caller must be in its
+    own mount namespace. Afterwards it must call `close_directories`, and leave a hidden working directory."""
     path = ""
     try:
         targets = [open_hidden(path := hidden_path[0], hidden_path[1], hidden_path[2]) for hidden_path in hidden]
@@ -47,15 +49,19 @@ def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str =
         for path, clone in zip(kept, clones, strict=True):
             os.makedirs(path, exist_ok=True)
             linux_calls.attach_mount(clone, os.open(path, _DIRECTORY))
+        for path in mount_points:
+            os.makedirs(path, exist_ok=True)
         for cover in covers:
             linux_calls.change_mount(cover, linux_calls.MOUNT_ATTR_RDONLY, recursive=False)
     except OSError as error:
         raise SpawnError("spawn", f"cannot hide the agent's directories, at {path}: {error.strerror}") from None
 
 
-def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str]) -> None:
+def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str]) -> list[int]:
     """Replace each directory in `names` with the sandbox's subdirectory of that name, in which the paths `kept` remain.
-    Call it after `hide`, so that what is hidden within a kept path stays hidden. It too leaves descriptors open."""
+    Call it after `hide`, so that what is hidden within a kept path stays hidden. It too leaves descriptors open,
+    and returns those of the replacements."""
+    replacements = []
     path = sandbox
     mask = os.umask(0)
     try:
@@ -70,6 +76,7 @@ def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str
                 os.mkdir(name, 0o1777, dir_fd=top)
             own = linux_calls.clone_mount(open_inside(top, name, _DIRECTORY))  # an archive may have left links here
             linux_calls.attach_mount(own, os.open(directory, _DIRECTORY))
+            replacements.append(own)
             for path, clone in clones.items():
                 if path.startswith(f"{directory}/"):
                     is_file = not stat.S_ISDIR(os.fstat(clone).st_mode)
@@ -77,6 +84,7 @@ def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str
     except OSError as error:
         raise SpawnError("spawn", f"cannot give the task its own {path}: {error.strerror}") from None
     os.umask(mask)
+    return replacements
 
 
 def close_directories() -> None:

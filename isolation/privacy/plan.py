@@ -27,11 +27,9 @@ from ..pipeline import volumes
 from ..pipeline.command import directory_of
 from ..pipeline.fetch import MEMORY_DIRECTORY, Hidden
 from ..pipeline.isolator import Contribution
-from ..pipeline.paths import directory_name, sandboxes_of
+from ..pipeline.paths import TEMPORARY, directory_name, sandboxes_of
 from .secret_files import SecretFiles
 
-TEMPORARY = {"/tmp": ".tmp", "/var/tmp": ".var-tmp"}
-"""Directory -> its name in the sandbox, where the task's disk limit counts it."""
 _EMPTY_MOUNT_POINTS = ("/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd")
 _DEVICE_DIRECTORIES = ("/dev", "/dev/mapper")
 _SETTLED_NS = 2_000_000_000

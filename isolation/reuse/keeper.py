@@ -3,7 +3,7 @@
 It takes orders only from the launcher: what the runner sends is never interpreted.
 """
 
-# ruff: noqa: PTH116, PTH120
+# ruff: noqa: PTH120
 from __future__ import annotations
 
 import errno
@@ -14,126 +14,99 @@ from ..confinement import syscalls as linux_calls
 from ..confinement.namespaces import close_from
 from ..inside import closed_after
 from ..launcher import cgroup_members
+from ..launcher.process_tree import children_of
 from ..launcher.spawn import OUTPUT_FLAGS, Program, enter_cgroup, identity_of
-from ..privacy import hiding
 from ..spawn_errors import SpawnError
 from .forking import refusing
-from .terms import MAX_REQUEST_BYTES, own_paths, unpack
+from .task_mounts import ImageMounts, PrivateMounts, TaskMounts
+from .terms import MAX_REQUEST_BYTES, has_mount_namespace, has_pid_namespace, unpack
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
 
 
-def serve(first: Program, runner_pid: int, launcher: socket.socket, runner: socket.socket) -> None:
-    """Prepare the container for each of the launcher's requests, and pass that on to the runner."""
+def serve(first: Program, parked: str, child_pid: int, launcher: socket.socket, runner: socket.socket) -> None:
+    """Prepare the container for each of the launcher's requests, and pass that on to the runner. `child_pid` is that
+    of the runner or of its waiter."""
     with refusing(launcher):
         linux_calls.set_name("mesos-keeper")
-        if not runner.recv(1):
-            raise ConnectionError("the runner has ended")
-        identity = identity_of(first)
-        own_cgroup = _find_own_cgroup(first.cgroup_directory) if first.cgroup else ""
-        mounts = _Mounts(first, runner_pid)
-        socket.send_fds(runner, [b"."], _open_message_queues(first, runner_pid))
+        _await(runner)
+        keeper = _Keeper(first, parked, child_pid, runner)
 
     # Descriptors are given lowest first, so with this all that a request opens can be closed by one call.
-    last_kept = max(launcher.fileno(), runner.fileno(), *mounts.descriptors)
+    last_kept = max(map(int, os.listdir("/proc/self/fd")))  # noqa: PTH208
     while os.dup(0) < last_kept:
         pass
 
     while request := launcher.recv(MAX_REQUEST_BYTES):
         with refusing(launcher):
-            program = Program(unpack(request))
-            mounts.exchange(program)
-            streams = _create_streams(program, identity)
-            if program.cgroup:
-                enter_cgroup(program.cgroup, runner_pid)
-            socket.send_fds(runner, [request], streams)
+            keeper.begin_task(request)
+        if not keeper.finish_task():
+            return
         close_from(last_kept + 1)
 
-        if program.cgroup and runner.recv(1):
-            enter_cgroup(own_cgroup, runner_pid)
-            runner.send(b".")
+
+class _Keeper:
+    """Every method raises OSError or SpawnError."""
+
+    def __init__(self, first: Program, parked: str, child_pid: int, runner: socket.socket) -> None:
+        self._runner = runner
+        self._runner_is_init = has_pid_namespace(first)
+        self._runner_pid = children_of(child_pid)[0] if self._runner_is_init else child_pid
+        self._owner = first.confine.get("user") or identity_of(first)
+        self._own_cgroup = _find_own_cgroup(first.cgroup_directory) if first.cgroup else ""
+
+        self._mounts: TaskMounts | None = None
+        if "overlay" in first.confine:
+            self._mounts = ImageMounts(self._runner_pid, first, parked)
+        elif "hidden" in first.confine:
+            self._mounts = PrivateMounts(self._runner_pid, first)
+        elif has_mount_namespace(first):
+            self._mounts = TaskMounts(self._runner_pid)
+        socket.send_fds(runner, [b"."], _open_message_queues(first, self._runner_pid))
+
+    def begin_task(self, request: bytes) -> None:
+        program = Program(unpack(request))
+        if self._mounts is not None:
+            self._mounts.attach(program)
+        streams = self._create_streams(program)
+        if program.cgroup:
+            enter_cgroup(program.cgroup, self._runner_pid)
+        socket.send_fds(self._runner, [request], streams)
+
+    def _create_streams(self, program: Program) -> list[int]:
+        """They are opened with our rights and given away, so they must be new files."""
+        sandbox = os.open(program.cwd, _DIRECTORY)
+        flags = OUTPUT_FLAGS | os.O_EXCL
+        streams = [os.open(name, flags, 0o644, dir_fd=sandbox) for name in (program.out, program.err)]
+        if self._owner is not None:
+            for stream in streams:
+                os.fchown(stream, self._owner[0], self._owner[1])
+        return streams
+
+    def finish_task(self) -> bool:
+        """Release the runner from its task when it asks, and clean up. Returns whether another task may follow."""
+        if self._own_cgroup or self._runner_is_init:
+            _await(self._runner)
+            if self._mounts is not None and not self._mounts.take_back():
+                return False
+            if self._own_cgroup:
+                enter_cgroup(self._own_cgroup, self._runner_pid)
+            self._runner.send(b".")
+
+        if self._mounts is not None:
+            _await(self._runner)  # it has reported the exit, so nobody waits for the kernel's slow unmounting
+            self._mounts.detach()
+        return True
 
 
-class _MountPoint:
-    """The place of a task's own directory, in a file system that covers the host's. It is held by descriptors,
-    because a task of root can rename what is above it. `host_device` is that of the directory that is covered."""
-
-    def __init__(self, path: str, host_device: int) -> None:
-        above, _, self._name = path.rpartition("/")
-        self._parent = os.open(above, _DIRECTORY)
-        if os.fstat(self._parent).st_dev == host_device:
-            raise SpawnError("spawn", f"{above} is not covered in the container")
-        self._writable = linux_calls.clone_writable(self._parent)
-        self.descriptors = (self._parent, self._writable)
-
-    def exchange(self, path: str, mount: int) -> None:
-        name = path.rpartition("/")[2]
-        os.fchdir(self._parent)
-        linux_calls.detach_mount(self._name)
-        os.rename(self._name, name, src_dir_fd=self._writable, dst_dir_fd=self._writable)
-        linux_calls.attach_mount(mount, os.open(name, _DIRECTORY))
-        self._name = name
-
-
-class _Mounts:
-    """The mounts that differ between a container's tasks. Raises OSError or SpawnError, and is unusable then."""
-
-    def __init__(self, first: Program, runner_pid: int) -> None:
-        self._host = os.open("/proc/self/ns/mnt", os.O_RDONLY)
-        self._container = os.open(f"/proc/{runner_pid}/ns/mnt", os.O_RDONLY)
-        self._temporary: list[str] = []
-        root = os.stat("/")
-        devices = {path: os.stat(os.path.dirname(path)).st_dev for path in own_paths(first)}
-
-        linux_calls.setns(self._container, linux_calls.CLONE_NEWNS)
-        self._points = [_MountPoint(path, device) for path, device in devices.items()]
-        linux_calls.setns(self._host, linux_calls.CLONE_NEWNS)
-        if not os.path.samestat(root, os.stat("/")):
-            raise SpawnError("spawn", "the agent runs in a chroot, which joining a mount namespace leaves")
-
-        self.descriptors = [self._host, self._container]
-        for point in self._points:
-            self.descriptors += point.descriptors
-
-    def exchange(self, program: Program) -> None:
-        """Replace the last task's directories with those of `program`. Leaves descriptors open."""
-        for path, device, inode in program.confine["hidden"]:
-            hiding.open_hidden(path, device, inode)
-        clones = {path: _clone(path, program) for path in own_paths(program)}
-
-        linux_calls.setns(self._container, linux_calls.CLONE_NEWNS)
-        while self._temporary:
-            linux_calls.detach_mount(self._temporary.pop())
-        for point, (path, clone) in zip(self._points, clones.items(), strict=True):
-            point.exchange(path, clone)
-        if "own_temporary" in program.confine:
-            sandbox, names, kept = program.confine["own_temporary"]
-            hiding.replace_temporary(sandbox, names, kept)
-            self._temporary = list(names)
-        linux_calls.setns(self._host, linux_calls.CLONE_NEWNS)
-
-
-def _clone(path: str, program: Program) -> int:
-    """Return a private mount of the host's `path`, so that unmounting it does nothing to the host."""
-    is_read_only = any(f"{path}/".startswith(f"{above}/") for above in program.confine.get("read_only_paths", ()))
-    clone = linux_calls.clone_mount(os.open(path, _DIRECTORY))
-    linux_calls.change_mount(clone, linux_calls.MOUNT_ATTR_RDONLY if is_read_only else 0, recursive=True)
-    return clone
-
-
-def _create_streams(program: Program, identity: tuple[int, int, str] | None) -> list[int]:
-    """They are opened with our rights and given away, so they must be new files."""
-    sandbox = os.open(program.cwd, _DIRECTORY)
-    streams = [os.open(name, OUTPUT_FLAGS | os.O_EXCL, 0o644, dir_fd=sandbox) for name in (program.out, program.err)]
-    if identity is not None:
-        for stream in streams:
-            os.fchown(stream, identity[0], identity[1])
-    return streams
+def _await(runner: socket.socket) -> None:
+    if not runner.recv(1):
+        raise ConnectionError("the runner has ended")
 
 
 def _open_message_queues(program: Program, runner_pid: int) -> list[int]:
     """Return the directory of the container's own POSIX message queues, if it has such."""
-    if "ipc" not in program.confine["namespaces"]:
+    if "ipc" not in program.confine.get("namespaces", ()):
         return []
 
     with closed_after(os.open(f"/proc/{runner_pid}/ns/ipc", os.O_RDONLY)) as namespace:

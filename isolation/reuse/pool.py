@@ -13,9 +13,10 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from ..launcher.container import Container
+from ..launcher.process_tree import boot_ticks
 from ..launcher.spawn import Program
 from ..launcher.wire import pack
-from .terms import EXITED, MAX_REQUEST_BYTES, REFUSED, key_of, unpack
+from .terms import EXITED, MAX_REQUEST_BYTES, REFUSED, has_pid_namespace, key_of, unpack
 
 SHORT_S = 1.0
 """A task is short if it ends within this time. A container waits as long for the next one."""
@@ -26,6 +27,7 @@ PRICE = 4
 a job whose tasks all leave traces must not pay every time."""
 MAX_CREDIT = 16 * PRICE
 MAX_KEYS = 256
+PARKED_NAME = "parked"
 _ANSWER_BYTES = 4_096
 
 
@@ -39,16 +41,23 @@ class Task(NamedTuple):
 class _Slot:
     """One reused container."""
 
-    def __init__(self, key: str, link: socket.socket) -> None:
+    def __init__(self, key: bytes, parked: str, link: socket.socket) -> None:
         self.key = key
         self.link = link
-        #: The pids of its processes, while they are not reaped; else 0.
+        #: Where an image's writable layer is between tasks.
+        self.parked = parked
+        self.created_ticks = boot_ticks()
+        #: The pids of its processes, while they are not reaped; else 0. A waiter counts as its runner.
         self.runner = 0
         self.keeper = 0
         self.task: Task | None = None
         self.is_overdue = False
         self.expires_s = time.monotonic() + MAX_AGE_S
         self.due_s = time.monotonic() + SHORT_S
+
+    def may_go_on(self) -> bool:
+        """Whether another task may follow. The signals of a kill may still be on their way to the runner."""
+        return time.monotonic() < self.expires_s and not (self.task and self.task.container.killed)
 
     def release(self) -> None:
         if self.task is not None:
@@ -67,9 +76,26 @@ class Pool:
         #: By the descriptors of their links.
         self._slots: dict[int, _Slot] = {}
         #: Key -> short tasks that have ended and not paid for a container yet; the least recently used first.
-        self._credits: dict[str, int] = {}
+        self._credits: dict[bytes, int] = {}
         #: Our children that are runners or keepers, by pid.
         self.helpers: dict[int, _Slot] = {}
+
+        self._parked = os.path.abspath(PARKED_NAME)  # noqa: PTH100
+        self._remove_layers(self._parked)  # those of a launcher that was killed
+
+    def _remove_layers(self, directory: str) -> None:
+        """They hold only mount points: a layer that a task has written to is never parked."""
+        if not os.access(directory, os.F_OK):
+            return
+
+        from pathlib import Path
+
+        from ..inside import remove_all
+
+        try:
+            remove_all(Path(directory))
+        except OSError as error:
+            self._say(f"{directory} stays until the next launcher starts: {error}")
 
     def start(self, container: Container, program: Program) -> bool:
         """Give the task to a reused container. Returns False if it needs a new one."""
@@ -92,29 +118,33 @@ class Pool:
         slot.task = Task(container, program)
         slot.due_s = time.monotonic() + SHORT_S
         container.runner = slot.runner
+        if has_pid_namespace(program):  # its main process is the waiter, which is older
+            container.times = (slot.created_ticks, 0)
         return True
 
-    def _find_idle(self, key: str) -> _Slot | None:
+    def _find_idle(self, key: bytes) -> _Slot | None:
         return next((slot for slot in self._slots.values() if slot.task is None and slot.key == key), None)
 
-    def _create(self, key: str, program: Program) -> _Slot | None:
-        if self._credits.get(key, 0) < PRICE or len(self._slots) >= program.max_reused:
+    def _create(self, key: bytes, program: Program) -> _Slot | None:
+        credit = self._credits.get(key, 0)
+        if credit < PRICE or len(self._slots) >= program.max_reused:
             return None
-        self._credits[key] -= PRICE
+        self._credits[key] = credit - PRICE
 
         from . import forking, keeper, runner  # most launchers never need them
 
         link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         link.settimeout(0)
         self._poll.register(link, select.EPOLLIN)
-        slot = self._slots[link.fileno()] = _Slot(key, link)
+        parked = f"{self._parked}/{os.urandom(6).hex()}"
+        slot = self._slots[link.fileno()] = _Slot(key, parked, link)
         with theirs, contextlib.ExitStack() as on_error:
             on_error.callback(self._end, slot)
             to_keeper, to_runner = socket.socketpair(type=socket.SOCK_SEQPACKET)
             with to_keeper, to_runner:
-                slot.runner = forking.fork(partial(runner.serve, program), theirs, to_keeper)
+                slot.runner = forking.fork(partial(runner.serve, program, parked), theirs, to_keeper)
                 self.helpers[slot.runner] = slot
-                slot.keeper = forking.fork(partial(keeper.serve, program, slot.runner), theirs, to_runner)
+                slot.keeper = forking.fork(partial(keeper.serve, program, parked, slot.runner), theirs, to_runner)
                 self.helpers[slot.keeper] = slot
             on_error.pop_all()
         return slot
@@ -127,7 +157,7 @@ class Pool:
         for slot in [self._slots[descriptor] for descriptor, _ in self._poll.poll(0, len(self._slots))]:
             while answer := _read(slot.link):
                 task = slot.task
-                if answer[0] == EXITED and time.monotonic() < slot.expires_s:
+                if answer[0] == EXITED and slot.may_go_on():
                     slot.release()
                 elif answer[0] in (EXITED, REFUSED):
                     self._end(slot)
@@ -141,7 +171,7 @@ class Pool:
     def on_ended(self, container: Container) -> None:
         """Count a task that has ended, wherever it ran."""
         key = container.reuse_key
-        container.reuse_key = ""
+        container.reuse_key = b""
         if key and container.failure is None and time.monotonic() - container.started_s < SHORT_S:
             self._credits[key] = min(self._credits.pop(key, 0) + 1, MAX_CREDIT)
             if len(self._credits) > MAX_KEYS:
@@ -154,6 +184,8 @@ class Pool:
             return None
 
         slot.expires_s = 0
+        if not (slot.keeper and slot.runner):  # this was the last of the two
+            self._remove_layers(slot.parked)
         if pid == slot.keeper:
             slot.keeper = 0
             return None

@@ -14,25 +14,26 @@ from ..confinement import syscalls as linux_calls
 from ..confinement.namespaces import close_all_but
 from ..launcher import shortcut, spawn
 from ..launcher.output_files import redirect
-from ..launcher.process_tree import OwnChildren
 from ..launcher.wire import pack
 from ..portable_calls import spawn_in_session
+from . import shared_view
 from .forking import end_with_parent, refusing
-from .terms import EXITED, MAX_REQUEST_BYTES, RUNNER_NAME, STARTED, unpack
+from .init import Init
+from .terms import EXITED, MAX_REQUEST_BYTES, RUNNER_NAME, STARTED, has_mount_namespace, has_pid_namespace, unpack
 from .traces import Traces
 
 _RUSAGE_WORDS = 18
 _WITHOUT_REAPING = os.WEXITED | os.WNOWAIT
 
 
-def serve(first: spawn.Program, launcher: socket.socket, keeper: socket.socket) -> None:
+def serve(first: spawn.Program, parked: str, launcher: socket.socket, keeper: socket.socket) -> None:
     """Make the container of `first`, and run the keeper's requests until one leaves a trace."""
     with refusing(launcher):
-        _confine(first)
-        close_all_but(launcher.fileno(), keeper.fileno())
+        init = Init() if has_pid_namespace(first) else None
+        _confine(first, parked, init)
+        close_all_but(launcher.fileno(), keeper.fileno(), *(init.descriptors if init else ()))
         keeper.send(b".")
         traces = Traces(first.confine, _receive(keeper)[1])
-        children = OwnChildren()
 
     pid = 0
     while True:
@@ -41,25 +42,52 @@ def serve(first: spawn.Program, launcher: socket.socket, keeper: socket.socket) 
             if pid:
                 os.waitpid(pid, 0)
             program = spawn.Program(unpack(request))
-            pid = _start(program, streams)
-        launcher.send(pack([STARTED, pid]))
+            pid = _start(program, streams, init)
 
-        _release_sandbox()
-        is_outside_cgroup = not program.cgroup or _leave_cgroup(keeper)
-        result = _await_exit(pid)
-        if not is_outside_cgroup or children.count() != 1 or traces.exist():
+        if init is not None:
+            _follow_as_init(pid, init, traces, launcher, keeper)
+        elif not _follow(pid, program, traces, launcher, keeper):
             return
-        launcher.send(pack([EXITED, *result]))
+        if has_mount_namespace(first):
+            with refusing(launcher):  # the next request may be on its way
+                keeper.send(b".")
 
 
-def _confine(program: spawn.Program) -> None:
+def _follow(pid: int, program: spawn.Program, traces: Traces, launcher: socket.socket, keeper: socket.socket) -> bool:
+    """Report a command's start and its exit. Returns False instead of the latter if the container must end."""
+    launcher.send(pack([STARTED, pid]))
+    _release_sandbox()
+    is_outside_cgroup = not program.cgroup or _ask_for_release(keeper)
+
+    result = _await_exit(pid, None)
+    if not is_outside_cgroup or traces.exist():
+        return False
+    launcher.send(pack([EXITED, *result]))
+    return True
+
+
+def _follow_as_init(pid: int, init: Init, traces: Traces, launcher: socket.socket, keeper: socket.socket) -> None:
+    """Like `_follow`, but ends the container itself."""
+    with contextlib.suppress(ConnectionError):  # the next launcher adopts the task
+        launcher.send(pack([STARTED, init.waiter_pid]))
+    _release_sandbox()
+
+    result = _await_exit(pid, init)
+    with contextlib.suppress(OSError):  # the launcher has died, or the task has lowered our limits
+        if not traces.exist():
+            init.finish_output()
+            if _ask_for_release(keeper):
+                launcher.send(pack([EXITED, *result]))
+                return
+    init.end(pid)
+
+
+def _confine(program: spawn.Program, parked: str, init: Init | None) -> None:
     parent = os.getppid()
-    fields = program.confine | {"cwd": "/"}
-    fields.pop("own_temporary", None)  # the keeper mounts each task's
-    if identity := spawn.identity_of(program):
-        user_id, group_id, name = identity
-        fields["user"] = [user_id, group_id, os.getgrouplist(name, group_id)]
-    entry.enter(fields)
+    if init is not None:
+        linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, 0)  # this process becomes the waiter
+        parent = 0  # which is outside the runner's pid namespace
+    shared_view.enter(program, parked, init)
 
     end_with_parent(parent)  # a change of user has cancelled it
     linux_calls.prctl(linux_calls.PR_SET_CHILD_SUBREAPER, 1)
@@ -79,7 +107,7 @@ def _receive(keeper: socket.socket) -> tuple[bytes, list[int]]:
     return data, list(descriptors)
 
 
-def _start(program: spawn.Program, streams: list[int]) -> int:
+def _start(program: spawn.Program, streams: list[int], init: Init | None) -> int:
     for number, stream in zip((1, 2), streams, strict=True):
         os.dup2(stream, number)
         os.close(stream)
@@ -87,7 +115,7 @@ def _start(program: spawn.Program, streams: list[int]) -> int:
     if "cwd" in program.confine:
         entry.change_directory_inside(program.confine["cwd"])
     else:
-        spawn.change_directory(program.chdir)
+        spawn.change_directory(program.chdir or program.cwd)
 
     if program.shortcut is not None:
         with shortcut.prepare(program.shortcut) as env:
@@ -95,6 +123,8 @@ def _start(program: spawn.Program, streams: list[int]) -> int:
 
     file = spawn.resolve(program.argv[0], program.env.get("PATH") or spawn.DEFAULT_PATH)
     redirect(program.output_files)
+    if init is not None:
+        init.prepare(program)
 
     # The command can change the flags of an open file, so each gets its own.
     actions = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
@@ -109,19 +139,21 @@ def _release_sandbox() -> None:
     os.chdir("/")
 
 
-def _leave_cgroup(keeper: socket.socket) -> bool:
-    """Have the keeper take us out of the task's cgroup. Returns whether it has."""
+def _ask_for_release(keeper: socket.socket) -> bool:
+    """Have the keeper take us out of the task's cgroup, and take back an image's layer. Returns whether it has."""
     with contextlib.suppress(ConnectionError):
         keeper.send(b".")
         return bool(keeper.recv(1))
     return False
 
 
-def _await_exit(command: int) -> list[int]:
+def _await_exit(command: int, init: Init | None) -> list[int]:
     """Reap orphans until `command` has exited, which stays unreaped. Returns the values of EXITED."""
     cpu_us = 0
     peak_bytes = 0
     while True:
+        if init is not None:
+            init.await_child(command)
         child = os.waitid(os.P_ALL, 0, _WITHOUT_REAPING)
         assert child is not None
         if child.si_code == os.CLD_TRAPPED:  # see process_tree.reap_child

@@ -10,10 +10,12 @@ from typing import Any
 import msgpack
 
 from ..launcher import process_tree as tree
-from ..launcher.spawn import Program
+from ..launcher.spawn import Program, needs_fork
+from ..launcher.wire import pack
+from ..launcher.zygotes import has_zygote
 
 STARTED = "started"
-"""With the command's pid."""
+"""With the pid of the task's main process."""
 EXITED = "exited"
 """With its exit code, CPU time in microseconds and peak memory in bytes."""
 REFUSED = "refused"
@@ -22,13 +24,17 @@ REFUSED = "refused"
 MAX_REQUEST_BYTES = 120 << 10
 RUNNER_NAME = "mesos-runner"
 
-_SUPPORTED = frozenset(
+_ON_HOST = frozenset(
     (
-        *("namespaces", "proc", "hidepid", "masked", "read_only_paths", "hidden", "kept", "cwd"),
-        *("own_memory", "own_temporary", "bounding", "effective", "no_new_privs", "landlock", "devices"),
+        *("namespaces", "proc", "hidepid", "masked", "read_only_paths", "hidden", "kept", "cwd", "hostname", "user"),
+        *("own_memory", "own_temporary", "bounding", "effective", "no_new_privs", "landlock", "devices", "seccomp"),
     )
 )
+_IN_IMAGE = _ON_HOST | {
+    *("root", "overlay", "directories", "read_only", "sys", "dev", "shm_bytes", "volumes", "id_mapping", "output_pipes")
+}
 """A launch with any other field of confinement/entry.py gets a new container, so a new field is safe by default."""
+_NAMESPACES = frozenset(("mount", "ipc", "pid", "uts", "cgroup"))
 
 
 def unpack(data: bytes) -> Any:
@@ -39,28 +45,52 @@ def unpack(data: bytes) -> Any:
 def own_paths(program: Program) -> list[str]:
     """The mounted directories that belong to this task alone: its sandbox, its secrets and its cgroup."""
     ending = "/" + program.cwd.rpartition("/")[2]
-    return [path for path in program.confine["kept"] if path.endswith(ending) or path == program.cgroup_directory]
+    paths = program.confine["kept"]
+    if "own_temporary" in program.confine:
+        paths = dict.fromkeys(paths + program.confine["own_temporary"][2])
+    return [path for path in paths if path.endswith(ending) or path == program.cgroup_directory]
 
 
-def key_of(program: Program) -> str:
+def has_pid_namespace(program: Program) -> bool:
+    """Whether its runner is process 1, below a waiter (init.py)."""
+    return "pid" in program.confine.get("namespaces", ())
+
+
+def has_mount_namespace(program: Program) -> bool:
+    """Whether its keeper has work to do after each exit."""
+    return "mount" in program.confine.get("namespaces", ())
+
+
+def key_of(program: Program) -> bytes:
     """All that the tasks of one container have in common; empty if `program` needs a new one."""
     if not program.reuse or not _is_supported(program):
-        return ""
+        return b""
 
-    patterns = {path: (path.rpartition("/")[0], "*") for path in own_paths(program)}
-    shared = {name: value for name, value in program.confine.items() if name not in ("cwd", "own_temporary")}
-    for name in ("kept", "read_only_paths"):
-        shared[name] = [patterns.get(path, path) for path in shared.get(name, ())]
-    return repr((program.reuse, program.user, shared))
+    shared = program.confine | {"cwd": "", "root": "", "own_temporary": "own_temporary" in program.confine}
+    if "hidden" in shared:
+        patterns = {path: (path.rpartition("/")[0], "*") for path in own_paths(program)}
+        for name in ("kept", "read_only_paths"):
+            shared[name] = [patterns.get(path, path) for path in shared.get(name, ())]
+    if "overlay" in shared:
+        store, options = shared["overlay"]
+        shared["overlay"] = [store, options["lowerdir"]]
+        shared["volumes"] = [volume["target"] for volume in shared["volumes"]]
+    return pack([program.reuse, program.user, bool(program.cgroup), shared])
 
 
 def _is_supported(program: Program) -> bool:
     confine = program.confine
-    if "hidden" not in confine or not confine.keys() <= _SUPPORTED or program.input or program.limits:
+    if program.input or program.limits or (program.shortcut and has_pid_namespace(program)):
         return False
-    if "own_memory" in confine and not program.user:  # root could change the mount points in there
+    if not confine:  # the others start faster without a runner
+        return (needs_fork(program) or bool(program.user)) and not has_zygote(program)
+
+    supported = _IN_IMAGE if "overlay" in confine else _ON_HOST
+    if any(confine[name] for name in confine.keys() - supported):
         return False
-    return set(confine["namespaces"]) <= {"mount", "ipc"}
+    if "own_memory" in confine and "landlock" in confine:  # a task of root could leave files beside its secrets
+        return False
+    return _NAMESPACES.issuperset(confine.get("namespaces", ()))
 
 
 def forbid_reuse(parent: int) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ..confinement import syscalls as linux_calls
+from ..launcher.process_tree import OwnChildren
 
 _OF_RUNNER = ("/proc/self/limits", "/proc/self/oom_score_adj", "/proc/self/coredump_filter")
 _OF_IPC = ("/proc/sysvipc/shm", "/proc/sysvipc/sem", "/proc/sysvipc/msg")
@@ -30,17 +31,20 @@ class Traces:
             self._directories.append(confine["own_memory"])
 
         paths = list(_OF_RUNNER)
-        if "ipc" in confine["namespaces"]:
+        if "ipc" in confine.get("namespaces", ()):
             paths += _OF_IPC
         self._files = []
         for path in paths:
             with contextlib.suppress(FileNotFoundError):  # this kernel lacks the feature
                 self._files.append(os.open(path, os.O_RDONLY))
 
+        self._children = OwnChildren()
         self._at_first = list(self._read_state())
 
     def exist(self) -> bool:
-        """Whether anything differs. All signals must be blocked."""
+        """Whether anything differs. All signals must be blocked, and the command not reaped yet."""
+        if self._children.count() != 1:
+            return True
         return bool(signal.sigpending() - {signal.SIGCHLD}) or list(self._read_state()) != self._at_first
 
     def _read_state(self) -> Iterator[object]:

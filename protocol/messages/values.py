@@ -366,6 +366,8 @@ class Command(Value, frozen=True):
     credential: bool = False
     """Its secrets include a key with which it can run and follow work as its framework's owner, until the framework
     ends. Clients find it by themselves. (Mesos: none)"""
+    fresh_container: bool = False
+    """Never run it in a container that another task of its framework uses before or after it. (Mesos: always so)"""
 
     @property
     def image(self) -> str:

@@ -95,6 +95,7 @@ EXAMPLES = {
     "env": '{MODE = "fast"}',
     "env_file": '"app.env"',
     "credential": "true",
+    "reuse_container": "false",
     "secret_env": '{PGPASSWORD = "db-password"}',
     "template": '[{path = "id", text = "{{ copy }}"}]',
     "template.path": '"nginx.conf"',

@@ -329,6 +329,7 @@ def batch_from_options(
         str | None,
         Option(metavar="PROGRAM", help="Gets CMD in place of the image's own entrypoint; '': CMD runs itself."),
     ] = None,
+    no_reuse: Annotated[bool, Option("--no-reuse", help="Give even short tasks a new container each.")] = False,
 ) -> dict[str, Any]:
     """Build a batch with one group, in the format of a spec file."""
     from ....protocol.validation.limit_text import limit_pairs
@@ -422,6 +423,8 @@ def batch_from_options(
         "each": items,
     }
     group |= _without_empty(optional)
+    if no_reuse:
+        group["reuse_container"] = False
     if health_cmd:
         group["health_check"] = {"shell": health_cmd}
     if indexes:

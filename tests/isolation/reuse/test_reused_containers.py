@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import shutil
 import signal
@@ -12,126 +11,73 @@ from pathlib import Path
 
 import psutil
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.isolation.confinement.syscalls import SYS_KEYCTL
+from mesos_actor.isolation.empty_sandboxes import remove_if_empty
 from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher import process_tree as tree
-from mesos_actor.isolation.pipeline.fetch import Sources
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution
-from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.isolation.privacy import plan
 from mesos_actor.isolation.reuse.pool import PRICE
-from mesos_actor.isolation.reuse.terms import RUNNER_NAME
 from mesos_actor.protocol.container_settings import ContainerSettings
-from mesos_actor.protocol.ids import ContainerId, FrameworkId
-from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
     ContainersRecovered,
-    ContainerStarted,
     KillContainer,
     LaunchContainer,
     RecoverContainers,
 )
-from mesos_actor.protocol.messages.values import Command
-from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.messages.values import ContainerSpec
 from tests.cluster.command_line.hiding import can_hide
 from tests.isolation.benches import orphans_end_is_told, wait_for_end
-from tests.isolation.privacy.privacy_bench import Bench
+from tests.isolation.reuse.reuse_bench import BUSYBOX, Job, control_launcher
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not can_hide(), reason="needs root and mount namespaces")
-of_a_team = pytest.mark.parametrize("job", ["nobody"], indirect=True)
-of_a_client = pytest.mark.parametrize("job", [""], indirect=True)
-
-
-class Job(Bench):
-    """Launches the tasks of a team with the Unix user `user`, or without one those of a client."""
-
-    settings = ContainerSettings()
-    isolators: tuple[BaseIsolator, ...] = ()
-    user = ""
-    framework = "f"
-
-    def containerizer(self, path: Path, sources: Sources) -> ProcessContainerizer:
-        return ProcessContainerizer(
-            path, launcher_idle_s=5, isolators=self.isolators, sources=sources, settings=self.settings
-        )
-
-    def next_launch(self, *argv: str) -> LaunchContainer:
-        self.serial += 1
-        self.last = LaunchContainer(
-            ContainerId(f"task{self.serial}"),
-            FrameworkId(self.framework),
-            Command(argv, user=self.user),
-            Resources(),
-            private=True,
-            prefers_private=not self.user,
-            team_name=self.user,
-            secrets=(SecretValue("db", b"secret of task%d" % self.serial),),
-        )
-        return self.last
-
-    def begin(self, script: str) -> ContainerId:
-        self.send(self.next_launch("sh", "-c", script))
-        return self.last.container_id
-
-    def sandbox(self, container_id: str) -> Path:
-        return self.work_dir / "sandboxes" / self.framework / container_id
-
-    def run(self, script: str) -> str:
-        name = self.begin(script)
-        assert self.expect(ContainerExited, name).exit_status == 0, (self.sandbox(name) / "stderr").read_text()
-        return (self.sandbox(name) / "stdout").read_text().replace(name, "NAME").strip()
-
-    def parent(self) -> int:
-        return int(self.run("echo $PPID"))
-
-    def warm_up(self) -> int:
-        """Return the runner that takes the next task."""
-        for _ in range(3 * PRICE):
-            if (parent := self.parent()) != self.launcher_pid():
-                assert Path(f"/proc/{parent}/comm").read_text().strip() == RUNNER_NAME
-                return parent
-        raise AssertionError((self.work_dir / "launcher" / "launcher.log").read_text())
-
-    def begin_waiting(self, script: str = "echo ready") -> tuple[ContainerId, int]:
-        """Start a task that exits with 7 at SIGTERM, and return it with its pid."""
-        name = self.begin(f"trap 'exit 7' TERM; {script}; while :; do sleep 0.01; done")
-        self.wait_for_file(self.sandbox(name) / "stdout", "ready")
-        return name, self.expect(ContainerStarted, name).pid
+pytestmark = pytest.mark.skipif(
+    os.geteuid() != 0 or not BUSYBOX.exists() or not can_hide(), reason="needs root, namespaces and a static busybox"
+)
 
 
-@pytest.fixture(params=["", "nobody"])
-def job(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Job]:
-    monkeypatch.setattr("mesos_actor.isolation.privacy.secret_files.hiding_error", lambda _: "")
-    with tempfile.TemporaryDirectory(dir="/tmp") as top:  # other users cannot enter pytest's directories
+def of(*kinds: str) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("job", kinds, indirect=True)
+
+
+@pytest.fixture
+def price() -> int:
+    return 0
+
+
+@pytest.fixture
+def folder() -> str:
+    return "/tmp"
+
+
+@pytest.fixture
+def job(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, price: int, folder: str) -> Iterator[Job]:
+    control_launcher(monkeypatch, price)
+    # Other users cannot enter pytest's directories. The containerizer's cleanup may still be removing files.
+    with tempfile.TemporaryDirectory(dir=folder, ignore_cleanup_errors=True) as top:
         Path(top).chmod(0o711)
-        monkeypatch.setattr(plan, "_program", lambda: ())
         made = Job(Path(top))
-        made.user = request.param
+        made.become(request.param)
         yield made
-
-        launcher = made.launcher_pid()
-        made.do(made.port.close)
-        made.loop.close()
-        tree.kill_descendants(launcher)
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(launcher, signal.SIGKILL)
-        wait_for_end(launcher)
-        shutil.rmtree((made.work_dir / "secrets").resolve())
+        made.end()
 
 
+@of("client", "team", "team-confined", "client-image", "team-image")
 def test_a_task_sees_and_may_do_the_same_as_in_a_new_container(job: Job) -> None:
     script = f"""exec 2>&1; pwd; umask; id; env | sort; ulimit -a; ls /proc/self/fd; stat -c '%U %a' . .. stdout
         grep -E '^(Uid|Gid|Cap|NoNew|Seccomp|SigBlk)' /proc/self/status
-        grep {job.work_dir} /proc/self/mountinfo | cut -d' ' -f4-6 | sort
+        grep -E '/task[0-9]+( |/files|/[.]|/hosts)' /proc/self/mountinfo | cut -d' ' -f4-6 | sort -u
         ls -A .. $MESOS_ACTOR_SECRETS/..; cat $MESOS_ACTOR_SECRETS/db {job.keys}/key
-        touch ../planted $MESOS_ACTOR_SECRETS/more
+        touch {job.sandbox("planted")} $MESOS_ACTOR_SECRETS/more
         for file in environ mem fd/0; do head -c0 /proc/$PPID/$file 2>/dev/null && echo opened; done; :"""
-    if job.user:
+    if job.place == "image":
+        script += "; echo again >/dev/stdout; stat -c '%n %u %a' /* /etc/* /dev/*; unshare -C true; :"
+    elif job.who == "team":
         script += "; ls -A /tmp /var/tmp /dev/shm; touch /tmp/left /var/tmp/left; ls .tmp .var-tmp"
-    in_new = job.run(script)
+    in_new = job.run(script, fresh_container=True)
     assert "secret of NAME" in in_new and "the key" not in in_new and "opened" not in in_new
 
     runner = job.warm_up()
@@ -141,7 +87,7 @@ def test_a_task_sees_and_may_do_the_same_as_in_a_new_container(job: Job) -> None
     assert job.parent() == runner
 
 
-@of_a_team
+@of("team")
 def test_no_task_follows_one_that_has_left_a_trace(job: Job) -> None:
     mq_open = 240 if os.uname().machine == "x86_64" else 180
     for script in (
@@ -162,26 +108,82 @@ def test_no_task_follows_one_that_has_left_a_trace(job: Job) -> None:
         assert tree.stat_of(runner) is None, script
 
 
+@of("team-image")
+def test_no_task_finds_what_another_has_left_in_the_image(job: Job) -> None:
+    describe = "stat -c '%n %a' / /* /bin/* /etc/* /dev/*; ls /dev/shm; cat /etc/hosts; ps -o comm; :"
+    at_first = job.run(describe)
+    for script in (
+        ">/left",
+        ">/etc/left",
+        "rm /bin/busybox",
+        "chmod 700 /",
+        ">/dev/left",
+        ">/dev/shm/left",
+        "sleep 99 &",
+        "echo left >>/etc/hosts",
+    ):
+        job.run(script)
+        assert job.run(describe) == at_first, script
+
+    job.command = replace(job.command, container=ContainerSpec(job.command.image, read_only_root=True))
+    waiter = job.warm_up()
+    job.run("! touch /left")
+    assert job.parent() == waiter
+
+    job.let_time_pass()
+    job.until(lambda: not any((job.work_dir / "launcher/parked").iterdir()), "no layer is left")
+
+
+@of("team")
+@pytest.mark.parametrize("folder", ["/run"])  # below /tmp, the way to the sandbox is made in the task's /tmp
+def test_a_sandbox_is_empty_unless_its_tmp_holds_files(job: Job) -> None:
+    runner = job.warm_up()
+    for script, stays in (("true", False), ("touch /var/tmp/left", True)):
+        job.run(script)
+        sandbox = job.sandbox(job.last.container_id)
+        remove_if_empty(str(sandbox))
+        assert sandbox.exists() == stays
+    assert job.parent() == runner
+
+
+@of("team")
+def test_the_hosts_tmp_shows_neither_between_tasks_nor_afterwards(job: Job) -> None:
+    runner = job.warm_up()
+    with closed_after(os.open(f"/proc/{runner}/root", os.O_PATH)) as root:
+        job.until(lambda: "/.tmp " not in Path(f"/proc/{runner}/mountinfo").read_text())
+        assert not os.access(f".{job.keys}", os.F_OK, dir_fd=root)
+
+        job.let_time_pass()
+        launcher = job.launcher_pid()
+        job.until(lambda: not tree.children_of(launcher))
+        assert not os.access(f".{job.keys}", os.F_OK, dir_fd=root)
+
+
+@of("operator", "team", "team-image")
 def test_tasks_end_as_in_a_new_container(job: Job) -> None:
     runner = job.warm_up()
     assert job.expect(ContainerExited, job.begin("exit 3")).exit_status == 3
     assert job.expect(ContainerExited, job.begin("kill -PIPE $$")).signal == signal.SIGPIPE
     assert job.parent() == runner
 
-    assert tree.stat_of(int(job.run("setsid sleep 100 & echo $!"))) is None
+    name = job.begin("setsid sleep 100 & seq 50000; exit 4")
+    assert job.expect(ContainerExited, name).exit_status == 4
+    assert (job.sandbox(name) / "stdout").read_text().endswith("\n50000\n")
+    assert not tree.marked({name})
 
-    job.warm_up()
-    name, _ = job.begin_waiting("(setsid sh -c 'echo ready; exec sleep 100' &)")
-    job.send(KillContainer(name, 100_000))
-    exited = job.expect(ContainerExited, name)
-    assert exited.killed and exited.exit_status == 7
+    for stop_signal, script in ((None, "(setsid sh -c 'echo ready; exec sleep 100' &)"), ("TERM", "echo ready")):
+        job.warm_up()
+        name, _ = job.begin_waiting(script, stop_signal=stop_signal)
+        job.send(KillContainer(name, 100_000))
+        exited = job.expect(ContainerExited, name)
+        assert exited.killed and exited.exit_status == 7
 
     job.warm_up()
     job.send(job.next_launch("missing"))
     assert "no such program" in job.expect(ContainerFailed).text
 
 
-@of_a_client
+@of("client")
 def test_a_task_is_killed_while_its_runner_is_stopped(job: Job) -> None:
     os.kill(job.warm_up(), signal.SIGSTOP)
     name = job.begin("sleep 100")
@@ -191,37 +193,45 @@ def test_a_task_is_killed_while_its_runner_is_stopped(job: Job) -> None:
     assert job.expect(ContainerExited, name).killed
 
 
-@of_a_client
+@of("client")
 def test_a_new_agent_finds_a_task_that_is_still_starting(job: Job) -> None:
     os.kill(job.warm_up(), signal.SIGSTOP)
     name = job.begin("sleep 100")
     job.until((job.sandbox(name) / "stdout").exists)
+    launcher = job.launcher_pid()
     job.port = job.inner
     job.restart_agent()
     job.send(RecoverContainers((name,)))
+    os.kill(launcher, signal.SIGUSR1)  # see `let_time_pass`
 
     assert [found.container_id for found in job.expect(ContainersRecovered).containers] == [name]
 
 
-@of_a_client
-def test_a_task_outlives_its_runner_and_its_launcher(job: Job) -> None:
+@of("client")
+def test_a_task_outlives_its_runner(job: Job) -> None:
     for number in (signal.SIGKILL, signal.SIGSTOP):
         runner = job.warm_up()
         name, pid = job.begin_waiting()
         os.kill(runner, number)
+        job.let_time_pass()
         os.kill(pid, signal.SIGTERM)
         assert job.expect(ContainerExited, name).exit_status == 7
 
+
+@of("client", "team-image")
+def test_a_task_outlives_its_launcher(job: Job) -> None:
     runner = job.warm_up()
     name, pid = job.begin_waiting()
-    os.kill(job.launcher_pid(), signal.SIGKILL)
-    wait_for_end(runner)
+    launcher = job.launcher_pid()
+    os.kill(launcher, signal.SIGKILL)
+    wait_for_end(launcher if job.place else runner)
     job.run("true")
     os.kill(pid, signal.SIGTERM)
     assert job.expect(ContainerExited, name).exit_status == (7 if orphans_end_is_told() else None)
+    assert (job.sandbox(name) / "stdout").read_text() == "ready\nbye\n"
 
 
-@of_a_team
+@of("team", "team-image")
 def test_no_task_follows_one_that_a_session_has_joined(job: Job) -> None:
     runner = job.warm_up()
     name, pid = job.begin_waiting()
@@ -232,18 +242,21 @@ def test_no_task_follows_one_that_a_session_has_joined(job: Job) -> None:
     assert tree.stat_of(runner) is None
 
 
-@of_a_team
-def test_other_jobs_and_users_get_other_containers(job: Job) -> None:
+@of("team")
+@pytest.mark.parametrize("price", [PRICE])
+def test_only_a_job_with_short_tasks_reuses_and_only_its_own_containers(job: Job) -> None:
+    assert {job.parent() for _ in range(PRICE)} == {job.launcher_pid()}
     job.warm_up()
+    assert job.parent(fresh_container=True) == job.launcher_pid()
+
     job.framework = "other"
     assert job.parent() == job.launcher_pid()
 
     job.framework = "f"
-    job.user = "daemon"
-    assert job.parent() == job.launcher_pid()
+    assert job.parent(user="daemon") == job.launcher_pid()
 
 
-@of_a_client
+@of("client")
 def test_a_moved_key_directory_is_noticed(job: Job) -> None:
     job.warm_up()
     job.keys.parent.rename(job.keys.parent.with_name("moved"))
@@ -257,9 +270,9 @@ def switched_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Job, "settings", ContainerSettings(max_reused_containers=0))
 
 
-@of_a_client
+@of("client")
 def test_reuse_can_be_switched_off(switched_off: None, job: Job) -> None:
-    assert {job.parent() for _ in range(2 * PRICE)} == {job.launcher_pid()}
+    assert job.parent() == job.launcher_pid()
 
 
 class BareCgroups(BaseIsolator):
@@ -287,10 +300,11 @@ def cgroups(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         directory.rmdir()
 
 
+@of("operator", "team")
 def test_each_task_has_a_cgroup_of_its_own(cgroups: Path, job: Job) -> None:
     runner = job.warm_up()
     assert job.run("grep ^0:: /proc/self/cgroup").endswith(f"/{cgroups.name}/NAME")
-    if job.user:
+    if job.who == "team":
         assert job.run(f"ls {cgroups}") == "NAME"
 
     name, _ = job.begin_waiting()

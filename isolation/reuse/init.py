@@ -1,0 +1,115 @@
+"""What a runner does as process 1 of a pid namespace.
+
+The processes have the same order as in a new container (confinement/namespaces.py), and the waiter is the main process
+of each task in turn. The task cannot outlive the runner here, so the runner outlives the launcher until its task ends.
+It stays in the task's cgroup meanwhile, and copies an image's output.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import signal
+import socket
+import struct
+from collections.abc import Callable
+from typing import NoReturn
+
+from ..confinement import syscalls as linux_calls
+from ..confinement import wait_loops
+from ..confinement.namespaces import PidNamespace
+from ..launcher.spawn import Program
+
+CAP_SYS_ADMIN = 1 << 21
+"""The runner retains it for the cgroup namespaces. It is outside the bounding set, so no command gets it."""
+
+
+class Init(PidNamespace):
+    """A pid namespace whose first process goes on as the runner. Create it in the process that becomes the waiter."""
+
+    def __init__(self) -> None:
+        super().__init__(stop_signal=0)
+        self.waiter_pid = os.getpid()
+        self._pipes: list[wait_loops.OutputPipe] = []
+        self._exits = linux_calls.signal_descriptor(struct.pack("Q", 1 << signal.SIGCHLD - 1))
+        self.descriptors = (self._exits, self._inits_end.fileno())
+
+    def become_command(self, confine_init: Callable[[], None]) -> None:
+        """Stay process 1, which is then confined like a command."""
+        signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals())
+
+    def _command(self) -> int:
+        return wait_loops.KNOWN_TO_INIT
+
+    def prepare(self, program: Program) -> None:
+        """Give this process the cgroup namespace and the pipes that the command must inherit. Raises OSError."""
+        self._receive_signals()  # they were meant for an earlier task
+        if "cgroup" in program.confine["namespaces"]:
+            usual = program.confine["effective"]
+            linux_calls.set_capabilities(usual | CAP_SYS_ADMIN, usual | CAP_SYS_ADMIN, usual)
+            linux_calls.unshare(linux_calls.CLONE_NEWCGROUP)
+            linux_calls.set_capabilities(usual, usual | CAP_SYS_ADMIN, usual)
+
+        if program.confine.get("output_pipes"):
+            is_one_file = os.path.sameopenfile(1, 2)
+            self._insert_pipe(1)
+            if is_one_file:
+                os.dup2(1, 2)
+            else:
+                self._insert_pipe(2)
+
+    def _insert_pipe(self, stream: int) -> None:
+        reader, writer = os.pipe()
+        os.set_blocking(reader, False)
+        os.fchmod(writer, 0o666)  # every user of the image may open /dev/stdout
+        self._pipes.append(wait_loops.OutputPipe(os.dup(stream), reader, writer, redirections=-1))
+        os.dup2(writer, stream)
+
+    def await_child(self, command: int) -> None:
+        """Copy output, and pass the waiter's signals on to `command` unless that is 0, until a child can be waited
+        for. Raises ChildProcessError if there is none."""
+        poll = select.poll()
+        for descriptor in (*self.descriptors, *(pipe.reader for pipe in self._pipes)):
+            poll.register(descriptor, select.POLLIN)
+
+        while os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT | os.WNOHANG) is None:
+            ready = dict(poll.poll())
+            if ready.get(self._inits_end.fileno(), 0) & select.POLLHUP:
+                os._exit(wait_loops.FAILED)  # the waiter died before we could ask for a signal at its death
+
+            signal.sigtimedwait([signal.SIGCHLD], 0)
+            wait_loops.copy_output([pipe for pipe in self._pipes if pipe.reader in ready], max_reads=1)
+            for number in self._receive_signals():
+                if command:
+                    with contextlib.suppress(PermissionError):  # it has become another user
+                        os.kill(command, number)
+
+    def _receive_signals(self) -> bytes:
+        numbers = b""
+        with contextlib.suppress(BlockingIOError):
+            while number := self._inits_end.recv(1, socket.MSG_DONTWAIT):
+                numbers += number
+        return numbers
+
+    def finish_output(self) -> None:
+        """Copy the rest of the task's output, and close its pipes."""
+        wait_loops.copy_output(self._pipes, wait_loops.MAX_LAST_READS)
+        for pipe in self._pipes:
+            for descriptor in (pipe.stream, pipe.reader, pipe.writer):
+                os.close(descriptor)
+        self._pipes.clear()
+
+    def end(self, command: int) -> NoReturn:
+        """End the container with the status of `command`, which has exited, as `wait_loops.run_init` does."""
+        self._inits_end.send(wait_loops.STATUS.pack(os.waitpid(command, 0)[1]))
+        if wait_loops.is_being_stopped():
+            with contextlib.suppress(ChildProcessError):
+                while True:
+                    self.await_child(0)
+                    os.wait()
+
+        self.finish_output()
+        self._inits_end.shutdown(socket.SHUT_RD)
+        self._receive_signals()  # with unread ones, the waiter would get an error in place of the status
+        os._exit(0)

@@ -1,0 +1,80 @@
+"""Confines a runner like its tasks, but without any task's own directories, which the keeper mounts."""
+
+# ruff: noqa: PTH101, PTH102, PTH103, PTH116, PTH120
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from ..confinement import entry
+from ..confinement import syscalls as linux_calls
+from ..launcher import spawn
+from .init import CAP_SYS_ADMIN, Init
+from .terms import own_paths
+
+
+def enter(first: spawn.Program, parked: str, init: Init | None) -> None:
+    """Make the container. An image's writable layer is created in `parked`. Raises OSError or SpawnError."""
+    identity = spawn.identity_of(first)
+    if not first.confine:
+        if identity is not None:
+            _become_user(*identity)
+        return
+
+    fields = first.confine | {"cwd": "/"}
+    if identity is not None:
+        user_id, group_id, name = identity
+        fields.setdefault("user", [user_id, group_id, os.getgrouplist(name, group_id)])
+    if "hidden" in fields:
+        _omit_own_paths(fields, own_paths(first))
+    if "overlay" in fields:
+        _use_own_layer(fields, parked)
+        _omit_volumes(fields)
+    entry.enter(fields, pid_namespace=init)
+
+
+def _become_user(user_id: int, group_id: int, name: str) -> None:
+    os.initgroups(name, group_id)
+    os.setresgid(group_id, group_id, group_id)
+    os.setresuid(user_id, user_id, 0)  # the saved id keeps tracers out until the next step
+    linux_calls.prctl(linux_calls.PR_SET_DUMPABLE, 0)
+    os.setresuid(user_id, user_id, user_id)
+
+
+def _omit_own_paths(fields: dict[str, Any], own: list[str]) -> None:
+    fields["mount_points"] = [os.path.dirname(path) for path in own]
+    for name in ("kept", "read_only_paths"):
+        fields[name] = [path for path in fields.get(name, ()) if path not in own]
+
+    if "own_temporary" in fields:  # the host's must not show between two tasks either
+        _, directories, kept = fields.pop("own_temporary")
+        hidden = []
+        for path in directories:
+            found = os.stat(path)
+            hidden.append([path, found.st_dev, found.st_ino])
+        fields["hidden_temporary"] = [hidden, [path for path in kept if path not in own]]
+
+
+def _use_own_layer(fields: dict[str, Any], parked: str) -> None:
+    store, options = fields["overlay"]
+    upper = f"{parked}/upper"
+    work = f"{parked}/work"
+    os.makedirs(parked, 0o700)
+    os.mkdir(upper)
+    os.mkdir(work)
+
+    prepared = os.stat(options["upperdir"])
+    os.chown(upper, prepared.st_uid, prepared.st_gid)
+    os.chmod(upper, prepared.st_mode)
+    fields["overlay"] = [store, options | {"upperdir": upper, "workdir": work}]
+
+
+def _omit_volumes(fields: dict[str, Any]) -> None:
+    parents = [os.path.dirname(volume["target"]) for volume in fields.pop("volumes")]
+    fields["directories"] = [*fields.get("directories", ()), *parents]
+    fields["read_only"] = False  # until the keeper has made the mount points
+
+    # Each task gets these from `Init.prepare`.
+    fields["output_pipes"] = False
+    fields["namespaces"] = [kind for kind in fields["namespaces"] if kind != "cgroup"]
+    fields["retained"] = CAP_SYS_ADMIN

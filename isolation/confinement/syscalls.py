@@ -157,7 +157,7 @@ def set_name(name: str) -> None:
 
 def signal_descriptor(signals: bytes) -> int:
     """signalfd: a non-blocking descriptor from which the pending ones of this set of signals can be read."""
-    return syscall(_SYS_SIGNALFD, -1, signals, len(signals), os.O_NONBLOCK)
+    return syscall(_SYS_SIGNALFD, -1, signals, len(signals), os.O_NONBLOCK | os.O_CLOEXEC)
 
 
 # -- files and mounts ---------------------------------------------------------------

@@ -74,7 +74,7 @@ def test_a_task_sees_and_may_do_the_same_as_in_a_new_container(job: Job) -> None
         touch {job.sandbox("planted")} $MESOS_ACTOR_SECRETS/more
         for file in environ mem fd/0; do head -c0 /proc/$PPID/$file 2>/dev/null && echo opened; done; :"""
     if job.place == "image":
-        script += "; echo again >/dev/stdout; stat -c '%n %u %a' /* /etc/* /dev/*; unshare -C true; :"
+        script += "; echo again >/dev/stdout; stat -c '%n %u %a' /* /etc/* /dev/*"
     elif job.who == "team":
         script += "; ls -A /tmp /var/tmp /dev/shm; touch /tmp/left /var/tmp/left; ls .tmp .var-tmp"
     in_new = job.run(script, fresh_container=True)

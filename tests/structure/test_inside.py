@@ -18,6 +18,7 @@ MODULES = sorted(ISOLATION.rglob("*.py"))
 
 RESOLVERS = {"open_inside", "make_inside", "open_through", "Tree", "open_at"}
 CALLERS = {
+    "reuse/task_mounts.py": {"open_inside"},
     "launcher/shortcut.py": {"open_inside"},
     "launcher/output_files.py": {"open_inside"},
     "confinement/entry.py": {"open_inside"},  # the working directory
@@ -136,7 +137,8 @@ JOINS = {
     "pipeline/paths.sandbox_of": "through directory_name",
     "sandbox._remove_due": "nothing: it divides seconds",
     "confinement/isolator._own": "through directory_name",
-    "reuse/keeper.__init__": "a number in /proc",
+    "reuse/task_mounts.__init__": "a number in /proc",
+    "reuse/pool._create": "a random name",
     "reuse/keeper._open_message_queues": "a number in /proc",
     "reuse/terms.forbid_reuse": "a number in /proc",
     "launcher/spawn.spawn": "stdout and stderr in the sandbox, opened without following a link",

@@ -7,7 +7,12 @@ from gallery import EXHIBITS, Exhibit, search
 
 from tests.structure.sources import ROOT
 
-MISTAKES = [pytest.param(exhibit, mistake, id=mistake.__name__) for exhibit in EXHIBITS for mistake in exhibit.mistakes]
+MISTAKES = [
+    pytest.param(exhibit, mistake, id=mistake.__name__, marks=pytest.mark.thorough if number else ())
+    for exhibit in EXHIBITS
+    for number, mistake in enumerate(exhibit.mistakes)
+]
+"""A search takes seconds, so the default tests try only each program's first mistake."""
 
 
 @pytest.mark.slow

@@ -253,6 +253,8 @@ def test_a_compaction_remembers_that_a_submitted_key_was_deleted() -> None:
 def test_a_step_of_a_chain_is_one_write() -> None:
     sim = cluster(agents=1)
     steps = [{"name": f"t{at}", "command": ["true"], "after": [f"t{at - 1}"] if at else []} for at in range(20)]
+    for step in steps[::2]:
+        step["mem"] = "64MiB"  # steps of one size would be queued together, in fewer writes
     job = submit(sim, "batch", {"name": "chain", "task": steps})
 
     assert outcome(sim, job) == "finished"

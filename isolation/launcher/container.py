@@ -164,7 +164,7 @@ class Container:
         self.pid = 0
         #: In a reused container, the parent of the main process, which may not have told `pid` yet; else 0.
         self.runner = 0
-        self.reuse_key = ""
+        self.reuse_key = b""
         #: The pipe on which the main process reports its start; -1 once it has.
         self.report = -1
         #: Why the main process could not execute the command.
@@ -182,6 +182,8 @@ class Container:
         self.stop_signal = 0
         #: The processes that got it. The others have no reason to end, so they are not given the grace period.
         self.stopping: dict[int, tree.Stat] = {}
+        #: The fields of the program that runs before a kill (stop_hooks.py).
+        self.stop_hook: dict[str, object] | None = None
         #: Whether a kill was requested.
         self.killed = False
         #: Monotonic time at which the remaining processes get KILL; None if no kill is scheduled.

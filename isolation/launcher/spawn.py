@@ -1,7 +1,7 @@
 """Starts one program, with posix_spawn if possible, else by forking the launcher.
 
 The cost of posix_spawn is independent of the caller's size (it uses vfork), but it cannot change the user, set limits
-or start in a cgroup. vfork.py handles the last two. Standard library only: the launcher imports this.
+or start in a cgroup. Short tasks avoid the fork by reuse/. Standard library only: the launcher imports this.
 """
 
 # ruff: noqa: PTH110, PTH116
@@ -14,11 +14,14 @@ import resource
 import signal
 import stat
 from collections.abc import Callable
-from typing import Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from ..portable_calls import spawn_in_session
 from ..spawn_errors import SpawnError, error_text, step
 from .cgroup_members import write_file
+
+if TYPE_CHECKING:
+    from .shortcut import Shortcut
 
 RESET_SIGNALS = [
     signal.SIGPIPE,
@@ -58,7 +61,7 @@ class Program:
         env = fields.get("env")
         if not isinstance(argv, list) or not argv or not all(isinstance(item, str) for item in argv):
             raise ValueError(f"argv: expected a list of at least one string, got {argv!r}")
-        if not isinstance(env, dict) or not all(isinstance(n, str) and isinstance(v, str) for n, v in env.items()):
+        if not isinstance(env, dict) or not {*map(type, env), *map(type, env.values())} <= {str}:
             raise ValueError("env: expected a map of strings to strings")
         self.argv: list[str] = argv
         self.env: dict[str, str] = env
@@ -82,6 +85,7 @@ class Program:
         #: Programs with the same text here may reuse a container (reuse/), while fewer than `max_reused` exist.
         self.reuse = _text(fields, "reuse", "")
         self.max_reused = int(fields.get("max_reused", 0))
+        self.shortcut = _read_shortcut(fields)
         self.fields = fields
         self.stdin = -1
 
@@ -89,6 +93,16 @@ class Program:
     def cgroup_directory(self) -> str:
         """The directory of `cgroup`; empty without one."""
         return self.cgroup.removesuffix("/cgroup.procs")
+
+
+def _read_shortcut(fields: dict[str, Any]) -> Shortcut | None:
+    if "shortcut" not in fields:
+        return None
+
+    from .shortcut import Shortcut  # most launchers never need it
+
+    known = {name: value for name, value in dict(fields["shortcut"]).items() if name in Shortcut._fields}
+    return Shortcut(**known)
 
 
 def _text(fields: dict[str, Any], name: str, default: str | None = None) -> str:
@@ -129,6 +143,11 @@ def resolve(name: str, path: str) -> str:
     raise SpawnError("spawn", f"no such program: {name!r} is in no directory of PATH={path}")
 
 
+def needs_fork(program: Program) -> bool:
+    """Whether posix_spawn cannot start `program`, whatever its user is."""
+    return bool(program.confine or program.cgroup or program.limits or program.output_files or program.shortcut)
+
+
 def spawn(program: Program) -> tuple[int, int]:
     """Start `program` in a session of its own. Changes our working directory. Raises SpawnError.
 
@@ -139,12 +158,7 @@ def spawn(program: Program) -> tuple[int, int]:
     except (OSError, ValueError) as error:
         raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {error_text(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
-    if (
-        program.confine
-        or program.output_files
-        or not _is_own_user(program.user)
-        or (program.limits and not program.cgroup)
-    ):
+    if needs_fork(program) or not _is_own_user(program.user):
         return _fork(program, path)
     if not program.chdir:
         return _start(program, path)
@@ -159,13 +173,12 @@ def spawn(program: Program) -> tuple[int, int]:
 
 def _start(program: Program, path: str) -> tuple[int, int]:
     """Start `program` in the current directory, as the current user."""
-    begin = _vfork if program.cgroup else _posix_spawn
     file = resolve(program.argv[0], path)
     try:
-        pid = start_like_execvp(lambda file, argv: begin(file, argv, program), file, program.argv)
+        pid = start_like_execvp(lambda file, argv: _posix_spawn(file, argv, program), file, program.argv)
     except (OSError, ValueError) as error:
         raise _explained(error, file, program) from None
-    return _fork(program, path) if pid is None else (pid, -1)
+    return pid, -1
 
 
 def start_like_execvp(begin: Callable[[str, list[str]], _Result], file: str, argv: list[str]) -> _Result:
@@ -192,18 +205,6 @@ def _posix_spawn(file: str, argv: list[str], program: Program) -> int:
         (os.POSIX_SPAWN_OPEN, 2, program.err, OUTPUT_FLAGS, 0o644),
     )
     return spawn_in_session(file, argv, program.env, actions, RESET_SIGNALS)
-
-
-def _vfork(file: str, argv: list[str], program: Program) -> int | None:
-    """Like _posix_spawn, but with a cgroup and limits. Returns None if this host does not support it."""
-    from . import vfork
-
-    source = ("/dev/null", os.O_RDONLY) if program.stdin < 0 else program.stdin
-    files = (source, (program.out, OUTPUT_FLAGS), (program.err, OUTPUT_FLAGS))
-    try:
-        return vfork.start(file, argv, program.env, program.cgroup_directory, files, program.limits, RESET_SIGNALS)
-    except vfork.CgroupRefused as error:
-        raise SpawnError("spawn", f"cannot enter the cgroup by {program.cgroup}: {error_text(error)}") from None
 
 
 def _is_for_the_shell(file: str) -> bool:
@@ -326,7 +327,7 @@ def close_descriptors(*kept: int) -> None:
                 os.close(descriptor)
 
 
-def _confinement() -> Callable[[dict[str, Any]], _Redirect]:
+def _confinement() -> Callable[[dict[str, Any], Callable[[], object]], _Redirect]:
     """Import the confinement function lazily, because most launchers never need it."""
     try:
         from ..confinement.entry import enter
@@ -335,7 +336,9 @@ def _confinement() -> Callable[[dict[str, Any]], _Redirect]:
     return enter
 
 
-def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> _Redirect:
+def _confine(
+    fields: dict[str, Any], identity: tuple[int, int, str] | None, when_mounted: Callable[[], object]
+) -> _Redirect:
     """Confine this process. The user changes last, because mounting needs privileges. That user owns the streams."""
     if identity is not None:
         groups = os.getgrouplist(identity[2], identity[1])
@@ -345,13 +348,35 @@ def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> _
         for descriptor in (0, 1, 2):
             if stat.S_ISFIFO(os.fstat(descriptor).st_mode) or descriptor:
                 os.fchown(descriptor, user[0], user[1])
-    return _confinement()(fields)
+    return _confinement()(fields, when_mounted)
 
 
 def enter_cgroup(path: str, pid: int = 0) -> None:
     """Move this process, or `pid`, into the cgroup, before any of the command's code runs. Raises SpawnError."""
     with step(f"enter the cgroup by {path}"):
         write_file(path, b"%d" % pid)
+
+
+def _begin_entering_cgroup(program: Program) -> Callable[[], object]:
+    """Enter the program's cgroup, or return the function that does so after the mounts: locking them takes a second
+    process, which a limit of one would refuse. Helpers that stay must start in the cgroup. Raises SpawnError."""
+    confine = program.confine
+    if not program.cgroup:
+        return bool
+    if "hidden" not in confine or "terminal" in confine or "pid" in confine["namespaces"]:
+        enter_cgroup(program.cgroup)
+        return bool
+
+    what = f"enter the cgroup by {program.cgroup}"
+    with step(what):
+        members = os.open(program.cgroup, os.O_WRONLY)
+
+    def finish() -> None:
+        with step(what):
+            os.write(members, b"0")
+            os.close(members)
+
+    return finish
 
 
 def _limit(program: Program) -> None:
@@ -364,14 +389,22 @@ def _limit(program: Program) -> None:
         raise SpawnError("spawn", f"cannot set the resource limits {raised}: {error_text(error)}") from None
 
 
+def _execute_shortcut(shortcut: Shortcut | None) -> None:
+    """Returns only if the task's own command must run, which meets the same error and reports it."""
+    if shortcut is not None:
+        from .shortcut import prepare
+
+        with contextlib.suppress(OSError, ValueError), prepare(shortcut) as env:
+            os.execve(shortcut.argv[0], shortcut.argv, env)
+
+
 def _become(program: Program, path: str, identity: tuple[int, int, str] | None, writer: int) -> NoReturn:
     """The forked child: everything up to the exec. Never returns."""
     try:
         os.setsid()
         signal.set_wakeup_fd(-1)
         close_descriptors(writer, program.stdin)  # a slow child must not hold the lock, or another task's input
-        if program.cgroup:
-            enter_cgroup(program.cgroup)
+        finish_entering = _begin_entering_cgroup(program)
         for number in RESET_SIGNALS:
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
@@ -394,7 +427,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
         _limit(program)  # after opening the streams (nofile may be low), but while root may still raise limits
         if identity is not None and not program.confine:
             os.setresuid(identity[0], identity[0], identity[0])
-        redirect_stream = _confine(program.confine, identity) if program.confine else os.dup2
+        redirect_stream = _confine(program.confine, identity, finish_entering) if program.confine else os.dup2
         if program.chdir:
             change_directory(program.chdir)
         file = resolve(program.argv[0], path)
@@ -402,6 +435,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
             from .output_files import redirect
 
             redirect(program.output_files, redirect_stream)
+        _execute_shortcut(program.shortcut)
         try:
             execute(file, program.argv, program.env)
         except OSError as error:

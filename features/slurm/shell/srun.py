@@ -10,11 +10,12 @@ import fcntl
 import os
 import time
 
+from ....protocol.environment import HOST_IP
 from ....protocol.errors import InvalidInput
 from ..allocation import REQUEST, Allocation
 from ..options import SRUN, BadOption, Options, parse_time_limit, read_choice
 from ..steps import StepShape, step_shape
-from . import inherited, sandbox
+from . import inherited, sandbox, script
 from . import step as local
 from .step import PLAN, Step
 
@@ -136,7 +137,7 @@ def _step_environment(options: Options, env: dict[str, str]) -> dict[str, str]:
     return step_env
 
 
-def run_step(options: Options, argv: list[str]) -> int:
+def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int:
     """Run a step in the job that this process belongs to, and return its exit status."""
     job = Allocation.of(os.environ)
     env = dict(os.environ)
@@ -148,6 +149,10 @@ def run_step(options: Options, argv: list[str]) -> int:
         if job.node not in shape.candidates:
             raise InvalidInput("--pty works on this node only; use: mesos-actor exec -it TASK -- bash")
         shape = shape._replace(candidates=[job.node])
+
+    # Lightning's tasks connect to the node's name. On several nodes, `node.enter_job` has seen to that.
+    if len(job.nodes) == 1 and sum(shape.tasks) > 1 and not script.resolves(job.nodes[0].name):
+        env.setdefault("MASTER_ADDR", env[HOST_IP])
 
     is_nested = "SLURM_STEP_ID" in env  # then its parent holds the CPUs
     number, nodes = _begin_step(job, shape, overlaps="overlap" in options or is_nested)
@@ -170,7 +175,7 @@ def run_step(options: Options, argv: list[str]) -> int:
         umask=inherited.umask(),
     )
     if step.nodes == [job.node]:
-        return local.run(job, step)
+        return local.run(job, step, is_below_script=is_below_script)
     from .sessions import run_on_nodes
 
     return run_on_nodes(job, step)
@@ -187,7 +192,7 @@ def enter() -> int:
     os.environ.clear()
     os.environ.update(env)
 
-    code = run_step(options, argv)
+    code = run_step(options, argv, is_below_script=False)
     os.write(status, b"%d" % code)
     return code
 
@@ -212,7 +217,7 @@ def main(options: Options, argv: list[str]) -> int:
     if job_id and only_for_jobs:
         raise BadOption(f"--{min(only_for_jobs)} is not supported for a step; give it to sbatch")
     if enclosing_id and job_id == enclosing_id:
-        return run_step(options, argv)
+        return run_step(options, argv, is_below_script=True)
 
     from .sessions import run_from_outside
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from .history.recorder import Recorder
 from .jobs.hosting.dormancy import DormantJobs
+from .jobs.hosting.parents import Parents
 from .jobs.hosting.pools import SchedulerPools
 from .jobs.hosting.requests import Jobs
 from .jobs.hosting.sampling import Sampling
@@ -12,7 +13,7 @@ from .optional import has_feature
 
 
 def _master_extensions() -> tuple[type, ...]:
-    parts: list[type] = [SchedulerPools, Jobs, DormantJobs, Takeovers, Sampling, Recorder]
+    parts: list[type] = [SchedulerPools, Jobs, DormantJobs, Takeovers, Parents, Sampling, Recorder]
     if has_feature("slurm"):
         from .slurm.query import JobQuery
 

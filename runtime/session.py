@@ -27,6 +27,7 @@ from ..protocol import environment
 from ..protocol.errors import ConfigError, InternalError, LocalError, Unavailable
 from ..protocol.ids import Address, ContainerId, ExecutorId, FrameworkId
 from ..protocol.known_masters import KnownMasters
+from ..protocol.messages.jobs import STARTED_BY_LABEL
 from ..protocol.messages.scheduler import Posted
 from ..transport import master_list
 from ..transport.own_host import RoutesToAgent
@@ -333,6 +334,9 @@ def _framework_session(framework: F, cluster: Connection, state_dir: str | Path 
         raise ConfigError(f"framework: {framework.__name__} is a class; give one object of it, {framework.__name__}(…)")
     if framework.run_has_ended:
         raise LocalError(f"this {type(framework).__name__} has run already; make a new one for the next run")
+    if environment.FRAMEWORK_ID in os.environ:
+        framework.labels = {**framework.labels, STARTED_BY_LABEL: os.environ[environment.FRAMEWORK_ID]}
+
     log = log or ProgramLog()
     addresses, keys = credentials(cluster.masters, cluster.key_dir, cluster.insecure, log)
     runtime = _runtime(addresses, keys, state_dir, log)

@@ -74,6 +74,7 @@ class Wanted:
         self._kinds = kinds
         self.demands = [_without_repetition(demand) for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
         self.is_gang = any(demand.gang for demand in self.demands)
+        self.has_workers = self.is_gang and any(demand.for_workers for demand in self.demands)
         self.is_exclusive = bool(self.demands) and all(demand.exclusive for demand in self.demands)
         self.is_packed = all(demand.pack for demand in self.demands)
         self.is_exact = self.is_gang or (self.is_packed and not any(demand.spread for demand in self.demands))

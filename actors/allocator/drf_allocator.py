@@ -17,7 +17,7 @@ from itertools import islice
 from operator import add, sub
 
 from ...protocol.errors import InternalError
-from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.ids import AgentId, FrameworkId, Role, id_number
 from ...protocol.messages.values import Demand
 from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.resources.bundle import total as sum_of
@@ -295,6 +295,7 @@ class DrfAllocator:
             state.roles = frozenset()
             self.state.borrowers.pop(framework, None)
             self.state.preemptible.pop(framework, None)
+            self.state.forget_driver(framework)
             self.state.prioritized.discard(framework)
             self.state.update_clients(state)
             if not state.clients:
@@ -540,6 +541,9 @@ class DrfAllocator:
                 if reason not in _GENERAL and (unmet := suitability.exclusion(client.wanted, pool.agent_id)):
                     reason = "constraint"
                     text = unmet
+                if client.preferences.driver and not client.has_driver:
+                    reason = "gang"
+                    text = f"it starts together with job {id_number(client.preferences.driver)}"
                 if reason == "share" and ranges.is_outranked(client):
                     reason = "priority"
                     text = "it has room; higher priorities in its role go first"

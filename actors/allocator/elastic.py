@@ -85,6 +85,8 @@ def count_elastic_work(state: AllocatorState) -> None:
         minimum = state.hosts.minimum_held(client)
         client.is_elastic = minimum is not None
         client.borrows_guarantees = client.is_elastic and is_lending
+        if client.wanted is not None and client.wanted.has_workers:  # their minimum would not yield
+            client.borrows_guarantees = False
         if minimum is not None and is_lending and client.holds:
             surpluses[client] = tuple(map(sub, client.amounts, state.kinds.vector(minimum)))
 

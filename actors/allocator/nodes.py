@@ -34,6 +34,8 @@ class Preferences(msgspec.Struct, frozen=True):
     is_service: bool = False
     min_tasks: int | None = None
     """If it is preemptible, how many of its tasks never yield."""
+    driver: FrameworkId = FrameworkId("")
+    """The framework whose workers it runs (workers.py)."""
 
 
 class Node:
@@ -136,6 +138,7 @@ class RoleMember(Node):
         "borrows_guarantees",
         "filters",
         "framework_id",
+        "has_driver",
         "has_run",
         "holds",
         "is_elastic",
@@ -173,6 +176,8 @@ class RoleMember(Node):
         """How many offers it has used while it had declared demand."""
         self.has_run = False
         """Whether it has had a task under this leader."""
+        self.has_driver = False
+        """Whether the driver of its preferences runs."""
         self.is_elastic = False
         self.borrows_guarantees = False
         """Whether it is preemptible and has its minimum, and whether it may use idle guarantees now (elastic.py)."""

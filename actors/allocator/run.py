@@ -31,6 +31,7 @@ from .nodes import Group, JobQueue, Node, RoleMember, UserNode
 from .placement import Part, Placer
 from .quota_rules import OwedRoles, counts_towards_guarantee
 from .state import AllocatorState
+from .workers import awaits_workers, divide
 
 WORK_PER_EVENT = 200
 WORK_PER_BATCH = 20_000
@@ -41,6 +42,8 @@ FULL_BUDGETS = 5
 """All users together may examine as much as this many of them."""
 DEEP_RUN_US = 1_000_000
 """A batch run follows this long after a run that has not reached everybody."""
+WORKERS_PATIENCE_US = 60_000_000
+"""How long room is kept for a driver whose workers are not ready for it."""
 PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, clients that can use none of them are removed from the order."""
 LARGE_RUN_AGENTS = 100
@@ -226,12 +229,17 @@ class _Run:
         if turn in state.firm or turn in state.overdue:
             state.end_wait(turn)  # or its owner could send any number of jobs ahead in its name
 
-        for part in parts:
-            if client.borrows_guarantees and client.account is not None:
-                with client.account.counting_as_reclaimable():
-                    self._offer(client, part)
+        shares = [(client, part) for part in parts]
+        if client.wanted is not None and client.wanted.has_workers:
+            shares = [share for part in parts for share in divide(state, client, part)]
+            self._failed.add(state.search_signature(client))  # once a run, even if no part is its own
+
+        for taker, part in shares:
+            if taker.borrows_guarantees and taker.account is not None:
+                with taker.account.counting_as_reclaimable():
+                    self._offer(taker, part)
             else:
-                self._offer(client, part)
+                self._offer(taker, part)
 
     def _offer(self, client: RoleMember, part: Part) -> None:
         self.state.grant(part.pool, client, part.bundle, part.counts)
@@ -257,7 +265,11 @@ class _Run:
     def _search(self, client: RoleMember, wanted: Wanted) -> list[Part]:
         """The offers for declared demand."""
         signature = self.state.search_signature(client)
-        if signature not in self._failed and not self._is_out_of_work(client.user):
+        if awaits_workers(self.state, client):
+            keeps_place = self.state.now_us - client.waits_since_us < WORKERS_PATIENCE_US
+            if keeps_place and client not in self._backfill.blocked:
+                self._backfill.blocked.append(client)
+        elif signature not in self._failed and not self._is_out_of_work(client.user):
             work_before = self._placer.work
             parts = self._placer.place(client, wanted)
             if parts:

@@ -116,6 +116,8 @@ class AllocatorState:
         """The known frameworks with a priority other than 0."""
         self.preemptible: dict[FrameworkId, None] = {}
         """The known frameworks whose tasks may yield for fair share."""
+        self.workers: dict[FrameworkId, dict[FrameworkId, None]] = {}
+        """For each driver, the known frameworks that name it."""
         self.are_roles_teams: Callable[[], bool] = lambda: False
         """Whether only the members of a team can use its role."""
         self.suitability = Suitability(lambda _demand, _agent: None)
@@ -155,6 +157,8 @@ class AllocatorState:
         """Whether `client` is eligible for offers."""
         state = self.frameworks[client.framework_id]
         if client.wanted is None and client.preferences.is_queued:
+            return False
+        if client.preferences.driver and not client.has_driver:
             return False
         if client.preferences.always_declares and not state.has_declared:
             return False
@@ -392,10 +396,21 @@ class AllocatorState:
         if preferences.takes_revocable:
             self.borrowers[framework] = None
 
+        self.forget_driver(framework)
+        if preferences.driver:
+            self.workers.setdefault(preferences.driver, {})[framework] = None
+
         known.preferences = preferences
         for client in known.clients.values():
             self._apply_preferences(client, preferences)
         self.update_clients(known)
+
+    def forget_driver(self, framework: FrameworkId) -> None:
+        driver = self.frameworks[framework].preferences.driver
+        if driver in self.workers:
+            self.workers[driver].pop(framework, None)
+            if not self.workers[driver]:
+                del self.workers[driver]
 
     def _apply_preferences(self, client: RoleMember, preferences: Preferences) -> None:
         if preferences.takes_revocable != client.preferences.takes_revocable:
@@ -584,7 +599,7 @@ class AllocatorState:
             # An ancestor's reservation fills a guarantee, so less must be kept free for it.
             self.all_dirty |= book.is_holding_back and not roles <= {"*", REVOCABLE, client.role}
         if not self.is_allocatable(pool.free_vector):
-            del self.open[pool]
+            self.open.pop(pool, None)
         for plan in self.plans.values():
             if plan.is_outlasted_by(client, self.now_us):
                 plan.deduct(client, pool, vector)

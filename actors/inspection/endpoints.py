@@ -18,7 +18,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from ...protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar, qualified_name
-from ...protocol.messages.jobs import claimed_properties
+from ...protocol.messages.jobs import PARENT_LABEL, claimed_properties
 from ...protocol.resources.entry import MAX_ROLE_CHARS
 from ...protocol.task_state import TaskState
 from ..access.visibility import Viewer
@@ -154,7 +154,17 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
 
 def name_for(job: FrameworkEntry, viewer: Viewer, cluster: ClusterState, service: str) -> str:
     """Return what `service` means in a job's definition: the service of its own role, if that has one. In the shared
-    role `*`, only its owner's services count."""
+    role `*`, only its owner's services count. Before those come its `parent`, and the services of its own job file."""
+    parent_id = job.info.labels.get(PARENT_LABEL, "")
+    if parent_id and service == "parent":
+        return parent_id
+
+    for driver_id in filter(None, (job.framework_id, parent_id)):
+        ids = cluster.framework_index.named(dns_name(f"{service}-{id_number(driver_id)}"))
+        for workers in filter(None, map(cluster.frameworks.get, ids)):
+            if workers.info.labels.get(PARENT_LABEL) == driver_id and workers.info.principal == job.info.principal:
+                return workers.framework_id
+
     qualified = qualified_name(service, job.info.roles)
     for other, _ in _sources(viewer, cluster, qualified):
         if _is_registered(other) and ("*" not in job.info.roles or other.info.principal == job.info.principal):

@@ -15,7 +15,7 @@ from ...protocol.access import DEFAULT_ROLE, names_no_role, own_role
 from ...protocol.ids import Address, FrameworkId, Node, Principal, Role, node_of
 from ...protocol.messages.agents import ShutdownFramework
 from ...protocol.messages.bounds import MAX_OUTCOME_BYTES
-from ...protocol.messages.jobs import KIND_LABEL, is_batch
+from ...protocol.messages.jobs import KIND_LABEL, PARENT_LABEL, is_batch
 from ...protocol.messages.registry import (
     AdmitFramework,
     Committed,
@@ -158,8 +158,15 @@ class Frameworks(TermPart):
         info = replace(info, roles=self.cluster.access.owned_by(owner, info).roles)
         if problem := self.cluster.access.framework_error(owner, info):
             return problem
-        problem = self._size_error(subject, replace(info, principal=owner))
+        problem = self._size_error(subject, replace(info, principal=owner)) or self._parent_error(owner, info)
         return None if problem and self._is_admitted(owner, operation_id) else problem
+
+    def _parent_error(self, owner: Principal, info: FrameworkInfo) -> str | None:
+        parent_id = FrameworkId(info.labels.get(PARENT_LABEL, ""))
+        parent = self.cluster.frameworks.get(parent_id)
+        if parent_id and (parent is None or not self.cluster.access.may_see(owner, parent.info)):
+            return f"parent: {parent_id[:100]!r} has ended, or is no job's id; write what submit prints in a pipe"
+        return None
 
     def _size_error(self, subject: Hashable, info: FrameworkInfo, old: FrameworkEntry | None = None) -> str | None:
         def pending() -> Iterator[FrameworkInfo]:

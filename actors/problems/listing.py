@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict, replace
 
-from ...protocol.ids import TaskId, id_number, node_of
+from ...protocol.ids import FrameworkId, TaskId, id_number, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.containers import ONLY_LOOPBACK
-from ...protocol.messages.jobs import PLAIN_FRAMEWORK, Fault, FaultKind, Progress
+from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.values import Condition
 from ...protocol.task_state import NEVER_RAN, TaskState
@@ -24,6 +24,7 @@ from ..inspection.queries import Candidate, Sources, View, number_place, status_
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.suspects import Suspect
 from .addresses import of_addresses
+from .drivers import of_drivers
 from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
 from .members import of_lost_role, of_root_users
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
@@ -517,6 +518,7 @@ def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
     found += of_root_users(view)
+    found += of_drivers(view)
     live = view.viewer.frameworks()
     found += of_newer_copies(view.cluster, live)
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
@@ -524,11 +526,21 @@ def problems(view: View) -> list[Problem]:
     for framework in _without_repeats(live):
         if framework.framework_id in view.cluster.orphans:
             found.append(of_orphan(framework))
+        elif framework.is_active and _waits_for_driver(view, framework):
+            continue
         elif framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:
             found += of_framework(view, fit, framework, names[framework.info.name] == 1)
         if framework.job is not None and framework.job.properties.has_copies:
             found += _of_loopback(framework)
     return sorted(found, key=lambda problem: problem.severity != "critical")
+
+
+def _waits_for_driver(view: View, framework: FrameworkEntry) -> bool:
+    """Whether these are the workers of a driver that does not run. Any problem is then the driver's."""
+    if WORKERS_LABEL not in framework.info.labels:
+        return False
+    driver = view.cluster.frameworks.get(FrameworkId(framework.info.labels.get(PARENT_LABEL, "")))
+    return driver is None or not driver.tasks
 
 
 def _without_repeats(frameworks: Iterable[FrameworkEntry]) -> Iterator[FrameworkEntry]:

@@ -152,7 +152,7 @@ class ElasticPlanner(VictimPlanner):
             if site.pool in plan.hosts and binds(plan, self._client, self._tasks.now_us):
                 site.free = tuple(max(0, amount) for amount in map(min, site.free, plan.spare[site.pool]))
                 site.reserved = tuple(map(min, site.reserved, site.free))
-                site.holdings = [holding for holding in site.holdings if holding.client.preferences.is_service]
+                site.holdings = [holding for holding in site.holdings if _runs_until_stopped(holding.client)]
 
     def evictable(self, shape: Vector, holders: Iterable[RoleMember]) -> list[RoleMember]:
         self._level = self._guaranteeing(shape)
@@ -260,6 +260,10 @@ class ElasticPlanner(VictimPlanner):
         super()._free(site, holdings, sign)
         for holding in holdings:
             _add_to_owners(self._changes, holding.client, tuple(-sign * amount for amount in holding.usable))
+
+
+def _runs_until_stopped(client: RoleMember) -> bool:
+    return client.preferences.is_service and not client.preferences.driver
 
 
 def _sites_by_holder(sites: Iterable[Site]) -> dict[RoleMember, deque[Site]]:

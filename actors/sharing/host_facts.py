@@ -8,7 +8,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from ...protocol.ids import AgentId, is_sidecar
-from ...protocol.messages.jobs import claimed_properties
+from ...protocol.messages.jobs import claimed_properties, is_batch
 from ...protocol.messages.values import Demand
 from ...protocol.ownership import PREEMPTION
 from ...protocol.priorities import EXCLUSIVE_LABEL
@@ -62,8 +62,10 @@ class MasterFacts(HostFacts):
             kind = claimed_properties(self._cluster.frameworks[task.framework_id].info.labels)
             limit_us = task.summary.max_completion_ms * 1_000
             occupant = Occupant(client, task.resources, running_since_us(task), limit_us, kind.runs_until_stopped)
+            if client.preferences.driver:
+                occupant = self._ending_with_driver(occupant)
             if client.is_elastic and task.killed_by == PREEMPTION:  # plans deduct its claimant's room already
-                occupant = replace(occupant, since_us=self._state.now_us, time_limit_us=1, runs_until_stopped=False)
+                occupant = self._ending_now(occupant)
             served[task.framework_id, task.executor_id or task.task_id] = occupant
             yield occupant
 
@@ -76,6 +78,24 @@ class MasterFacts(HostFacts):
                 idle = Occupant(client, resources, since_us=0, time_limit_us=0, runs_until_stopped=True)
                 newest_task = served.get((framework_id, executor_id), idle)
                 yield replace(newest_task, client=client, resources=resources, time_limit_us=0)
+
+    def _ending_with_driver(self, worker: Occupant) -> Occupant:
+        driver = self._cluster.frameworks.get(worker.client.preferences.driver)
+        client = worker.client
+        if driver is None or not is_batch(driver.job):
+            return worker
+        if driver.info.principal != client.user.principal or client.role not in driver.info.roles:
+            return worker
+
+        task = next((task for task in driver.tasks.values() if task.held), None)
+        if task is None:
+            return self._ending_now(worker)
+
+        limit_us = task.summary.max_completion_ms * 1_000
+        return replace(worker, since_us=running_since_us(task), time_limit_us=limit_us, runs_until_stopped=False)
+
+    def _ending_now(self, occupant: Occupant) -> Occupant:
+        return replace(occupant, since_us=self._state.now_us, time_limit_us=1, runs_until_stopped=False)
 
     def window(self, agent_id: AgentId) -> Window | None:
         agent = self._cluster.vacating.get(agent_id)

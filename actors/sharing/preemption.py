@@ -27,6 +27,7 @@ from ..allocator.nodes import RoleMember, Waiting
 from ..allocator.quota_book import Meter
 from ..allocator.state import AllocatorState
 from ..allocator.vectors import Vector, contains
+from ..allocator.workers import awaits_workers
 from ..composition import timer
 from ..inspection.consumption import in_offers
 from ..master_parts.kills import Kills
@@ -336,7 +337,7 @@ class Preemption(TermPart):
         """The client's tasks that no offer covers: at most `most`, or its whole gang."""
         wanted = client.wanted
         needs = []
-        if wanted is None or (wanted.is_gang and not wanted.is_untouched):
+        if wanted is None or (wanted.is_gang and not wanted.is_untouched) or awaits_workers(self.state, client):
             return []
         self._work -= len(wanted.demands)
         for demand, shape, count in wanted.missing():

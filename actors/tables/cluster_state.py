@@ -29,7 +29,7 @@ from ...protocol.ids import (
 )
 from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import MachineId, Maintenance
-from ...protocol.messages.jobs import PLAIN_FRAMEWORK, claimed_properties, is_batch
+from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, claimed_properties, is_batch
 from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
 from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
@@ -687,6 +687,7 @@ def _preferences_of(framework: FrameworkEntry) -> Preferences:
         always_declares=claimed_properties(info.labels).declares_batch_demand,
         is_service=kind.runs_until_stopped,
         min_tasks=min_tasks_of(info.labels),
+        driver=FrameworkId(info.labels.get(PARENT_LABEL, "") if WORKERS_LABEL in info.labels else ""),
     )
 
 

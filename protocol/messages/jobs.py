@@ -33,6 +33,12 @@ JobKind = Literal["batch", "service", "cron", "actors"]
 Chunk = Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
 KIND_LABEL = "mesos-actor/kind"
 """The label in which a framework names its kind."""
+PARENT_LABEL = "mesos-actor/parent"
+"""The id of the framework that owns this one, which is cancelled when that has ended."""
+WORKERS_LABEL = "mesos-actor/workers"
+"""With a parent: its tasks start with the parent's, and run only as long as those."""
+STARTED_BY_LABEL = "mesos-actor/started-by"
+"""The id of the framework in whose task this one was started. Only `status` reads it."""
 
 
 class KindProperties(Struct, frozen=True, kw_only=True):

@@ -890,3 +890,5 @@ class Demand(Value, frozen=True):
     """With `pack`, an offer has the agent's ports only if this is set."""
     picked_ports: int = 0
     """How many of the agent's ports each task takes."""
+    for_workers: Id[FrameworkId] = FrameworkId("")
+    """In the gang of a batch with services: the service that is offered this part."""

@@ -51,6 +51,8 @@ EXAMPLES = {
     "role": '"ads"',
     "priority": "10",
     "preemptible": "true",
+    "parent": '"3f2a9c1e-0007-5d41402abc"',
+    "service": '[{name = "workers", shell = "./work", instances = 4}]',
     "nice": "100",
     "batch.name": '"count"',
     "task.name": '"map"',

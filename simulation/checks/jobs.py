@@ -587,7 +587,7 @@ class JobsRepeatNothing(ClusterInvariant):
             if twice := keys & self._launched:
                 self.fail_later(f"{host} launched {min(twice)} again")
             self._launched |= keys
-        elif isinstance(message, SubmitJob):
+        elif isinstance(message, SubmitJob) and CRON_LABEL in message.info.labels:
             log = JobLog()
             log.replay(message.chunks)
             run, _ = read_state(log.state)

@@ -9,6 +9,7 @@ from ...actors.allocator.nodes import RoleMember
 from ...actors.allocator.plans import PlannedStart
 from ...actors.allocator.state import AGING_US, AllocatorState, state_of
 from ...actors.allocator.vectors import count_fitting
+from ...actors.allocator.workers import awaits_workers
 from ...actors.master import Master
 from ...actors.sharing.host_facts import running_since_us
 from ...actors.tables.offer_table import Outstanding
@@ -50,7 +51,12 @@ class AJobThatFitsStarts(ClusterInvariant):
                 self.fail(f"{client.framework_id} waits, although there is room for it")
 
     def _fits(self, master: Master, state: AllocatorState, client: RoleMember) -> bool:
-        if client.wanted is None or client.filters or len(client.wanted.missing()) != 1:
+        if (
+            client.wanted is None
+            or client.filters
+            or len(client.wanted.missing()) != 1
+            or awaits_workers(state, client)
+        ):
             return False
         ((demand, shape, count),) = client.wanted.missing()
         needed = count if demand.gang else 1

@@ -15,12 +15,14 @@ from ...actors.inspection.consumption import consumed as in_use
 from ...actors.inspection.consumption import consumption
 from ...actors.master import Master
 from ...actors.sharing.host_facts import running_since_us
+from ...actors.sharing.victims import is_ending
 from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...actors.tables.offer_table import Outstanding
 from ...protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
 from ...protocol.ids import FrameworkId, address, host_of, is_sidecar
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
+from ...protocol.messages.jobs import PARENT_LABEL, WORKERS_LABEL
 from ...protocol.messages.scheduler import AcceptGang
 from ...protocol.ownership import PREEMPTION
 from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of, priority_of
@@ -235,7 +237,7 @@ class GangsAreWhole(OffersInvariant):
             demands = [
                 demand
                 for demand in master.cluster.frameworks[framework_id].demands
-                if demand.gang and demand.role == role
+                if demand.gang and demand.role == role and not demand.for_workers
             ]
             offered = total(
                 outstanding.offer.resources for outstanding in new if outstanding.framework_id == framework_id
@@ -243,6 +245,54 @@ class GangsAreWhole(OffersInvariant):
             for demand in demands if not master.cluster.withheld else ():
                 if any(offered.get(name, 0) < demand.count * size for name, size in demand.shape.scalars().items()):
                     self.fail(f"{framework_id} is offered {offered} for a gang of {demand.count} times {demand.shape}")
+
+
+class WorkersFollowTheirDriver(OffersInvariant):
+    """A driver is offered room only together with the minimum of its workers. No job outlives its parent for long, and
+    no worker its driver's task."""
+
+    name = "workers-follow-their-driver"
+    MAX_LOOKS = 5
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._left_behind: dict[FrameworkEntry, int] = {}
+        self._next_look_s = 0.0
+
+    def look(self, event: Event) -> None:
+        super().look(event)
+        master = self.leader_on(event.host)
+        if master is None or self.sim.now_s < self._next_look_s:
+            return
+
+        self._next_look_s = self.sim.now_s + 1
+        children = (job for job in master.cluster.frameworks.values() if PARENT_LABEL in job.info.labels)
+        self._left_behind = {job: self._left_behind.get(job, 0) + 1 for job in children if self._is_left(master, job)}
+        for job, looks in self._left_behind.items():
+            if looks > self.MAX_LOOKS:
+                self.fail(f"{job.info.name} runs on without its parent")
+
+    def _is_left(self, master: Master, job: FrameworkEntry) -> bool:
+        cluster = master.cluster
+        parent = cluster.frameworks.get(FrameworkId(job.info.labels[PARENT_LABEL]))
+        if parent is None:
+            return master.led.registry.pending.about(("framework", job.framework_id)) is None
+        if WORKERS_LABEL not in job.info.labels or parent.tasks or cluster.not_reregistered:
+            return False
+
+        tasks = (task for task in job.tasks.values() if task.held and not task.summary.sidecar)
+        is_running = any(not is_ending(cluster.agents[task.agent_id], task) for task in tasks)
+        return is_running and not master.offers.count_of(parent.framework_id)
+
+    def judge(self, master: Master, new: list[Outstanding]) -> None:
+        frameworks = master.cluster.frameworks
+        for driver_id in dict.fromkeys(outstanding.framework_id for outstanding in new):
+            for demand in frameworks[driver_id].demands:
+                if demand.for_workers not in frameworks or master.cluster.withheld or master.led.tables.backoff:
+                    continue
+                offered = total(held.offer.resources for held in new if held.framework_id == demand.for_workers)
+                if offered.millicpus() < demand.count * demand.shape.millicpus():
+                    self.fail(f"{driver_id} is offered room, and its {demand.count} workers only {offered}")
 
 
 class GangsPreemptForAll(ClusterInvariant):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -10,9 +11,10 @@ import msgspec
 
 from ....features.jobs.shell import orders
 from ....features.jobs.summary import away_text
+from ....protocol.environment import FRAMEWORK_ID
 from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.ids import FrameworkId, id_number, qualified_name
-from ....protocol.messages.jobs import JobPage, ReadJob, SubmitJob
+from ....protocol.messages.jobs import STARTED_BY_LABEL, JobPage, ReadJob, SubmitJob
 from ....runtime import client
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
@@ -98,6 +100,10 @@ def submit(
         from ....features.jobs.shell.cron_schedule import CronSchedule
 
         scheduler = make_scheduler(CronSchedule, submission)
+    if FRAMEWORK_ID in os.environ:
+        labels = submission.labels | {STARTED_BY_LABEL: os.environ[FRAMEWORK_ID]}
+        submission = msgspec.structs.replace(submission, labels=labels)
+
     message = submission.message(operation_id or client.new_id(), scheduler)
     job, exists = cluster.ask(lambda opened: _submit(opened, message))
     if exists and submission.kind != "batch":

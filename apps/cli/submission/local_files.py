@@ -60,6 +60,10 @@ def checked_batch(data: Any, written: Any, job_file: str = "") -> BatchSpec:
     """Validate a new batch. `written` is what `with_local_files` was given for it. Raises InvalidInput."""
     spec = batch_spec(data)
     spec.check_names()
+    if spec.service:
+        from ....features.jobs.specs.workers import worker_specs
+
+        worker_specs(spec)
     if spec.saves_output:
         from .overwrites import refuse_overwritten_inputs
 

@@ -548,6 +548,11 @@ def run_command(
       mesos-actor run --image nginx --network bridge --ports 1 --publish PORT0:80
     """
     written = given(command or [])
+    if "parent" in written:
+        from ..names import job_id
+
+        written["parent"] = job_id(cluster, written["parent"], exact=True)
+
     is_typed = interactive and given.keywords["terminal"]
     if is_typed:
         (group,) = written["task"]

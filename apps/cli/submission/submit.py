@@ -230,6 +230,15 @@ def _with_id(cluster: Connection, after: str) -> str:
     return f"{job_id(cluster, name, exact=True)}:{condition}"
 
 
+def _with_pinned_workers(cluster: Connection, spec: BatchSpec, data: dict[str, Any]) -> dict[str, Any]:
+    from ....features.jobs.specs.workers import worker_specs
+    from .image_pins import ImagePins
+
+    services = worker_specs(spec)
+    advice.warn(cluster, spec.name, spec.role, services)
+    return data | {"service": list(map(ImagePins(cluster, spec.role).pin, spec.service, services))}
+
+
 def _submit(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
     if not spec.saves_output:
         return jobs.submit(cluster, submission, operation_id, Batch(spec))
@@ -314,6 +323,8 @@ def submit(
         draft = _draft_of_file(cluster, line, given, words[0])
 
     conditions = _start_conditions(cluster, draft, after or [], hold, start_at, nice)
+    if given.keywords["parent"]:
+        conditions["parent"] = job_id(cluster, given.keywords["parent"], exact=True)
     spec = _check_draft(cluster, draft, conditions)
     advice.refuse_slurm_scripts(spec.task)
 
@@ -329,6 +340,9 @@ def submit(
         from .image_pins import ImagePins
 
         data = ImagePins(cluster, spec.role).pin_groups(data, spec.task)
+
+    if spec.service:
+        data = _with_pinned_workers(cluster, spec, data)
 
     data, labels = own_variables.store(cluster, data, passed)
     operation_id = ""

@@ -124,9 +124,9 @@ def with_task_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def refuse_task_options(line: Typed, given: TaskOptions) -> None:
-    """Raise BadParameter if any option of `batch_from_options` was given with a file, except --role."""
+    """Raise BadParameter if any option of `batch_from_options` was given with a file, except --role and --parent."""
     for name in _typed(line, given):
-        if name != "role":
+        if name not in ("role", "parent"):
             raise BadParameter(f"{_option(name)} is for a command after --; a file says it for each of its tasks")
 
 
@@ -251,6 +251,7 @@ def batch_from_options(
     preemptible: Annotated[
         bool, Option("--preemptible", help="Yield to those below their fair share; use idle guarantees.")
     ] = False,
+    parent: Annotated[str, Option(metavar="JOB", help="Cancel it when this other job has ended.")] = "",
     gang: Annotated[bool, Option("--gang", help="Start all instances together, or none.")] = False,
     revocable: Annotated[
         bool, Option("--revocable", help="Run on what other tasks hold but do not use, until they need it.")
@@ -440,7 +441,7 @@ def batch_from_options(
         group["command"] = command
 
     batch: dict[str, Any] = {"name": name or program, "role": role, "task": [group]}
-    return batch | _without_empty({"priority": priority, "preemptible": preemptible})
+    return batch | _without_empty({"priority": priority, "preemptible": preemptible, "parent": parent})
 
 
 def _without_empty(keys: dict[str, Any]) -> dict[str, Any]:

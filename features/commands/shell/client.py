@@ -20,6 +20,7 @@ from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, LocalError
 from ....protocol.ids import FrameworkId, TaskId, plain_name
 from ....protocol.message_sizes import MAX_TASKS_BYTES, encoded, task_bytes
+from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.scheduler import Accept
 from ....protocol.messages.values import Launch, Task
 from ....runtime.connection import Connection
@@ -57,6 +58,7 @@ class Commands:
         role: The role whose share and quota the commands use.
         priority: From -1000 to 1000. Waiting commands preempt the team's tasks of lower priority.
         preemptible: The commands yield to users and roles below their fair share, and may use idle guarantees.
+        parent: The id of a job at whose end this framework is cancelled. A task has its own in MESOS_FRAMEWORK_ID.
         failover_timeout_s: For how many seconds the commands run on if this program dies or is cut off from the
             masters. The cluster then kills them. Here they become LOST, and new ones can be started.
         listening: If the commands make connections of their own, who accepts those: `"program"`, `"jobs"` (the
@@ -79,6 +81,7 @@ class Commands:
         role: str = "*",
         priority: int = 0,
         preemptible: bool = False,
+        parent: str = "",
         failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         listening: nat.Listening | None = None,
         key_dir: str | Path | None = None,
@@ -92,6 +95,8 @@ class Commands:
         scheduler.roles = (role,)
         scheduler.priority = priority
         scheduler.preemptible = preemptible
+        if parent:
+            scheduler.labels = {**scheduler.labels, PARENT_LABEL: parent}
         scheduler.failover_timeout_s = failover_timeout_s
         scheduler.info()  # raises for an invalid attribute
         self._token = random_tokens.token_hex(3)

@@ -21,6 +21,7 @@ from ....actors.framework import DEFAULT_REFUSE_S, Framework
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
+from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Demand, Launch, Offer, Status
 from ....protocol.task_state import Reason, TaskState, must_be_killed
@@ -55,6 +56,8 @@ class Engine(Framework):
         self.preemptible = spec.preemptible
         self.takes_revocable = any(group.revocable for group in spec.task)
         self.labels = {"mesos-actor/kind": "batch"}
+        if spec.parent:
+            self.labels = {**self.labels, PARENT_LABEL: spec.parent}
 
         #: The queues in the last declared demand, and how often instances had joined a queue by then. None: the
         #: demand must be sent, whatever it is.

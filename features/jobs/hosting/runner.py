@@ -15,6 +15,7 @@ from ....protocol.messages.bounds import MAX_FEW
 from ....protocol.messages.http import ActorFailed
 from ....protocol.messages.jobs import AssignJobs, PollJobs, SchedulerEnded, StopScheduler, scheduler_mailbox
 from ....protocol.senders import Sender
+from ..batch.driver import Driver
 from ..batch.scheduler import Batch
 from ..cron import Cron
 from ..service.scheduler import Service
@@ -55,7 +56,7 @@ def _make_batch(data: Any) -> Batch:
     spec = batch_spec(data)
     if spec.saves_output and not spec.output_marker:
         raise InvalidInput("task.stdout, task.stderr: need the directories that `mesos-actor submit` prepares; use it")
-    return Batch(spec)
+    return Driver(spec) if spec.service else Batch(spec)
 
 
 class SchedulerRunner(Actor):

@@ -27,6 +27,7 @@ from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, TaskId, is
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.containers import SampleJob
 from ....protocol.messages.hosts import EVERY_HOST, InverseOffer
+from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status, Task
 from ....protocol.priorities import PREEMPTIBLE_LABEL
@@ -64,7 +65,8 @@ class SpreadWait:
     def max_per_agent(self, state: ServiceState, offers: Sequence[Offer], now_us: int) -> int:
         """Return an agent's even share of the copies during the wait, otherwise 0. Contention starts the wait."""
         contended = max((offer.contended_agents for offer in offers), default=0)
-        if contended and state.spec.placement == SPREAD:
+        # The room that workers get together with their driver is offered only once.
+        if contended and state.spec.placement == SPREAD and not state.spec.parent_id:
             self.until_us = self.until_us or now_us + SPREAD_WAIT_US
             self._agents = max(self._agents, len(offers) + contended)
 
@@ -255,6 +257,8 @@ class Service(Framework):
         self.priority = spec.priority
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "service"}
+        if spec.parent_id:
+            self.labels = {**self.labels, PARENT_LABEL: spec.parent_id}
         self.state = MovableService(spec)
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
@@ -550,6 +554,8 @@ class Service(Framework):
                 "which keeps the volumes, and apply the new one"
             )
 
+        if parsed.parent_id != self.spec.parent_id:
+            raise InvalidInput("parent: a service keeps its own; remove it and apply the new one")
         if parsed.priority != self.priority:
             raise InvalidInput(f"priority: a service keeps its own ({self.priority}); remove it and apply the new one")
         return parsed

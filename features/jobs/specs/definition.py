@@ -8,6 +8,7 @@ import msgspec
 
 from .cron import cron_spec
 from .jobs import batch_spec, service_spec
+from .workers import worker_specs
 
 MAX_ITEMS = 50
 """A longer list is cut."""
@@ -28,7 +29,7 @@ def secrets_of(kind: str, spec: Any) -> set[str]:
         spec = cron_spec(spec).batch({})
 
     batch = batch_spec(spec)
-    return {name for group in batch.task for name in group.secret_names()}
+    return {name for shape in (*batch.task, *worker_specs(batch)) for name in shape.secret_names()}
 
 
 def _written(value: Any) -> Any:

@@ -454,6 +454,10 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """Among your waiting batches of one role and priority, the lower value starts first. It preempts nothing."""
     after: tuple[str, ...] = ()
     """Ids of other batches that must have finished first; `ID:failed` waits for a failure, `ID:ended` for any end."""
+    parent: str = ""
+    """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this one: its end cancels this one."""
+    service: tuple[dict[str, Any], ...] = ()
+    """[Workers](../work/elastic.md#drivers-and-workers) that start and end with its task, each under `[[service]]`."""
     hold: bool = False
     """Start nothing until `mesos-actor release`."""
     start_at: int = 0
@@ -470,6 +474,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         _check_priority(self.priority)
         check_range(self.nice, -MAX_NICE, MAX_NICE, "nice")
         duration_ms(self.failover_timeout, "failover_timeout")
+        check_text(self.parent, "parent")
         self.others()
         check_range(self.start_at, 0, 1 << 33, "start_at")
         problem = self.output_marker and id_error(self.output_marker)
@@ -669,6 +674,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
+    parent: str | msgspec.UnsetType = msgspec.UNSET
+    """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this one: its end cancels this one."""
     backoff: Duration = "1s"
     """The delay before a failed copy is restarted; doubles up to `backoff_max`, and resets after success."""
     backoff_max: Duration = "1m"
@@ -700,6 +707,11 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.scaling is not None:
             instances = self.scaling.bounded(instances)
         return msgspec.structs.replace(self, instances=instances)
+
+    @property
+    def parent_id(self) -> str:
+        """Its `parent`, or empty."""
+        return "" if self.parent is msgspec.UNSET else self.parent
 
     @property
     def volumes(self) -> tuple[VolumeTable, ...]:
@@ -749,6 +761,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         for field in ("backoff", "backoff_max", "failover_timeout"):
             duration_ms(getattr(self, field), f"{where}.{field}")
 
+        check_text(self.parent_id, f"{where}.parent")
         self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
         if any(self.name in shape.restarts_with() for shape in (self, *self.sidecar)):

@@ -206,6 +206,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "orders-are-authorized-and-audited",
         "overfull-volumes-get-no-writer",
         "preemption-is-justified",
+        "workers-follow-their-driver",
         "quarantine-needs-evidence",
         "queued-tasks-take-turns",
         "quotas-hold",

@@ -1,0 +1,113 @@
+"""Finds drivers that hold the room for which their own jobs wait. A driver is a job that has started or owns others."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from itertools import islice
+
+from ...protocol.ids import FrameworkId, id_number
+from ...protocol.messages.jobs import PARENT_LABEL, STARTED_BY_LABEL
+from ...protocol.messages.values import Demand
+from ...protocol.resources.bundle import Resources, total
+from ...protocol.validation.quotas import lineage
+from ..actor import SECOND_US
+from ..allocator.state import AllocatorState, state_of
+from ..allocator.vectors import count_fitting
+from ..inspection.consumption import consumption
+from ..inspection.queries import View
+from ..tables.entries import FrameworkEntry
+from .problem import Problem, command, counted, named
+
+GRACE_US = 20 * SECOND_US
+"""A job may just submit others, and end."""
+MAX_CHECKED = 10
+"""Waiting jobs, and demands of each, that are compared with the hosts."""
+SMALLEST_TASK = Resources.parse("cpus:0.01;mem:32")
+"""Stands for the tasks of a framework that declares no demand."""
+
+
+def of_drivers(view: View) -> Iterator[Problem]:
+    """Yield one problem for the drivers whose jobs would not fit even if all other batches ended."""
+    state = state_of(view.cluster.allocator)
+    blocked = _blocked_drivers(view)
+    if state is None or not blocked:
+        return
+
+    services = {
+        framework_id
+        for framework_id, framework in state.frameworks.items()
+        if framework.preferences.is_service and framework.preferences.min_tasks is None
+    }
+    lasting = services | {driver.framework_id for driver in blocked}
+    stuck = []
+    for driver in islice((driver for driver in blocked if view.viewer.sees(driver.framework_id)), MAX_CHECKED):
+        demands = _demands_of(blocked[driver])
+        if _fits_beside(view, state, demands, services) and not _fits_beside(view, state, demands, lasting):
+            stuck.append(driver)
+    if not stuck:
+        return
+
+    names = named([f"{driver.info.name} ({id_number(driver.framework_id)})" for driver in stuck])
+    tasks = counted(sum(len(driver.tasks) for driver in stuck), "task")
+    yield Problem(
+        kind="drivers-deadlocked",
+        severity="critical",
+        title="Drivers hold the room that their own jobs wait for",
+        text=f"{names}: the jobs of these {tasks} cannot start until a driver ends.",
+        remedy="Cancel one. Then run fewer at once, or give each its workers as a [[service]] of its job file.",
+        command=command("cancel", str(id_number(stuck[-1].framework_id))),
+        since_us=min(blocked[driver].admitted_us for driver in stuck),
+        count=len(stuck),
+        framework_id=stuck[-1].framework_id,
+    )
+
+
+def _blocked_drivers(view: View) -> dict[FrameworkEntry, FrameworkEntry]:
+    """Each running driver of whose jobs none runs, with the oldest that waits."""
+    frameworks = view.cluster.frameworks
+    waiting: dict[FrameworkEntry, FrameworkEntry] = {}
+    served = set()
+    for job in frameworks.values():
+        labels = job.info.labels
+        driver = frameworks.get(FrameworkId(labels.get(PARENT_LABEL) or labels.get(STARTED_BY_LABEL, "")))
+        if driver is None or not driver.tasks or driver.info.principal != job.info.principal:
+            continue
+
+        if job.tasks:
+            served.add(driver)
+        elif job.is_active and not job.suppressed and view.now_us - job.admitted_us >= GRACE_US:
+            waiting.setdefault(driver, job)
+    return {driver: job for driver, job in waiting.items() if driver not in served}
+
+
+def _demands_of(job: FrameworkEntry) -> tuple[Demand, ...]:
+    return job.demands[:MAX_CHECKED] or tuple(Demand(role, SMALLEST_TASK, 1) for role in job.info.roles[:1])
+
+
+def _fits_beside(view: View, state: AllocatorState, demands: Iterable[Demand], lasting: Collection[str]) -> bool:
+    """Whether the hosts and the limits would have room for one of the demands, if only `lasting` jobs ran."""
+    for demand in demands:
+        needed = demand.count if demand.gang else 1
+        shape = state.kinds.vector(demand.shape)
+        room = 0
+        held: list[tuple[str, Resources]] = []
+        for agent in view.cluster.agents.values():
+            own = [(role, used) for (framework_id, role), used in agent.used.items() if framework_id in lasting]
+            held += own
+            if agent.ready and room < needed and not state.suitability.unmet(demand, agent.agent_id):
+                free = agent.total.without(total(used for _, used in own)).for_role(demand.role)
+                room += count_fitting(state.kinds.vector(free), shape, 1 if demand.spread else needed)
+
+        if room >= needed and _is_within_limits(view, demand, needed, held):
+            return True
+    return False
+
+
+def _is_within_limits(view: View, demand: Demand, count: int, held: list[tuple[str, Resources]]) -> bool:
+    quotas = [quota for role, quota in view.cluster.quotas.items() if role in lineage(demand.role)]
+    consumed = consumption([quota.role for quota in quotas], held)
+    return all(
+        consumed[quota.role][name] + count * demand.shape.scalar(name) <= limit
+        for quota in quotas
+        for name, limit in quota.limits.items()
+    )

@@ -1,0 +1,132 @@
+"""The scheduler of a batch with services: submits them, and asks for room for their minimum together with its task.
+
+The master does the rest (hosting/parents.py). An operation id names each service, so none is created twice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from ....actors.constraints import Constraint, is_one_per_agent, with_constraints
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import FrameworkId, Role
+from ....protocol.messages.jobs import WORKERS_LABEL
+from ....protocol.messages.scheduler import OperationResult
+from ....protocol.messages.values import Demand
+from ..hosting.submission import Submission
+from ..service.scheduler import Service
+from ..specs.jobs import BatchSpec, service_spec
+from ..specs.workers import worker_specs, worker_table
+from .pending import PendingQueue
+from .scheduler import Batch
+
+SERVICES = "services"
+"""The timer that repeats a submission, and the key of the ids of the services that exist."""
+SUBMIT_AGAIN_S = 5.0
+
+
+class Driver(Batch):
+    """Raises InvalidInput for an invalid service."""
+
+    def __init__(self, spec: BatchSpec) -> None:
+        super().__init__(spec)
+        self._services = worker_specs(spec)
+        self._service_ids: list[FrameworkId] = []
+        self._is_submitting = False
+        self._refusal = ""
+
+    @property
+    def _has_all_services(self) -> bool:
+        return len(self._service_ids) == len(self._services)
+
+    def on_start(self) -> None:
+        self._service_ids = [FrameworkId(text) for text in self.kept.get(SERVICES, b"").decode().split()]
+        super().on_start()
+
+    def on_registered(self, framework_id: FrameworkId) -> None:
+        super().on_registered(framework_id)
+        self._submit_next()
+
+    def on_timer(self, name: str) -> None:
+        if name == SERVICES:
+            self._submit_next()
+        else:
+            super().on_timer(name)
+
+    def _submit_next(self) -> None:
+        if self._has_all_services or self._is_submitting or self.state.outcome or not self.connected:
+            return
+
+        number = len(self._service_ids)
+        table = worker_table(self.spec.service[number], self.framework_id, self.roles[0], self.priority)
+        submission = Submission("service", table, {WORKERS_LABEL: "true"})
+        try:
+            order = submission.message(f"{SERVICES}-{self.framework_id}-{number}", Service(service_spec(table)))
+        except InvalidInput as error:  # the job's number has made the name too long
+            self.state.abandon(f"failed: {error}")
+            self._proceed()
+            return
+
+        self._is_submitting = True
+        self.send_order(order)
+
+    def on_operation(self, result: OperationResult) -> None:
+        if not result.operation_id.startswith(SERVICES):
+            return
+
+        self._is_submitting = False
+        if result.reason in ("exists", "invalid", "unauthorized"):
+            name = self._services[len(self._service_ids)].name
+            self.state.abandon(f"failed: its service {name} was refused: {result.text or 'the name is in use'}")
+        elif result.ok:
+            self._service_ids.append(FrameworkId(result.data.decode()))
+            self.persist(SERVICES, " ".join(self._service_ids).encode())
+            self._submit_next()
+        else:
+            self._refusal = result.text
+            self.set_timer(SERVICES, SUBMIT_AGAIN_S)
+
+        self._update_pause()
+        self._proceed()
+
+    def _update_pause(self) -> None:
+        super()._update_pause()
+        self.state.is_paused |= not self._has_all_services
+
+    def pause_reason(self) -> str:
+        if self._has_all_services:
+            return super().pause_reason()
+        return self._refusal or "submits its services"
+
+    def idle_demands(self, now_s: float) -> list[Demand] | None:
+        return super().idle_demands(now_s) if self._has_all_services else None
+
+    def _demands_of(self, waiting: Sequence[PendingQueue]) -> list[Demand]:
+        if not waiting:
+            return []
+
+        (queue,) = waiting
+        own = queue.head.demand(Role(self.roles[0]), queue.count)
+        own = replace(own, gang=True, count=queue.count, spare=0)
+        demands = [(own, queue.head.constraints), *self._minimums(own)]
+
+        # A gang is placed first fit, so the parts with the least choice go first.
+        demands.sort(key=lambda pair: (not pair[1], -pair[0].shape.millicpus()))
+        return with_constraints(demands)
+
+    def _minimums(self, own: Demand) -> Iterator[tuple[Demand, tuple[Constraint, ...]]]:
+        for spec, service_id in zip(self._services, self._service_ids, strict=True):
+            constraints = spec.parsed_constraints("service")
+            demand = replace(
+                own,
+                shape=spec.total_resources("service"),
+                count=spec.instances if spec.scaling is None else spec.scaling.min,
+                spread=bool(spec.fixed_ports()) or any(map(is_one_per_agent, constraints)),
+                picked_ports=spec.picked_ports,
+                needs_ports=bool(spec.picked_ports),
+                for_workers=service_id,
+            )
+            if demand.count:
+                yield demand, constraints

@@ -1,0 +1,85 @@
+"""Jobs that other jobs own. All follows from their labels, so a new leader goes on where the last one has stopped.
+
+- A job is cancelled when its parent has ended.
+- A driver's workers get offers only together with the driver (allocator/workers.py), or while it runs. They are killed
+  when it does not, so its next attempt has new ones.
+"""
+
+from __future__ import annotations
+
+from ....actors.actor import Context
+from ....actors.allocator.state import AllocatorState, state_of
+from ....actors.allocator.workers import workers_of
+from ....actors.composition import on_event, timer
+from ....actors.leader_term import LeaderTerm
+from ....actors.sharing.victims import is_ending
+from ....actors.tables.entries import FrameworkEntry
+from ....protocol.ids import FrameworkId, id_number
+from ....protocol.messages.jobs import PARENT_LABEL
+from ....protocol.messages.registry import RemoveFramework
+from ..summary import CANCELLED
+
+CHECK_US = 500_000
+MAX_REMOVALS = 100
+"""Removals that are being written at one time."""
+
+
+class Parents:
+    """Has a timer only while a job has a parent."""
+
+    def __init__(self, term: LeaderTerm) -> None:
+        self._term = term
+        self._cluster = term.cluster
+        self._state = state_of(term.tables.allocator)
+        self._parents: dict[FrameworkEntry, FrameworkId] = {}
+
+    @on_event("framework_loaded")
+    def recover(self, ctx: Context, framework: FrameworkEntry) -> None:
+        self.track(ctx, framework)
+
+    @on_event("framework_changed")
+    def track(self, ctx: Context, framework: FrameworkEntry) -> None:
+        parent_id = framework.info.labels.get(PARENT_LABEL)
+        if parent_id and framework.framework_id in self._cluster.frameworks:
+            self._parents[framework] = FrameworkId(parent_id)
+            self._term.tables.timers.arm(ctx, "parents", CHECK_US)
+        else:
+            self._parents.pop(framework, None)
+
+    @timer("parents")
+    def check_parents(self, ctx: Context, _rest: str) -> None:
+        for child, parent_id in self._parents.items():
+            if parent_id not in self._cluster.frameworks:
+                self._cancel(ctx, child, parent_id)
+
+        if self._state is not None:
+            self._cluster.flush()
+            for driver in filter(None, map(self._cluster.frameworks.get, self._state.workers)):
+                self._follow_driver(ctx, self._state, driver)
+        if self._parents:
+            self._term.tables.timers.arm(ctx, "parents", CHECK_US)
+
+    def _cancel(self, ctx: Context, child: FrameworkEntry, parent_id: FrameworkId) -> None:
+        registry = self._term.registry
+        subject = ("framework", child.framework_id)
+        if registry.pending.about(subject) is None and registry.pending.count(RemoveFramework) < MAX_REMOVALS:
+            outcome = f"{CANCELLED}: job {id_number(parent_id)} has ended"
+            registry.propose(ctx, subject, RemoveFramework(child.framework_id, ctx.now_us, outcome))
+
+    def _follow_driver(self, ctx: Context, state: AllocatorState, driver: FrameworkEntry) -> None:
+        is_running = any(task.held for task in driver.tasks.values())
+        for client in state.frameworks[driver.framework_id].clients.values():
+            # Its task may be on an agent that has not reported to this leader, unless it asks for room again.
+            has_ended = not client.holds and (client in state.waiting or not self._cluster.not_reregistered)
+            for workers in workers_of(state, client):
+                if workers.has_driver != is_running:
+                    workers.has_driver = is_running
+                    state.update_client(workers)
+                    self._term.offers.schedule_allocation(ctx)
+                if has_ended:
+                    self._kill_tasks(ctx, self._cluster.frameworks[workers.framework_id])
+
+    def _kill_tasks(self, ctx: Context, workers: FrameworkEntry) -> None:
+        for task in workers.tasks.values():
+            if task.is_live and not task.summary.sidecar and not is_ending(self._cluster.agents[task.agent_id], task):
+                self._term.kills.kill(ctx, task, -1)

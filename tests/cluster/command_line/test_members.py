@@ -80,3 +80,34 @@ def test_a_team_from_its_invitations_until_a_member_leaves(cluster: Cluster) -> 
     jobs = [job for job in cluster.rows("frameworks") if "job" in job]
     assert [(job["principal"], *job["roles"]) for job in jobs] == [("bob", "ads"), ("bob", "lab")] * 2
     until(lambda: not problem_kinds(cluster), "nothing is wrong")
+
+
+DRIVER = """name = "crawl"
+[[task]]
+name = "driver"
+shell = "echo workers at {{ service.workers.host }}; sleep 600"
+cpus = 0.1
+[[service]]
+name = "workers"
+shell = "sleep 600"
+cpus = 0.1
+ports = 1
+"""
+SAVING = "trap 'echo saved; exit' USR1; echo began; while :; do sleep 0.1; done"
+
+
+def test_what_a_driver_owns_ends_with_it(cluster: Cluster) -> None:
+    become_member(cluster)
+    path = cluster.directory / "crawl.toml"
+    path.write_text(DRIVER)
+    cluster.ok("submit", str(path))
+    options = ("--name", "side", "--parent", "crawl", "--preemptible", "--stop-signal", "USR1", "--cpus", "0.1")
+    cluster.ok("submit", *options, "--shell", "--", SAVING)
+    until(lambda: "workers at 127." in cluster.cli("logs", "crawl").out, "the driver finds its workers")
+    until(lambda: "began" in cluster.cli("logs", "side").out, "the start")
+    assert [job["name"] for job in cluster.rows("frameworks") if "mesos-actor/preemptible" in job["labels"]] == ["side"]
+
+    cluster.ok("cancel", "crawl")
+
+    until(lambda: "saved" in cluster.cli("logs", "side").out, "the stop signal")
+    until(lambda: all(job["state"] == "removed" for job in cluster.rows("frameworks")), "the end of all")

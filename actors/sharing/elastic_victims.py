@@ -95,6 +95,7 @@ class ElasticPlanner(VictimPlanner):
     ) -> None:
         super().__init__(state, client, offered)
         self._tasks = tasks
+        self.has_spared_young_tasks = False
         self._owners = owners_of(client)
         self._changes: dict[Group, Vector] = {}
         """What the victims, and the claims of other plans, will change in the holdings of roles and users."""
@@ -212,9 +213,13 @@ class ElasticPlanner(VictimPlanner):
     def _must_yield(self, holding: Holding) -> bool:
         if self._is_victim(holding.client, by_use=True):
             return True
-        if not (holding.is_ending or self._tasks.has_min_age(holding)):
+        if not self._is_richer(holding.client) or self._is_within_guarantee(holding):
             return False
-        return self._is_richer(holding.client) and not self._is_within_guarantee(holding)
+        if holding.is_ending or self._tasks.has_min_age(holding):
+            return True
+
+        self.has_spared_young_tasks = True
+        return False
 
     def _is_richer(self, holder: RoleMember) -> bool:
         client = self._client

@@ -64,6 +64,8 @@ class Effort(msgspec.Struct, eq=False):
     is_for_fair_share: bool = False
     #: whether it only frees lent guarantees, and claims nothing
     is_recall: bool = False
+    #: whether tasks were spared only for their age, so that a later plan may find more
+    is_partial: bool = False
 
     @classmethod
     def begin(cls, client: RoleMember, owner: Owner, now_us: int, timeout_us: int) -> Effort:
@@ -205,6 +207,9 @@ class Preemption(TermPart):
             self._evictions.follow(ctx, effort)
             if self._is_over(ctx, effort):
                 self._end(ctx, effort)
+                self._pause_if_useless(ctx, effort)
+            elif self._may_grow(ctx, effort):
+                self._end(ctx, effort)  # this pass plans again, and counts its victims first
             else:
                 self._evictions.ask(ctx, effort)
         self._in_offers = None
@@ -263,6 +268,7 @@ class Preemption(TermPart):
         sites = self._plan(ctx, client, planner, needs)
         if sites:
             self._begin(ctx, client, owner, sites, is_for_fair_share=not is_guaranteed)
+            self.efforts[client].is_partial = planner.has_spared_young_tasks
         return bool(sites)
 
     def _has_effort_for_queue(self, client: RoleMember) -> bool:
@@ -433,8 +439,15 @@ class Preemption(TermPart):
             return True
         return client not in self.state.waiting and not self.outstanding.count_of(client.framework_id)
 
+    def _may_grow(self, ctx: Context, effort: Effort) -> bool:
+        """Tasks that reach their minimum age must not wait for the grace period of the earlier victims."""
+        if not (effort.is_partial and effort.victims) or ctx.now_us < effort.began_us + RETRY_US:
+            return False
+        is_room_kept = any(other is not effort.client and not other.is_elastic for other in self.state.firm)
+        return effort.client in self.state.waiting and not is_room_kept
+
     def _end(self, ctx: Context, effort: Effort) -> None:
-        """Release the claims. The owner must pause if the client has launched nothing."""
+        """Release the claims."""
         spared = {subject for _, victim in effort.unasked for subject in (victim.subject, *victim.sidecars)}
         effort.victims = [(agent_id, victim) for agent_id, victim in effort.victims if victim.subject not in spared]
         effort.unasked.clear()
@@ -446,6 +459,9 @@ class Preemption(TermPart):
                 del self.state.claims[pool]
                 self.state.mark_changed(pool)
         self.offers.schedule_allocation(ctx)
+
+    def _pause_if_useless(self, ctx: Context, effort: Effort) -> None:
+        """The owner must pause if the client has launched nothing."""
         failures = self.pauses.pop(effort.owner, (0, 0))[0]
         if effort.client.accepts == effort.accepts:
             pause_us = min(MAX_PAUSE_US, SECOND_US << min(failures, 20))

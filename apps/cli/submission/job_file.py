@@ -66,7 +66,7 @@ class JobFile:
         try:
             yield
         except InvalidInput as error:
-            text = re.sub(r"^(batch|service|cron)(\.|: (?!unknown key))", "", str(error))
+            text = re.sub(r"^(batch|service|cron)(\.|: (?!unknown key|needs a list of tables))", "", str(error))
             path = _path_in(self.written, text)
             with suppress(LookupError, TypeError):  # not in a table, or in one without a name
                 kind = path[0]

@@ -45,6 +45,8 @@ def _a_wrong_gang_queues_nothing() -> None:
         (["true"], {"retries": 1}, "not retried"),
         (["true"], {"constraints": ["rack:UNIQUE"]}, "only relation"),
         (["true"] * 9, {"files": large}, "exceed"),
+        (["true"], {"stop_signal": "NONE"}, "stop_signal: 'NONE' is not one of"),
+        (["true"], {"packages": ["six"], "image": "python"}, "cannot be added to an image"),
     ]
     with Commands() as commands:
         for gang, options, text in wrong:

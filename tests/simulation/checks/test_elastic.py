@@ -91,6 +91,16 @@ def test_past_use_does_not_hand_the_room_back(cpus: int) -> None:
     assert scene.launches["bob"] > 24
 
 
+def test_tasks_of_different_ages_do_not_wait_for_each_others_grace() -> None:
+    scene = Scene(3, 3)
+    scene.job("ann", 1, preemptible=True, kill_grace=20)
+    scene.sim.run(MIN_AGE_S)
+    scene.job("ann", 5, preemptible=True, kill_grace=20)
+    scene.job("bob", 9)
+    assert scene.running(MIN_AGE_S + 20 + 2) == {"ann": 3, "bob": 3}
+    assert scene.launches["ann"] == 6
+
+
 def test_separate_jobs_share_one_grace_period() -> None:
     scene = Scene(8)
     scene.job("ann", 20, preemptible=True)

@@ -813,6 +813,10 @@ class AgentInfo(Value, frozen=True):
     """The HTTP port on the host of `address`; 0: none."""
     unenforced: Few[Id[str]] = ()
     """What keeps it from separating teams, such as `cgroups` or `project-quotas`: see isolation/selection.py."""
+    ephemeral: bool = False
+    """Whether the host will go away, and so must keep nothing."""
+    ends_us: int = 0
+    """When an ephemeral host ends, by its own clock; 0: not known."""
 
 
 class EndCause(Value, frozen=True):
@@ -892,3 +896,5 @@ class Demand(Value, frozen=True):
     """How many of the agent's ports each task takes."""
     for_workers: Id[FrameworkId] = FrameworkId("")
     """In the gang of a batch with services: the service that is offered this part."""
+    needs_lasting_host: bool = False
+    """True: no ephemeral host will do, as for a task with a volume."""

@@ -28,7 +28,19 @@ MAY_IMPORT = {
 }
 """The source folders, lowest first, each with those that it may import. The kernel is all before `features`."""
 
-FEATURES = ("gateway", "jobs", "history", "page", "mesos_api", "calls", "user_actors", "commands", "dns", "slurm")
+FEATURES = (
+    "gateway",
+    "jobs",
+    "history",
+    "pools",
+    "page",
+    "mesos_api",
+    "calls",
+    "user_actors",
+    "commands",
+    "dns",
+    "slurm",
+)
 """The features, lowest first. Each may import those before it."""
 
 PURE_STANDARD_LIBRARY = {

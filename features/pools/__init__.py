@@ -1,0 +1,10 @@
+"""Pools: hosts that a provider starts when work waits, and ends when they are idle. See docs/operate/pools.md.
+
+spec.py        a pool's file
+names.py       names of hosts, by which a cluster knows its own
+planning.py    which hosts the waiting work needs
+lifecycle.py   the life of one pool's hosts, and the rules that keep money safe
+autoscaler.py  the leader's part, which joins these
+reports.py     the query, the problems and the metrics
+shell/         the port that calls providers, and the providers
+"""

@@ -1,0 +1,1 @@
+"""The port that calls providers, and one module for each provider."""

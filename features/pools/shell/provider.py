@@ -1,0 +1,96 @@
+"""What a provider of hosts must do, and how one runs a program.
+
+The port makes a provider for each call, in a thread of its own. So a method may block, and keeps no state.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import tempfile
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from ....protocol.resources.bundle import Resources
+
+MAX_OUTPUT_BYTES = 4 << 20
+MAX_ERROR_BYTES = 4 << 10
+
+
+class ProviderError(Exception):
+    """A call has failed. The text has the provider's own words, and `status` shows it."""
+
+
+class PoolFacts(NamedTuple):
+    """What a provider knows besides its own table of the pool's file."""
+
+    cluster_id: str
+    pool: str
+    resources: Resources
+    """Of each host."""
+    lifetime_s: int
+    """How long a host lasts; 0: until it is terminated."""
+    timeout_s: float
+    """The call must be over by then."""
+
+
+class Provider(Protocol):
+    """Knows instances by the names of their hosts, which are never used twice. Each method raises ProviderError."""
+
+    def launch(self, host: str, script: str) -> None:
+        """Ask for one instance that runs the shell script, and mark it with the cluster, the pool and `host`."""
+
+    def list_hosts(self) -> Collection[str] | None:
+        """Return the hosts of this cluster and pool whose instances wait, run or could run again. None: this provider
+        cannot tell."""
+
+    def terminate(self, host: str) -> None:
+        """End every instance that has the three marks. It is no error if there is none."""
+
+
+def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, str] = {}, stdin: str = "") -> str:
+    """Run a program, and return its output. Raises ProviderError, with the end of what it has printed."""
+    # An agent that inherited the master's settings would use its keys, port and directory.
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("MESOS_ACTOR_")}
+
+    # What the program leaves in the background would keep a pipe open.
+    with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
+        try:
+            process = subprocess.Popen(
+                argv,
+                stdin=subprocess.PIPE,
+                stdout=output,
+                stderr=errors,
+                env={**inherited, **variables},
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise ProviderError(f"{argv[0]}: {error.strerror}") from None
+
+        failure = _wait_for(process, stdin, timeout_s)
+        if failure:
+            words = _read_end(errors.fileno()) or _read_end(output.fileno())
+            raise ProviderError(f"{words} ({failure})" if words else failure)
+
+        printed = os.pread(output.fileno(), MAX_OUTPUT_BYTES + 1, 0)
+
+    if len(printed) > MAX_OUTPUT_BYTES:
+        raise ProviderError(f"it printed more than {MAX_OUTPUT_BYTES >> 20} MiB")
+    return printed.decode(errors="replace")
+
+
+def _wait_for(process: subprocess.Popen[bytes], stdin: str, timeout_s: float) -> str:
+    """Return how the process has failed; empty if it has not."""
+    with process:
+        try:
+            process.communicate(stdin.encode(), timeout_s)
+        except subprocess.TimeoutExpired:
+            os.killpg(process.pid, signal.SIGKILL)
+            return f"killed after {timeout_s:.0f} s"
+    return f"exit status {process.returncode}" if process.returncode else ""
+
+
+def _read_end(descriptor: int) -> str:
+    start = max(0, os.fstat(descriptor).st_size - MAX_ERROR_BYTES)
+    return os.pread(descriptor, MAX_ERROR_BYTES, start).decode(errors="replace").strip()

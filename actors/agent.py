@@ -259,6 +259,8 @@ class Agent(Actor):
                 settings.isolation_warning,
                 settings.http_port,
                 unenforced=settings.unenforced,
+                ephemeral=settings.ephemeral,
+                ends_us=settings.ends_us,
             ),
             identity.registration,
             identity.agent_id,

@@ -142,7 +142,7 @@ class LeaderTerm:
         self.gang_launches = GangLaunches(tables, self.launches)
         self.past_use = PastUseWriter(tables, self.registry)
         self.launches.on_tasks = self.agents.on_tasks = self.past_use.note_tasks
-        self.offers.on_allocation = self.past_use.note_allocation
+        self.offers.allocation_listeners.append(self.past_use.note_allocation)
 
         self.extensions = Extensions()
         for create in extensions:

@@ -122,6 +122,9 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     isolation: str = ""
     """How its tasks are isolated (AgentInfo.isolation)."""
     isolation_warning: str = ""
+    ephemeral: bool = False
+    ends_us: int = 0
+    """Both as in AgentInfo."""
     has_keys: bool = False
     """Whether its process has the port `keys`, which admits users."""
     unenforced: tuple[str, ...] = ()

@@ -10,10 +10,11 @@ from .jobs.hosting.requests import Jobs
 from .jobs.hosting.sampling import Sampling
 from .jobs.hosting.takeover import Takeovers
 from .optional import has_feature
+from .pools.autoscaler import Autoscaler
 
 
 def _master_extensions() -> tuple[type, ...]:
-    parts: list[type] = [SchedulerPools, Jobs, DormantJobs, Takeovers, Parents, Sampling, Recorder]
+    parts: list[type] = [SchedulerPools, Jobs, DormantJobs, Takeovers, Parents, Sampling, Autoscaler, Recorder]
     if has_feature("slurm"):
         from .slurm.query import JobQuery
 

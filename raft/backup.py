@@ -36,13 +36,14 @@ from ..protocol.messages.registry import (
     FrameworkRecord,
     MaintenanceRecord,
     MemberRecord,
+    PoolRecord,
     QuotaRecord,
     TimeLimitsRecord,
     WeightRecord,
     key_of,
 )
 from ..protocol.validation.access import changed_table
-from ..protocol.validation.hosts import check_maintenance
+from ..protocol.validation.hosts import check_maintenance, pool_error
 from ..protocol.validation.quotas import update_error
 from ..protocol.validation.time_limits import time_limits_error
 from .registry_state import MAX_WEIGHT_MILLI
@@ -192,7 +193,9 @@ def check(backup: Backup) -> None:
     if problem := update_error({}, [record.quota for record in backup.records if isinstance(record, QuotaRecord)]):
         _refuse("records", "QuotaRecord", f"is invalid: {problem}", _DAMAGED)
     for record in backup.records:
-        if isinstance(record, WeightRecord):
+        if isinstance(record, PoolRecord) and (problem := pool_error(record.pool)):
+            _refuse("records", "PoolRecord", f"is invalid: {problem}", _DAMAGED)
+        elif isinstance(record, WeightRecord):
             _check_weight(record)
         elif isinstance(record, MaintenanceRecord):
             check_maintenance(record.maintenance)

@@ -15,12 +15,15 @@ from ..protocol.messages.registry import (
     AppendToJob,
     Command,
     CreateJob,
+    DropPool,
     FrameworkRecord,
     MarkUnreachable,
+    PutPool,
     RedeemInvitation,
     RemoveFramework,
     RemoveKeys,
     SetAccess,
+    SetPoolState,
     SetSecret,
     TransferJob,
     UpdateFramework,
@@ -111,7 +114,9 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
             text = "This is another's invitation"
         case _:
             # The leader has checked the order's own right, but perhaps before a change of the table was committed.
-            needs_all = isinstance(command, SetAccess | AddInvitation | AddJobKey | RemoveKeys)
+            needs_all = isinstance(
+                command, SetAccess | AddInvitation | AddJobKey | RemoveKeys | PutPool | DropPool | SetPoolState
+            )
             rights = ("all",) if needs_all else ("all", *ORDER_RIGHTS.values())
             allowed = any(state.access.has(principal, right) for right in rights)
             text = f"{type(command).__name__} needs the cluster's key; '{principal}' holds another"

@@ -39,6 +39,7 @@ from ..protocol.messages.registry import (
     CollectRecords,
     Command,
     CreateJob,
+    DropPool,
     EventsRecord,
     FoundCluster,
     FrameworkRecord,
@@ -49,6 +50,8 @@ from ..protocol.messages.registry import (
     MarkUnreachable,
     MemberRecord,
     PastUseRecord,
+    PoolRecord,
+    PutPool,
     PutTimeLimit,
     QuotaRecord,
     RedeemInvitation,
@@ -61,6 +64,7 @@ from ..protocol.messages.registry import (
     SetJobWait,
     SetMaintenance,
     SetPastUse,
+    SetPoolState,
     SetQuotas,
     SetSecret,
     SetWeight,
@@ -74,7 +78,7 @@ from ..protocol.messages.registry import (
 from ..protocol.ownership import JOB_PRINCIPAL, LOCAL, TRUSTED
 from ..protocol.resources.bundle import shared
 from ..protocol.validation.access import changed_table
-from ..protocol.validation.hosts import NOT_CORDONED, changed_maintenance, cordon_error
+from ..protocol.validation.hosts import MAX_POOLS, NOT_CORDONED, changed_maintenance, cordon_error, pool_error
 from ..protocol.validation.quotas import update_error
 from ..protocol.validation.time_limits import time_limits_error
 from .command_rules import (
@@ -555,6 +559,66 @@ def _remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveK
     return Applied((), tuple(sorted(map(state.drop, found))))
 
 
+# -- pools ----------------------------------------------------------------------------------------------------------
+
+
+def _put_pool(state: RegistryState, _cluster: ClusterRecord, command: PutPool) -> Applied | NotApplied:
+    pool = command.pool
+    records: dict[str, PoolRecord] = state.tables[PoolRecord]
+    before = records.get(pool.name, PoolRecord(pool.name, pool))
+    if problem := pool_error(pool):
+        return NotApplied("invalid", problem)
+    if pool.name not in records and len(records) >= MAX_POOLS:
+        return NotApplied("invalid", f"There are {MAX_POOLS} pools, the most there may be; remove one")
+    if before.state.hosts and before.pool.provider != pool.provider:
+        text = f"The pool has hosts at {before.pool.provider}, which it could not end any more"
+        return NotApplied("invalid", f"{text}; give the new pool another name, or remove this one first")
+
+    record = PoolRecord(pool.name, pool, replace(before.state, failures=0, error="", retry_us=0), before.revision + 1)
+    if problem := state.room_error(record):
+        return NotApplied("full", problem)
+    return _store_pool(state, record)
+
+
+def _drop_pool(state: RegistryState, _cluster: ClusterRecord, command: DropPool) -> Applied | NotApplied:
+    record: PoolRecord | None = state.tables[PoolRecord].get(command.name)
+    if record is None:
+        return NotApplied("invalid", f"There is no pool {command.name!r}; see: mesos-actor pool list")
+    if command.forget:
+        return Applied((), (state.drop(record),))
+    return _store_pool(state, replace(record, is_removed=True, revision=record.revision + 1))
+
+
+def _store_pool(state: RegistryState, record: PoolRecord) -> Applied:
+    state.put(record)
+    if record.is_removed and not record.state.hosts:
+        return Applied((), (state.drop(record),))
+    return Applied((record,))
+
+
+def _set_pool_state(state: RegistryState, _cluster: ClusterRecord, command: SetPoolState) -> Applied | NotApplied:
+    record: PoolRecord | None = state.tables[PoolRecord].get(command.name)
+    if record is None or record.revision != command.revision:
+        return NotApplied("invalid", f"The pool {command.name} has been changed meanwhile")
+
+    # `max` bounds these invitations, so MAX_INVITATIONS need not.
+    expires_us = command.now_us + record.pool.boot_timeout_ms * 1_000
+    inviter = f"pool:{command.name}"
+    invitations = [InvitationRecord(key_id(key), key, "", 1, expires_us, inviter) for key in command.invitations]
+    for invitation in invitations:
+        if invitation.key_id not in state.invitations:
+            state.put(invitation)
+
+    hosts = [host for host in command.state.hosts if host.invitation_id]
+    spent = [state.invitations.get(host.invitation_id) for host in hosts if host.phase != "starting"]
+    stopped = {host.invitation_id for host in hosts if host.phase == "stopping"}
+    keys = [key for key in state.keys.values() if key.invitation_id in stopped]
+    revoked = sorted([*map(state.drop, filter(None, spent)), *map(state.drop, keys)])
+
+    stored = _store_pool(state, replace(record, state=command.state))
+    return Applied((*stored.records, *invitations), (*stored.removed, *revoked))
+
+
 # -- policy and garbage collection ----------------------------------------------------------------------------------
 
 
@@ -700,6 +764,9 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     SetPastUse: _set_past_use,
     SetQuotas: _set_quotas,
     PutTimeLimit: _put_time_limit,
+    PutPool: _put_pool,
+    DropPool: _drop_pool,
+    SetPoolState: _set_pool_state,
     CollectRecords: _collect,
     SetCordon: _set_cordon,
     SetMaintenance: _set_maintenance,

@@ -15,7 +15,21 @@ from ..protocol.errors import ConfigError
 from ..protocol.resources.bundle import Resources
 from ..raft.node_settings import NodeSettings
 from . import recording
-from .checks import access, agent_api, base, history, hosts, jobs, orders, queue, sharing, tasks, updates, volumes
+from .checks import (
+    access,
+    agent_api,
+    base,
+    history,
+    hosts,
+    jobs,
+    orders,
+    pools,
+    queue,
+    sharing,
+    tasks,
+    updates,
+    volumes,
+)
 from .checks import registry as replicas
 from .checks.base import ClusterInvariant, Watch
 from .cluster.agents import Runs
@@ -46,6 +60,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = tuple(
         sharing,
         queue,
         volumes,
+        pools,
     )
     for kind in vars(module).values()
     if isinstance(kind, type) and issubclass(kind, ClusterInvariant) and kind.name

@@ -39,8 +39,6 @@ class JobKeys(TermPart):
     def issue(self, ctx: Context, framework: FrameworkEntry) -> tuple[SecretValue, ...]:
         """Return the files of the framework's key directory, and have its key admitted. A cluster without keys needs
         none."""
-        from nacl.public import PrivateKey
-
         if not (keys := self.cluster.secrets.keys()):
             return ()
 
@@ -48,7 +46,7 @@ class JobKeys(TermPart):
         if framework.job is not None and not framework.operation_id:  # taken over: a former owner knows the old key
             subject += f" {framework.info.principal}"
         seed = hashlib.blake2b(subject.encode(), digest_size=32, key=keys[0], person=b"job key").digest()
-        public = _z85(bytes(PrivateKey(seed).public_key))
+        public = public_key_of(seed)
         if (name := key_id(public)) not in self.table.keys and name not in self._wanted:
             self._wanted[name] = AddJobKey(framework.framework_id, public, ctx.now_us)
             self.timers.reset(ctx, "job-keys", 0)
@@ -87,6 +85,13 @@ class JobKeys(TermPart):
 
     def _is_of_former_owner(self, key: KeyRecord) -> bool:
         return key.invited_by != self.cluster.frameworks[FrameworkId(key.framework_id)].info.principal
+
+
+def public_key_of(secret: bytes) -> str:
+    """Return the public half of a key of 32 bytes, as the registry holds it."""
+    from nacl.public import PrivateKey
+
+    return _z85(bytes(PrivateKey(secret).public_key))
 
 
 def _z85(data: bytes) -> str:

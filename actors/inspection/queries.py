@@ -39,6 +39,7 @@ from ..tables.event_journal import EventJournal
 from ..tables.offer_table import OfferTable
 from ..task_summary import TaskSummary
 from . import endpoints
+from .supply import HostSupply, HostWait, PossibleHosts
 
 if TYPE_CHECKING:
     from ...protocol.rows import Amounts, JsonObject
@@ -86,6 +87,18 @@ class View(msgspec.Struct, frozen=True):
     conditions: tuple[Condition, ...] = ()
     """The masters' conditions."""
     elected_us: int = 0
+    supply: HostSupply | None = None
+
+    def possible_hosts(self) -> list[PossibleHosts]:
+        return [] if self.supply is None else self.supply.possible_hosts()
+
+    def host_wait_of(self, framework_id: FrameworkId) -> HostWait | None:
+        return None if self.supply is None else self.supply.wait_of(framework_id)
+
+    @property
+    def lacks_hosts(self) -> bool:
+        """Whether there is no host, and none would be started."""
+        return not self.cluster.agents and not self.possible_hosts()
 
 
 Sources = dict[str, tuple[Callable[[View, Mapping[str, str], Any], Iterable[Candidate]], Callable[[str], Any]]]

@@ -24,7 +24,8 @@ from ..allocator.state import AllocatorState, state_of
 from ..allocator.usage import UsageKey
 from ..allocator.vectors import Vector
 from ..forecast.availability import Booking, end_of
-from ..forecast.forecast import Standing
+from ..forecast.forecast import HOPELESS, Standing
+from .demand import demand_rows
 from .queries import Candidate, Sources, View, number_place
 
 if TYPE_CHECKING:
@@ -77,6 +78,14 @@ def _queue_row(view: View, standing: Standing) -> QueueRow:
         "hosts": [],
         "backfill_limit_ms": standing.backfill_limit_us // 1_000 or None,
     }
+    wait = view.host_wait_of(client.framework_id)
+    if wait is not None and (wait.is_starting or standing.reason in HOPELESS):
+        row["reason"] = "starting" if wait.is_starting else "unavailable"
+        row["text"] = wait.text
+        return row
+
+    if wait is not None:
+        row["text"] += f"; {wait.text}"
     if standing.awaits_unlimited:
         row["text"] += "; its start depends on a task without a time limit"
     if standing.start is not None:
@@ -267,4 +276,5 @@ SOURCES: Sources = {
     "queue": (_queue, number_place),
     "timeline": (_timeline, number_place),
     "shares": (_shares, number_place),
+    "demand": (demand_rows, number_place),
 }

@@ -555,6 +555,8 @@ class Launches(TermPart):
             grant.queued_indexes = self._queue_array(framework, grant, grant.array)
 
         self.on_tasks(ctx)
+        if not framework.is_on_every_host:
+            agent.launched_us = ctx.now_us
         order = RunTasks(
             term,
             framework.framework_id,

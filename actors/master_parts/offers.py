@@ -80,7 +80,7 @@ class Offers(TermPart):
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
         self.allocator_state = state_of(tables.allocator)
         self.before_allocation: Callable[[Context], None] = lambda _ctx: None
-        self.on_allocation: Callable[[Context], None] = lambda _ctx: None
+        self.allocation_listeners: list[Callable[[Context], None]] = []
         #: offers to frameworks that had not answered any offer, in the order in which they are checked
         self._first_offers: deque[OfferId] = deque(maxlen=MAX_FIRST_OFFERS)
         #: the unanswered offers that this round of checks has not reached, and the frameworks checked in this batch
@@ -272,7 +272,8 @@ class Offers(TermPart):
                 self.rescind(ctx, [offer.offer_id for offers in by_framework.values() for offer in offers], "timed-out")
                 self.schedule_allocation(ctx)
 
-        self.on_allocation(ctx)
+        for listener in self.allocation_listeners:
+            listener(ctx)
 
         # No message announces the end of a filter.
         expiry_us = self.allocator.next_expiry_us()

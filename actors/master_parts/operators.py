@@ -22,6 +22,7 @@ from ..conditions import Conditions
 from ..forecast.forecast import ForecastCache
 from ..inspection import endpoints, queries
 from ..inspection.held_queries import HeldQueries
+from ..inspection.supply import HostSupply
 from ..problems import explanations
 from ..registry_client import Operation, RegistryClient, request_of
 from ..tables.entries import AgentEntry, FrameworkEntry
@@ -54,6 +55,7 @@ class Operators(TermPart):
         self.held = HeldQueries(tables, self._answer)
         #: The queries. A feature may add some as `FEATURE/NAME`, which read their `match` themselves.
         self.sources = dict(explanations.SOURCES)
+        self.supply: HostSupply | None = None
 
     @handles(SetRoleWeight, sender=Sender.OPERATOR)
     def on_set_role_weight(self, ctx: Context, sender: Address, message: SetRoleWeight) -> None:
@@ -185,6 +187,7 @@ class Operators(TermPart):
             self.forecasts,
             self.conditions.all,
             elected_us=self.term.since_us,
+            supply=self.supply,
         )
 
     @handles(Query, sender=Sender.ANYBODY)

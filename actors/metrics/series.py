@@ -64,6 +64,13 @@ OF_LEADER = {
     "quota_limit": Family("gauge", ("role", "resource"), "The most that a role may consume."),
     "quota_consumed": Family("gauge", ("role", "resource"), "What a role with a quota and those below it consume."),
     "role_dominant_share_ratio": Family("gauge", ("role",), "The role's dominant share, by which offers are ordered."),
+    "unmet_demand_tasks": Family(
+        "gauge", ("role", "shape", "constraints"), "Waiting tasks that more hosts would start, for 200 shapes."
+    ),
+    "unmet_demand_resources": Family("gauge", ("role", "resource"), "What all those tasks need together."),
+    "pool_hosts": Family("gauge", ("pool", "state"), "A pool's hosts that are starting, running or stopping."),
+    "pool_max_hosts": Family("gauge", ("pool",), "The most hosts that a pool may have."),
+    "pool_host_seconds": Family("gauge", ("pool",), "The time of all hosts that a pool has had."),
     "tasks": Family("gauge", ("role", "state"), "Tasks that have not ended."),
     "tasks_ended": Family("counter", ("role", "state"), "Tasks that ended while the gateway followed a leader."),
     "task_start_duration_seconds": Family("histogram", (), "Time from a task's launch until it runs."),

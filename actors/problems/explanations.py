@@ -125,6 +125,10 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
 
 
 def _needs_only_patience(view: View, framework: FrameworkEntry) -> bool:
+    wait = view.host_wait_of(framework.framework_id)
+    if wait is not None and wait.is_starting:
+        return True
+
     standing = view.forecasts.standing(framework.framework_id, view.now_us)
     return standing is not None and standing.reason not in HOPELESS
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import repeat
 from typing import NamedTuple
 
 import msgspec
 
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import OfferId, Role, node_of
+from ...protocol.ids import AgentId, OfferId, Role, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.registry import AgentRecord
 from ...protocol.messages.values import Offer
@@ -42,12 +43,14 @@ class Obstacle(NamedTuple):
 
 
 class Fit:
-    """Compares tasks with the hosts of one view. Hosts that are away count, because they may return."""
+    """Compares tasks with the hosts of one view. Those that may return or be started count too."""
 
     def __init__(self, view: View) -> None:
         self._cluster = cluster = view.cluster
         lost = (agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable")
         self._hosts: list[Host] = [*cluster.agents.values(), *lost]
+        for possible in view.possible_hosts():
+            self._hosts += repeat(AgentEntry(0, AgentId(""), possible.info, "", connected=True), possible.number)
         self._work_left = MAX_WORK
         self._has_unlisted_ports = not cluster.access.enforced or cluster.access.has(view.viewer.principal, "all")
 
@@ -187,7 +190,7 @@ def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candi
         text = cluster.secrets.resolve(needs.role, needs.secrets, {})
         if found := Fit(view).obstacle(needs):
             text = f"{found.text}; {found.remedy}" + ("" if found.is_lasting else f": {found.command}")
-        elif not cluster.agents and view.now_us - view.elected_us >= AWAY_GRACE_US:
+        elif view.lacks_hosts and view.now_us - view.elected_us >= AWAY_GRACE_US:
             text = f"the cluster has no hosts; add one with: {start_agent_command(view)}"
     return [("1", {"text": text}.copy, 1)] if text else []
 

@@ -168,7 +168,7 @@ def of_agents(view: View) -> Iterator[Problem]:
         yield _disconnected(view, away)
     yield from _unreachable(view)
     yield from _slow_drains(view)
-    if not cluster.agents and view.now_us - view.elected_us >= AWAY_GRACE_US:
+    if view.lacks_hosts and view.now_us - view.elected_us >= AWAY_GRACE_US:
         yield Problem(
             kind="no-agents",
             severity="critical",
@@ -279,11 +279,15 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
         return
 
     progress = framework.progress or Progress()
+    host_wait = view.host_wait_of(framework.framework_id)
+    is_served = host_wait is not None and host_wait.is_starting
     obstacle = _obstacle(fit, framework)
     is_hopeless = obstacle is not None and obstacle.is_lasting
     for fault in progress.faults:
         since_us = framework.faults_since_us[fault.kind]
         waits = fault.kind in WAITING
+        if waits and is_served:
+            continue
         if view.now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0) or (waits and is_hopeless):
             problem = _of_fault(framework, progress, fault, since_us, is_name_unique)
             cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
@@ -519,6 +523,8 @@ def problems(view: View) -> list[Problem]:
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
     found += of_root_users(view)
     found += of_drivers(view)
+    if view.supply is not None:
+        found += view.supply.problems(view.now_us)
     live = view.viewer.frameworks()
     found += of_newer_copies(view.cluster, live)
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))

@@ -252,6 +252,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     connected: bool = False
     #: when it last lost its connection to this leader; 0: never
     disconnected_us: int = 0
+    #: when this leader last sent it tasks, other than those of services with `every_host`
+    launched_us: int = 0
     #: the IP address from which it has registered, if that is neither the announced one nor loopback
     origin: str = ""
     #: whether it announces a loopback address

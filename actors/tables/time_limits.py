@@ -99,7 +99,7 @@ class TimeLimitTable:
             self._has_changed = True
             self._hosts = {}
             for agent in agents:
-                self._hosts.setdefault(_membership_of(agent), []).append(agent)
+                self._hosts.setdefault(_membership_of(agent.info), []).append(agent)
 
     def binds(self, framework: FrameworkEntry) -> bool:
         """Only the cluster's own services and actors are exempt. A label does not count, as anybody can set it."""
@@ -205,18 +205,22 @@ class TimeLimitTable:
 
     def strictest_on(self, agent: AgentEntry, role: str) -> TimeLimit:
         """The limit whose maximum holds for the role's tasks on this host."""
-        return self._strictest(role, _partitions_in([_membership_of(agent)]))
+        return self.strictest_for(agent.info, role)
+
+    def strictest_for(self, info: AgentInfo, role: str) -> TimeLimit:
+        """The same for a host that need not exist yet."""
+        return self._strictest(role, _partitions_in([_membership_of(info)]))
 
     def default_on(self, agent: AgentEntry, role: str) -> int:
         """The limit of an undeclared task on this host. It is 0 only if there is no maximum either."""
-        return self._default_ms(role, _partitions_in([_membership_of(agent)])[0])
+        return self._default_ms(role, _partitions_in([_membership_of(agent.info)])[0])
 
     def on_host(self, framework: FrameworkEntry, role: Role, agent: AgentEntry) -> HostLimits | None:
         """None if no limits bind the framework."""
         if not self.binds(framework):
             return None
 
-        membership = _membership_of(agent)
+        membership = _membership_of(agent.info)
         defaults_ms: dict[TaskSize, int] = {}
         for demand, verdict in zip(framework.demands, framework.time_verdicts, strict=False):
             if demand.role == role and not demand.time_limit_ms and membership in verdict.suitable:
@@ -255,8 +259,8 @@ def _generosity(limit: TimeLimit) -> float:
     return limit.max_ms or float("inf")
 
 
-def _membership_of(agent: AgentEntry) -> str:
-    attribute = agent.info.attributes.get(PARTITION)
+def _membership_of(info: AgentInfo) -> str:
+    attribute = info.attributes.get(PARTITION)
     return "" if attribute is None else attribute.value
 
 

@@ -76,6 +76,8 @@ COMMANDS = {
     "uncordon": Entry("operators.hosts.uncordon", "Let a host take tasks again."),
     "maintenance": Entry("operators.hosts.maintenance", "Plan maintenance, and take hosts down and up."),
     "gone": Entry("operators.hosts.gone", "Remove an agent for good."),
+    "pool": Entry("operators.pool.pool", "Start and end hosts by demand."),
+    "demand": Entry("operators.pool.demand", "List the waiting tasks that more hosts would start."),
     "access": Entry("operators.access.access", "Set what users and groups may do."),
     "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
     "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),
@@ -96,7 +98,7 @@ COMMANDS = {
 GROUPS = {
     "batch": "hold release update requeue slurm",
     "task": "tasks top kill signal attach forward trace",
-    "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
+    "host": "cordon drain uncordon maintenance gone pool demand reserve unreserve reservations volume",
     "cluster": "init invite join context masters keys reload registry events audit endpoints dns what-if",
     "team": "access secret quota time-limit weight roles shares",
     "dev": "frameworks offers teardown sim replay chaos completion",
@@ -105,7 +107,7 @@ GROUPS = {
 COMMANDS |= {
     "batch": Entry("", "Hold, release, update and requeue; install Slurm's commands."),
     "task": Entry("", "List, watch (top), kill, signal and trace tasks; forward a port."),
-    "host": Entry("", "Drain hosts, plan maintenance, and manage reservations and volumes."),
+    "host": Entry("", "Drain hosts; manage maintenance, pools, reservations and volumes."),
     "cluster": Entry("", "Invite and join; manage masters, keys, backups, events and DNS."),
     "team": Entry("", "Manage access, secrets, quotas and shares."),
     "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),

@@ -25,6 +25,7 @@ from ...features.gateway.shell.port_sharing.relay_port import RelayPort
 from ...features.history.shell.database import FileDatabase
 from ...features.history.shell.port import HistoryPort, Retention
 from ...features.jobs.shell.port import SchedulersPort
+from ...features.pools.shell.port import ProvidersPort
 from ...protocol.errors import ConfigError
 from ...protocol.messages.access import PublishedKeys
 from ...protocol.messages.history import TaskHistory
@@ -148,7 +149,13 @@ class MasterAssembly:
         runtime.add_port("relay", self.relay)
         schedulers = SchedulersPort(f"{__package__}.schedulers", zygote, self._transport, self.config.log_json)
         runtime.add_port("schedulers", schedulers)
+        runtime.add_port("providers", ProvidersPort(lambda: self._transport().keys, self._master_addresses))
         runtime.spawn("master", partial(self._master, runtime))
+
+    def _master_addresses(self) -> tuple[str, ...]:
+        """Its own first."""
+        _, others = self._registry.own_and_others()
+        return (self._transport().node.removeprefix("tcp://"), *others)
 
     def _master(self, runtime: Runtime) -> Master:
         settings = self.config.master
@@ -213,10 +220,8 @@ class MasterAssembly:
         config = self.config
         if not config.http:
             return contextlib.nullcontext()
-        own = self._transport().node.removeprefix("tcp://")
-        others = self._registry.own_and_others()[1]
         settings = GatewayConfig(
-            masters=(own, *others),
+            masters=self._master_addresses(),
             directory=str(self._directory),
             authorized="" if self._keys is None else str(self._keys.authorized),
             hostname=config.hostname,

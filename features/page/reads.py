@@ -3,7 +3,7 @@
     GET /page/read?what=definition|actors|addresses|place&id=JOB
     GET /page/read?what=launch|files|file&id=JOB&task=TASK&path=…&after=…&offset=…
     GET /page/read?what=usage&host=AGENT
-    GET /page/read?what=queue|timeline|shares
+    GET /page/read?what=queue|timeline|shares|pools/list
 
 The answer is JSON, which has only an `error` if the question has failed. A gateway asks with the cluster's key, so
 the reader's rights are checked here.
@@ -45,7 +45,7 @@ MAX_READS = 200
 """Limit on unanswered reads. A team gets half of what the others leave."""
 TIMEOUT_US = 5 * SECOND_US
 PIECE_BYTES = 256 << 10
-MAX_ROWS = {"queue": 200, "timeline": 48, "shares": 500}
+MAX_ROWS = {"queue": 200, "timeline": 48, "shares": 500, "pools/list": 50}
 """The queries that the leader answers as the reader may see them, and how many rows a page shows."""
 _SHOW = b'{"do": "show"}'
 _NOT_KEPT = "The cluster has not kept it. Each task shows its command."

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ...protocol.messages.quotas import DEFAULT_PARTITION
 
 if TYPE_CHECKING:
-    from ...protocol.rows.hosts import HostRow
+    from ...protocol.rows.hosts import HostRow, PoolRow
 
 
 MAIN = DEFAULT_PARTITION
@@ -40,6 +40,17 @@ def hosts_of(agents: Iterable[HostRow]) -> list[Host]:
     """Return the hosts in the rows of the query `agents`, in the natural order of their names."""
     hosts = [_host(row) for row in agents if row["state"] != "gone"]
     return sorted(hosts, key=lambda host: natural(host.name))
+
+
+def hosts_to_come(pools: Iterable[PoolRow]) -> list[Host]:
+    """Return the hosts that pools could add, as idle ones. Or `sbatch` would refuse a job for an empty pool."""
+    hosts = []
+    for pool in (pool for pool in pools if not pool["removed"]):
+        cpus, mem_mib, gpus = (int(_sum_over_roles(pool["resources"], name)) for name in ("cpus", "mem", "gpus"))
+        joined = sum(host["state"] not in ("starting", "stopping") for host in pool["hosts"])
+        for number in range(pool["max"] - joined):
+            hosts.append(Host(f"{pool['name']}-new{number}", "idle", cpus, mem_mib, gpus, 0, 0, pool["attributes"]))
+    return hosts
 
 
 def natural(name: str) -> str:

@@ -13,7 +13,7 @@ from ..resources.bundle import Resources
 from .access import ChangeAccess, Invite, PutSecret, RemoveSecret, RevokeKeys
 from .base import Message
 from .bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id
-from .hosts import ChangeMaintenance, CordonAgent, UncordonAgent
+from .hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
 from .operations import ChangeResources
 from .questions import MAX_PAGE as MAX_PAGE
 from .questions import Leader as Leader
@@ -131,6 +131,8 @@ Order = (
     | RemoveSecret
     | Invite
     | RevokeKeys
+    | ApplyPool
+    | RemovePool
 )
 """The operator requests that change something. The master answers each with OperationResult. Their handlers declare
 `Sender.OPERATOR` or `Sender.OWNER`."""

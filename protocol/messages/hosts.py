@@ -1,6 +1,9 @@
-"""Messages for taking hosts out of service: cordons, drains, maintenance schedules and inverse offers."""
+"""Messages for taking hosts out of service: cordons, drains, maintenance schedules and inverse offers; and pools."""
+
+from typing import Literal
 
 from ..ids import Address, AgentId, FrameworkId, OperationId
+from ..resources.bundle import Attributes, Resources
 from .base import Message, Value
 from .bounds import Few, Id, Many, Text
 from .values import Unavailability
@@ -110,3 +113,112 @@ class AnswerInverseOffer(Message, frozen=True):
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
     accept: bool
+
+
+# -- pools ----------------------------------------------------------------------------------------------------------
+
+POOL_ATTRIBUTE = "pool"
+ProviderAction = Literal["launch", "list", "terminate"]
+
+
+class Pool(Value, frozen=True):
+    """Equal hosts that a provider starts and ends. docs/operate/pools.md describes the settings."""
+
+    name: Id[str]
+    resources: Resources
+    max_hosts: int
+    min_hosts: int = 0
+    attributes: Attributes = Attributes()
+    isolation: Id[str] = "cgroups"
+    priority: int = 0
+    start_after_ms: int = 2_000
+    idle_ms: int = 300_000
+    lifetime_ms: int = 0
+    boot_timeout_ms: int = 600_000
+    call_timeout_ms: int = 60_000
+    list_delay_ms: int = 10_000
+    provider: Id[str] = ""
+    """Its kind, and after a space where it keeps instances."""
+    file: Text = ""
+    """The operator's file as JSON. Only the port reads it."""
+
+
+class PoolHost(Value, frozen=True):
+    """A host whose instance may exist."""
+
+    name: str
+    phase: Literal["starting", "running", "stopping"]
+    since_us: int
+    certain_us: int
+    """From then on the provider knows its instance, or there will never be one."""
+    invitation_id: str = ""
+    gang: str = ""
+    """The job for whose gang it was started."""
+    is_refused: bool = False
+    """Whether its launch has failed."""
+    stopped_us: int = 0
+
+    def used_us(self, now_us: int) -> int:
+        """What it adds to the pool's host-hours."""
+        return 0 if self.is_refused else max(0, now_us - self.since_us)
+
+
+class PoolState(Value, frozen=True):
+    """What leaders record of a pool."""
+
+    hosts: tuple[PoolHost, ...] = ()
+    used_us: int = 0
+    """The time of all hosts that have ended."""
+    failures: int = 0
+    """How many attempts to start hosts have failed in a row; the last at `failed_us`, with `error`."""
+    failed_us: int = 0
+    error: str = ""
+    retry_us: int = 0
+    """The end of the back-off."""
+
+
+class ApplyPool(Message, frozen=True):
+    """Operator: define or change a pool. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    pool: Pool
+
+
+class RemovePool(Message, frozen=True):
+    """Operator: end a pool's hosts and then delete it; with `forget`, only delete it. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    name: Id[str]
+    forget: bool = False
+
+
+class ProviderAnswer(Message, frozen=True):
+    """The end of a CallProvider."""
+
+    pool: str
+    action: ProviderAction
+    host: str
+    asked_us: int
+    error: str = ""
+    listed: tuple[str, ...] | None = None
+    """The hosts that have instances, if the provider can list them."""
+
+
+class CallProvider(Message, frozen=True):
+    """The leader asks its port `providers` to call a pool's provider. Answer: ProviderAnswer."""
+
+    cluster_id: str
+    pool: Pool
+    action: ProviderAction
+    host: str
+    asked_us: int
+    secret: bytes = b""
+    """For a launch: the key of the host's invitation."""
+
+    @property
+    def deadline_us(self) -> int:
+        """From then on the call must have no effect."""
+        return self.asked_us + self.pool.call_timeout_ms * 1_000
+
+    def answer(self, error: str = "") -> ProviderAnswer:
+        return ProviderAnswer(self.pool.name, self.action, self.host, self.asked_us, error)

@@ -13,7 +13,7 @@ from ..ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Princip
 from .access import AccessRule, AccessTable, AuditLine
 from .base import Message, Record
 from .events import ClusterEvent
-from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
+from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow, Pool, PoolState
 from .jobs import Job, JobWait
 from .quotas import Quota, TimeLimit
 from .values import AgentInfo, FrameworkInfo
@@ -108,6 +108,16 @@ class MaintenanceRecord(Record, frozen=True):
     maintenance: Maintenance
 
 
+class PoolRecord(Record, frozen=True):
+    """Key `pool/<name>`. `revision` counts the operator's changes. One that `is_removed` goes with its last host."""
+
+    name: str
+    pool: Pool
+    state: PoolState = PoolState()
+    revision: int = 0
+    is_removed: bool = False
+
+
 class PastUseRecord(Record, frozen=True):
     """Key `past-use`: the decayed shares that order roles and users, as they were at `time_us`."""
 
@@ -192,6 +202,7 @@ AnyClusterRecord = (
     | WeightRecord
     | QuotaRecord
     | TimeLimitsRecord
+    | PoolRecord
     | MaintenanceRecord
     | EventsRecord
     | AccessRecord
@@ -222,6 +233,7 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     WeightRecord: RecordKind("weight", "role"),
     QuotaRecord: RecordKind("quota", "role"),
     TimeLimitsRecord: RecordKind("time-limits"),
+    PoolRecord: RecordKind("pool", "name"),
     MaintenanceRecord: RecordKind("maintenance"),
     PastUseRecord: RecordKind("past-use"),
     EventsRecord: RecordKind("events", "topic"),
@@ -409,6 +421,30 @@ class PutTimeLimit(Message, frozen=True):
     limit: TimeLimit
 
 
+class PutPool(Message, frozen=True):
+    """Defines or changes a pool, and ends its back-off."""
+
+    pool: Pool
+
+
+class DropPool(Message, frozen=True):
+    """See RemovePool."""
+
+    name: str
+    forget: bool = False
+
+
+class SetPoolState(Message, frozen=True):
+    """Replaces a pool's state, if the pool is still at `revision`. `invitations` are the public keys of those for its
+    new hosts. A host loses its invitation when it has started or failed to, and its key when it is stopped."""
+
+    name: str
+    revision: int
+    state: PoolState
+    invitations: tuple[str, ...]
+    now_us: int
+
+
 class CollectRecords(Message, frozen=True):
     """Deletes the records of unreachable agents, removed frameworks and expired invitations from before `before_us`."""
 
@@ -524,6 +560,9 @@ Command = (
     | SetWeight
     | SetQuotas
     | PutTimeLimit
+    | PutPool
+    | DropPool
+    | SetPoolState
     | CollectRecords
     | SetCordon
     | SetMaintenance
@@ -556,6 +595,9 @@ FIRST_VERSION: dict[type[Message], int] = {
     SetJobWait: 7,
     TransferJob: 7,
     PutTimeLimit: 7,
+    PutPool: 7,
+    DropPool: 7,
+    SetPoolState: 7,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
 NEW_WORK = (
@@ -565,6 +607,7 @@ NEW_WORK = (
     SetWeight,
     SetQuotas,
     PutTimeLimit,
+    PutPool,
     AppendAudit,
     AppendEvents,
     AddInvitation,

@@ -77,3 +77,43 @@ class HostRow(TypedDict):
     """Its planned maintenance: `start_ns`, and `duration_ns` if that has an end."""
     conditions: NotRequired[list[HostCondition]]
     """Its current problems."""
+
+
+class PoolHostRow(TypedDict):
+    """A host of a pool."""
+
+    hostname: str
+    """Its name."""
+    state: str
+    """`starting`, `running`, `idle`, `draining` or `stopping`."""
+    since_us: int
+    """When it was asked for."""
+
+
+class PoolRow(TypedDict):
+    """A pool of hosts that come and go by demand."""
+
+    name: str
+    """Its name."""
+    provider: str
+    """What starts its hosts."""
+    resources: Amounts
+    """What each host has."""
+    attributes: dict[str, str]
+    """Each host's attributes."""
+    min: int
+    """The fewest hosts."""
+    max: int
+    """The most hosts."""
+    idle_time_ms: int
+    """How long a host may be idle."""
+    hosts: list[PoolHostRow]
+    """All that count towards `max`."""
+    host_hours: float
+    """The time of all its hosts so far, each from its launch to its confirmed end."""
+    removed: bool
+    """Whether it only waits for its hosts to leave."""
+    problem: str
+    """What has failed, in the provider's words; or empty."""
+    file: NotRequired[str]
+    """For operators: its file, as JSON."""

@@ -5,7 +5,9 @@ from typing import Literal, TypedDict
 from ..ids import FrameworkId
 from . import Amounts
 
-WaitReason = Literal["resources", "priority", "quota", "maintenance", "unavailable", "occupied", "declined", "unfit"]
+WaitReason = Literal[
+    "resources", "priority", "quota", "maintenance", "unavailable", "occupied", "declined", "unfit", "starting"
+]
 
 
 class QueueRow(TypedDict):
@@ -56,3 +58,24 @@ class ShareRow(TypedDict):
     """Its dominant share, averaged over time with decay."""
     waiting: int
     """Its jobs in the queue."""
+
+
+class DemandRow(TypedDict):
+    """Equal tasks that more hosts would start."""
+
+    role: str
+    """Their role."""
+    resources: Amounts
+    """What each needs."""
+    tasks: int
+    """Their number."""
+    constraints: list[str]
+    """What a host must meet."""
+    gang_size: int
+    """How many tasks must start together; 0: they are in no gang."""
+    exclusive: bool
+    """Whether each needs a host to itself."""
+    needs_lasting_host: bool
+    """Whether no ephemeral host will do."""
+    time_limit_ms: int
+    """Their time limit; 0: none."""

@@ -1,15 +1,16 @@
-"""Rules for cordons, drains and the maintenance schedule. Errors keep Mesos' wording where it has one."""
+"""Rules for cordons, drains, the maintenance schedule and pools. Errors keep Mesos' wording where it has one."""
 
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from ..errors import InvalidInput
-from ..messages.bounds import MAX_FEW, MAX_NAME_CHARS
-from ..messages.hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
+from ..messages.bounds import MAX_FEW, MAX_NAME_CHARS, MAX_TEXT_CHARS
+from ..messages.hosts import POOL_ATTRIBUTE, Cordon, MachineId, Maintenance, MaintenanceWindow, Pool
 from ..messages.values import AgentInfo
 
 MAX_MACHINES = MAX_FEW
@@ -17,6 +18,8 @@ MAX_MACHINES = MAX_FEW
 MAX_DRAIN_MS = 365 * 24 * 3_600 * 1_000
 NOT_CORDONED = "Agent is not deactivated"
 MAX_TIME_NS = 2**63 - 1
+MAX_POOLS = 50
+MAX_POOL_HOSTS = 1_000
 
 
 def cordon_error(cordon: Cordon) -> str | None:
@@ -129,3 +132,41 @@ def is_ip(text: str) -> bool:
 
 def _error(machine: MachineId, text: str) -> InvalidInput:
     return InvalidInput(f"Machine '{msgspec.json.encode(machine).decode()}' {text}")
+
+
+def pool_error(pool: Pool) -> str | None:
+    """Why the pool is invalid, or None. The text begins with the key in its file."""
+    if not re.fullmatch(r"[a-z][a-z0-9-]{0,39}", pool.name):
+        return "name: it begins the names of hosts; use up to 40 lower-case letters, digits and -, with a letter first"
+    if not 0 <= pool.max_hosts <= MAX_POOL_HOSTS:
+        return f"max: {pool.max_hosts} is not from 0 to {MAX_POOL_HOSTS}"
+    if not 0 <= pool.min_hosts <= pool.max_hosts:
+        return f"min: {pool.min_hosts} is not from 0 to max, which is {pool.max_hosts}"
+    if abs(pool.priority) > MAX_FEW:
+        return f"priority: {pool.priority} is not from -{MAX_FEW} to {MAX_FEW}"
+    if len(pool.file) > MAX_TEXT_CHARS:
+        return f"the file has more than {MAX_TEXT_CHARS} characters; move long commands to scripts"
+    return _pool_shape_error(pool) or _pool_times_error(pool)
+
+
+def _pool_shape_error(pool: Pool) -> str | None:
+    problem = pool.resources.error()
+    if problem or not (pool.resources.scalar("cpus") and pool.resources.scalar("mem")):
+        return f"resources: {problem or 'a host needs cpus and mem'}; write them like cpus:4;mem:16GiB"
+    if pool.attributes.get(POOL_ATTRIBUTE) is not None:
+        return f"attributes: `{POOL_ATTRIBUTE}` is set to the pool's name; leave it out"
+    return pool.attributes.error()
+
+
+def _pool_times_error(pool: Pool) -> str | None:
+    for key, time_ms, least_s in (
+        ("start_after", pool.start_after_ms, 0),
+        ("idle_time", pool.idle_ms, 1),
+        ("lifetime", pool.lifetime_ms or MAX_DRAIN_MS, 1),
+        ("boot_timeout", pool.boot_timeout_ms, 1),
+        ("call_timeout", pool.call_timeout_ms, 1),
+        ("list_delay", pool.list_delay_ms, 0),
+    ):
+        if not least_s * 1_000 <= time_ms <= MAX_DRAIN_MS:
+            return f"{key}: give a time from {least_s}s to 365d"
+    return None

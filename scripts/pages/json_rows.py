@@ -27,6 +27,8 @@ PRINTED: dict[str, Any] = {
     "shares": list[queue.ShareRow],
     "quota list": list[cluster.QuotaRow],
     "time-limit list": list[cluster.TimeLimitRow],
+    "demand": list[queue.DemandRow],
+    "pool list": list[hosts.PoolRow],
 }
 """Command -> what it prints with `--json`."""
 WORDS: dict[Any, str] = {

@@ -22,11 +22,13 @@ from ...protocol.messages.registry import (
     AppendAudit,
     AuditRecord,
     Committed,
+    DropPool,
     FrameworkRecord,
     Leading,
     MarkGone,
     ProposalRefused,
     Propose,
+    PutPool,
     PutTimeLimit,
     SetAccess,
     SetCordon,
@@ -56,7 +58,18 @@ from .base import AGENT, ClusterInvariant
 
 MIN_SEARCHED_BYTES = 8
 """A shorter secret may occur in other data by chance."""
-ORDERED = (MarkGone, PutTimeLimit, SetAccess, SetCordon, SetMaintenance, SetQuotas, SetSecret, SetWeight)
+ORDERED = (
+    DropPool,
+    MarkGone,
+    PutPool,
+    PutTimeLimit,
+    SetAccess,
+    SetCordon,
+    SetMaintenance,
+    SetQuotas,
+    SetSecret,
+    SetWeight,
+)
 """The commands that a principal gets only by an order."""
 
 

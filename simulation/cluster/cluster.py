@@ -29,6 +29,7 @@ from ...actors.settings import AgentSettings, MasterSettings
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.history.shell.port import Retention
 from ...features.optional import has_feature
+from ...features.pools.survey import describe_host
 from ...protocol.errors import ConfigError
 from ...protocol.ids import AgentId, ContainerId, FrameworkId, TaskId
 from ...protocol.resources.bundle import Attributes, Resources
@@ -39,6 +40,7 @@ from ..world.machine import Disk
 from ..world.world import NotReached, World
 from .agents import Runs, SimAgent, SimExecutors
 from .clients import Clients, History
+from .cloud import FakeProviders, Instance, SimCloud
 from .fault_builder import Faults
 from .frameworks import SimFramework
 from .masters import SimMaster
@@ -90,6 +92,8 @@ class SimCluster:
         self.agents: list[SimAgent] = []
         self.frameworks: list[SimFramework] = []
         self.executors = SimExecutors(world)
+        self.cloud = SimCloud(world, self._boot)
+        """The provider of all pools."""
         if has_feature("user_actors"):
             from .user_actors import SimActors
 
@@ -114,6 +118,7 @@ class SimCluster:
         def new_master(number: int) -> SimMaster:
             name = "master" if (masters, number) == (1, 0) else f"master{number}"
             master = SimMaster(world, name, number, masters, make_master, registry)
+            master.host.add_port("providers", lambda: FakeProviders(self.cloud))
             if history.max_age_us:
                 master.keep_history(history)
             return master
@@ -156,10 +161,18 @@ class SimCluster:
         total = resources if isinstance(resources, Resources) else Resources.parse(resources)
         fields: dict[str, Any] = {"attributes": Attributes.parse(_attributes(attributes)), **(settings or {})}
         masters = tuple(master.address for master in self.masters)
-        own = AgentSettings(hostname=f"host{number}", masters=masters, resources=total, **fields)
+        fields.setdefault("hostname", f"host{number}")
+        own = AgentSettings(masters=masters, resources=total, **fields)
         name = f"agent{number}"
         node = f"tcp://10.0.1.{number}:5051"
         return self._begin(SimAgent(self.world, name, node, own, runs or self.runs, self.executors))
+
+    def _boot(self, instance: Instance) -> SimAgent:
+        info = describe_host(instance.pool)
+        settings = {"hostname": instance.name, "attributes": info.attributes, "ephemeral": True}
+        if instance.pool.lifetime_ms:
+            settings["ends_us"] = self.world.schedule.now_us + instance.pool.lifetime_ms * 1_000
+        return self.add_agent(info.resources, settings={**self.agent_settings, **settings})
 
     def add_copy(self, agent: SimAgent) -> SimAgent:
         """Add a machine with a clone of this agent's current disk.

@@ -21,6 +21,7 @@ from ...protocol.ids import Address, ContainerId, OperationId, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Order, Query, QueryResult, TimeRequest
 from ...protocol.messages.containers import ContainerExited, LaunchContainer
+from ...protocol.messages.hosts import ApplyPool
 from ...protocol.messages.scheduler import OperationResult, Refused
 from ...protocol.ports import Outlet
 from ...protocol.resources.bundle import MILLI
@@ -117,9 +118,15 @@ class Replay:
         )
         self.sim.world.listen(ContainerExited, self._end_task)
         self._add_hosts()
-        for order in orders:
+        pools = [ApplyPool(OperationId(group.pool.name), group.pool) for group in workload.hosts if group.pool]
+        for order in (*orders, *pools):
             self._order(OPERATOR, order)
         self._origin_s = self.sim.now_s
+        self._origin_us = self.sim.world.schedule.now_us
+        #: How long an empty cluster may take to start what waits.
+        self._patience_s = STEP_S + max(
+            (workload.boot_s + order.pool.start_after_ms / 1_000 for order in pools), default=0
+        )
 
     def run(self, report_progress: Callable[[int, float], None] = lambda _started, _now_s: None) -> list[Outcome]:
         """Play all jobs to their ends. `report_progress` gets the number of started jobs and the virtual time."""
@@ -128,20 +135,31 @@ class Replay:
             self._submit(number, outcome)
             report_progress(self._started_count, self._now_s)
 
-        self.sim.run(STEP_S)
-        while self._running or self._now_s < self._last_end_s + STEP_S:
+        self.sim.run(self._patience_s)
+        while self._running or self._now_s < self._last_end_s + self._patience_s:
             self.sim.run(STEP_S)
             report_progress(self._started_count, self._now_s)
 
         self._count_failures()
         return self._outcomes
 
+    def count_host_hours(self) -> float:
+        """The time of all hosts, from the first submission to the last end."""
+        end_us = self._origin_us + round(self._last_end_s * SECOND_US)
+        rented_us = sum(
+            max(0, min(rented.ended_us or end_us, end_us) - rented.since_us) for rented in self.sim.cloud.instances
+        )
+        lasting = sum(group.count for group in self._workload.hosts if group.pool is None)
+        return (lasting * self._last_end_s + rented_us / SECOND_US) / 3_600
+
     @property
     def _now_s(self) -> float:
         return self.sim.now_s - self._origin_s
 
     def _add_hosts(self) -> None:
-        for group in self._workload.hosts:
+        self.sim.agent_settings = QUIET_AGENT
+        self.sim.cloud.weather.boot_s = self._workload.boot_s
+        for group in (group for group in self._workload.hosts if group.pool is None):
             size = group.size
             resources = f"cpus:{size.cpus_milli / MILLI};mem:{size.mem_mib};gpus:{size.gpus};ports:[10000-60000]"
             for _ in range(group.count):

@@ -62,6 +62,19 @@ class OddRecords(TypedDict):
     """Where the first one is, with the master's reason if it gave one."""
 
 
+class PoolComparison(TypedDict):
+    """What pools save, against a fixed cluster in which each always has its `max`."""
+
+    host_hours: float
+    """The time of all hosts from the first submission to the last end, with their boots and idle times."""
+    launches: int
+    """How many hosts the pools started."""
+    fixed_host_hours: float
+    """The time of the fixed cluster's hosts."""
+    fixed_mean_wait_s: float | None
+    """The mean wait there."""
+
+
 class ReplayReport(Waits):
     """The result of `what-if`."""
 
@@ -85,6 +98,8 @@ class ReplayReport(Waits):
     """The heaviest role first."""
     odd_records: list[OddRecords]
     """One entry for each kind that occurred."""
+    pools: PoolComparison | None
+    """With `--pool`. `hosts` and `capacity` then count each pool at its `max`."""
 
 
 def width_of(job: Job, resource: str) -> float:
@@ -126,6 +141,7 @@ def make_report(workload: Workload, outcomes: Sequence[Outcome]) -> ReplayReport
         "by_width": sorted(by_width, key=lambda group: WIDTH_NAMES[resource].index(group["name"])),
         "by_user": _group_waits(outcomes, resource, lambda job: job.user),
         "by_role": _group_waits(outcomes, resource, lambda job: job.role),
+        "pools": None,
         "odd_records": [
             OddRecords(kind=kind, count=oddity.count, text=ODDITIES[kind], first=oddity.first)
             for kind, oddity in workload.oddities.items()

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
 from ...protocol.messages.bounds import MAX_GANG_TASKS
+from ...protocol.messages.hosts import Pool
 from ...protocol.resources.bundle import MILLI
 from ...protocol.resources.text import milli_of
 
@@ -58,6 +59,13 @@ class HostGroup(msgspec.Struct, frozen=True):
 
     count: int
     size: Size
+    pool: Pool | None = None
+    """The pool that starts up to `count` of them. None: they are always there."""
+
+    @classmethod
+    def of_pool(cls, pool: Pool) -> HostGroup:
+        cpus, mem, gpus = map(pool.resources.scalar, ("cpus", "mem", "gpus"))
+        return cls(pool.max_hosts, Size(cpus, mem // MILLI, gpus // MILLI), pool)
 
 
 class Job(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -94,6 +102,15 @@ class Workload:
         self.jobs: list[Job] = []
         self.hosts: list[HostGroup] = []
         self.oddities: dict[str, Oddity] = {}
+        self.boot_s = 60.0
+        """From the launch of a pool's host until it joins."""
+
+    def with_fixed_hosts(self) -> Workload:
+        """Return the same jobs on a cluster in which every pool always has its max."""
+        fixed = Workload()
+        fixed.jobs = self.jobs
+        fixed.hosts = [replace(group, pool=None) for group in self.hosts]
+        return fixed
 
     def count_oddity(self, kind: str, source: str) -> None:
         self.oddities.setdefault(kind, Oddity(source)).count += 1

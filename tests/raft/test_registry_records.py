@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, id_number
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
+from mesos_actor.protocol.messages.hosts import Pool
 from mesos_actor.protocol.messages.jobs import Job, JobWait, Progress
 from mesos_actor.protocol.messages.quotas import TimeLimit
 from mesos_actor.protocol.messages.registry import (
@@ -31,6 +32,7 @@ from mesos_actor.protocol.messages.registry import (
     MarkGone,
     MarkUnreachable,
     MemberRecord,
+    PutPool,
     PutTimeLimit,
     RedeemInvitation,
     RemoveFramework,
@@ -52,6 +54,7 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 from mesos_actor.protocol.passed_variables import PREFIX
+from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import registry_state as registry
 from mesos_actor.raft.command_rules import entry_error
 from mesos_actor.raft.registry_records import RegistryState
@@ -70,6 +73,7 @@ ANY: tuple[Any, ...] = (
     SetPastUse(1, ()),
     SetQuotas(()),
     PutTimeLimit(TimeLimit("role", "eng", max_ms=1_000)),
+    PutPool(Pool("spot", Resources.of(cpus=1, mem=64), 1)),
     CollectRecords(1),
     SetCordon(S0, None),
     SetMaintenance("replace"),

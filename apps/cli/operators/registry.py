@@ -74,6 +74,7 @@ UNCOUNTED_TABLES = (
         (Column("INVITATION", "key_id"), Column("USER", "user"), Column("USED", "used")),
     ),
     ("QuotaRecord", "quotas", QUOTAS),
+    ("PoolRecord", "pools", (Column("POOL", "name"),)),
     ("TimeLimitsRecord", "time_limits", (Column("TIME LIMITS", lambda row: len(row["limits"])),)),
     ("MaintenanceRecord", "maintenance", (Column("WINDOWS", lambda row: len(row["maintenance"].get("windows", ()))),)),
     ("PastUseRecord", "past_use", (Column("AVERAGES OF PAST USE", lambda row: len(row["averages"])),)),

@@ -13,6 +13,7 @@ from typing import Annotated
 from msgspec.structs import replace
 
 from ....features.history.shell.export import Columns, exporting
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role, role_error
 from ....protocol.messages.clients import Order, SetRoleWeight
@@ -26,7 +27,7 @@ from ....simulation.what_if.history import HistoryReader
 from ....simulation.what_if.logs import read_log
 from ....simulation.what_if.plot import draw_svg
 from ....simulation.what_if.replay import Outcome, Replay
-from ....simulation.what_if.report import make_report
+from ....simulation.what_if.report import PoolComparison, make_report
 from ....simulation.what_if.workload import HostGroup, Size, Workload, parse_hosts
 from ...daemon.config import read_master_settings
 from ...terminal.cells import duration
@@ -37,6 +38,7 @@ from ..history import read_history
 from ..options import SLOWEST_CLUSTER, AsJson, number_option
 from ..output import fail, print_object
 from ..views.what_if_view import headline, report_lines
+from .pool import read_pool_file
 from .quota import parse_amounts, parse_weight, to_milli
 from .time_limit import parse_limit_ms
 
@@ -94,6 +96,8 @@ def what_if(
     hosts: Annotated[
         Repeated, Option(metavar="NxCPUS,MEM[,GPUS]", help="Other hosts, such as 25x4,16GiB. With +: further ones.")
     ] = None,
+    pool: Annotated[Repeated, Option(metavar="FILE", help="Add this pool; with `--hosts none`, use only it.")] = None,
+    boot_time: Annotated[str, Option(metavar="TIME", help="Until a pool's host joins. Without it: 1m.")] = "",
     load: Annotated[float, Option(metavar="FACTOR", help="Let the jobs arrive so many times as fast.")] = 1.0,
     role: Annotated[Repeated, Option(metavar="ROLE=USER[,…]", help="Put these users' jobs in a role.")] = None,
     guarantee: Annotated[Repeated, Option(metavar="ROLE=AMOUNTS", help="A quota's guarantee: eng=cpus:8.")] = None,
@@ -125,7 +129,7 @@ def what_if(
     settings = read_master_settings(_split_pairs("--set", setting), "--set")
 
     workload = _read_workload(file, first, cluster, since, until)
-    _change_hosts(workload, hosts or [])
+    _change_hosts(workload, hosts or [], _read_pools(workload, pool or [], boot_time))
     _assign_roles(workload, role)
     if no_requests:
         workload.jobs = [replace(job, limit_s=0) for job in workload.jobs]
@@ -137,8 +141,17 @@ def what_if(
     _change_shares(policy, workload, guarantee, limit, weight)
     _change_time_limits(policy, workload, default_time, max_time)
 
-    outcomes = _replay(workload, settings, policy, seed)
+    replay, outcomes = _replay(workload, settings, policy, seed)
     report = make_report(workload, outcomes)
+    if pool:
+        fixed_replay, fixed_outcomes = _replay(workload.with_fixed_hosts(), settings, policy, seed)
+        report["pools"] = PoolComparison(
+            host_hours=replay.count_host_hours(),
+            launches=len(replay.sim.cloud.instances),
+            fixed_host_hours=fixed_replay.count_host_hours(),
+            fixed_mean_wait_s=make_report(workload, fixed_outcomes)["mean_wait_s"],
+        )
+
     if as_json:
         print_object(report, as_json=True)
     else:
@@ -150,13 +163,14 @@ def what_if(
         _export_jobs(export, outcomes)
 
 
-def _replay(workload: Workload, settings: dict[str, int], policy: Policy, seed: int) -> list[Outcome]:
+def _replay(workload: Workload, settings: dict[str, int], policy: Policy, seed: int) -> tuple[Replay, list[Outcome]]:
     def show_progress(started: int, now_s: float) -> None:
         shown.text = f"{started:,} of {len(workload.jobs):,} jobs have started after {duration(now_s)}"
         shown.fraction = started / len(workload.jobs)
 
     with activity("starting the simulated cluster") as shown:
-        return Replay(workload, settings, policy.make_orders(), seed).run(show_progress)
+        replay = Replay(workload, settings, policy.make_orders(), seed)
+        return replay, replay.run(show_progress)
 
 
 # -- the log ----------------------------------------------------------------------------------------------------------
@@ -218,11 +232,27 @@ def _split_role_pairs(option: str, texts: Repeated, workload: Workload) -> dict[
     return pairs
 
 
-def _change_hosts(workload: Workload, texts: Sequence[str]) -> None:
+def _read_pools(workload: Workload, files: Sequence[str], boot_time: str) -> list[HostGroup]:
+    if boot_time and not files:
+        raise BadParameter("--boot-time is for the hosts of a pool; give --pool too")
+    if boot_time:
+        workload.boot_s = duration_ms(boot_time, "--boot-time") / 1_000
+
+    pools = [read_pool_file(Path(file)) for file in files]
+    if len({pool.name for pool in pools}) < len(pools):
+        raise BadParameter("--pool: two pools have the same name; rename one")
+    for pool in pools:
+        if workload.boot_s * 1_000 >= pool.boot_timeout_ms:
+            raise BadParameter(f"--boot-time: no host of {pool.name} would join within its boot_timeout; shorten it")
+    return [HostGroup.of_pool(pool) for pool in pools]
+
+
+def _change_hosts(workload: Workload, texts: Sequence[str], pools: Sequence[HostGroup]) -> None:
     words = " ".join(texts).split()
     if not all(word.startswith("+") for word in words):
         workload.hosts = []
-    workload.hosts += parse_hosts([word.removeprefix("+") for word in words])
+    workload.hosts += parse_hosts([word.removeprefix("+") for word in words if word != "none"])
+    workload.hosts += pools
     if not workload.hosts:
         raise InvalidInput("the log names no hosts, by MaxProcs or `# hosts:`; give some, such as --hosts 25x4,16GiB")
 

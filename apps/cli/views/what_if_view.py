@@ -28,7 +28,7 @@ def headline(report: ReplayReport) -> str:
 
 def report_lines(report: ReplayReport, outcomes: Sequence[Outcome], style: Style) -> list[str]:
     """The headline, the odd records, two charts over time, and the tables of waits."""
-    lines = [headline(report)]
+    lines = [headline(report), *_compare_pools(report)]
     for odd in report["odd_records"]:
         lines.append(printable(f"  {odd['count']:,} {odd['text']} (first: {odd['first']})"))
 
@@ -43,6 +43,20 @@ def report_lines(report: ReplayReport, outcomes: Sequence[Outcome], style: Style
     lines += _list_heaviest("USER", report["by_user"], report, style)
     lines += _list_heaviest("ROLE", report["by_role"], report, style)
     return lines
+
+
+def _compare_pools(report: ReplayReport) -> list[str]:
+    pools = report["pools"]
+    if pools is None or not report["started"]:
+        return []
+
+    ratio = pools["host_hours"] / pools["fixed_host_hours"]
+    wait = duration(report["mean_wait_s"] or 0)
+    fixed_wait = duration(pools["fixed_mean_wait_s"] or 0)
+    return [
+        f"  by demand:    {pools['host_hours']:,.1f} host-hours ({ratio:.2f} of fixed), mean wait {wait}",
+        f"  fixed at max: {pools['fixed_host_hours']:,.1f} host-hours, mean wait {fixed_wait}",
+    ]
 
 
 def _list_heaviest(heading: str, groups: Sequence[GroupWaits], report: ReplayReport, style: Style) -> list[str]:

@@ -8,6 +8,7 @@ from itertools import islice
 
 from ....actors.actor import SECOND_US, Context
 from ....actors.allocator.interface import Allocator
+from ....actors.inspection.demand import demand_series
 from ....actors.leader_term import LeaderTerm
 from ....actors.master import Master
 from ....actors.master_parts.term_metrics import FrameworkCounts, timer_metrics
@@ -33,7 +34,7 @@ def problem_series(found: Sequence[Problem]) -> Metrics:
     result = {series("problems", name): float(severities[name]) for name in ("critical", "warning")}
     for problem in found[:MAX_PROBLEMS]:
         # A problem of agents names only the first of them, which changes; that of a master names it only in its title.
-        subject = problem.framework_id or (problem.title if problem.kind.startswith("master-") else "")
+        subject = problem.framework_id or (problem.title if problem.kind.startswith(("master-", "pool-")) else "")
         words = (text[:MAX_PROBLEM_CHARS] for text in (problem.title, problem.text, problem.remedy, problem.command))
         result[series("problem_info", problem.kind, problem.severity, subject, *words)] = 1.0
     return result
@@ -73,7 +74,11 @@ class TermMeter:
         found |= {series("offers", outcome): float(traffic.offers[outcome]) for outcome in OFFER_OUTCOMES}
         for principal, calls in islice(traffic.of_principal.items(), MAX_FRAMEWORKS):
             found |= {f"frameworks/{principal}/messages_{verb}": float(calls) for verb in ("received", "processed")}
-        found |= problem_series(problems(self.term.operators.view(ctx)))
+
+        view = self.term.operators.view(ctx)
+        found |= problem_series(problems(view)) | demand_series(view)
+        if view.supply is not None:
+            found |= view.supply.metrics(ctx.now_us)
         return found | self._measure_process(), tuple(
             (framework, dict(traffic.of_framework.get(framework, ())))
             for framework in islice(self.term.cluster.frameworks, MAX_FRAMEWORKS)

@@ -9,7 +9,7 @@ import re
 import sys
 from collections.abc import Sequence
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, NotFound
@@ -21,7 +21,7 @@ from ....runtime.connection import Connection
 from ...jobs.shell import orders
 from ...jobs.shell.time_limits import ask_time_limit, read_time_limits
 from ...jobs.summary import has_ended, instance_of
-from ..hosts import Host, hosts_of
+from ..hosts import Host, hosts_of, hosts_to_come
 from ..listing import QUERY, Entry, Job, JobId, jobs_of
 from ..options import BadOption
 
@@ -59,8 +59,12 @@ def user_name() -> str:
 
 
 async def read_hosts(client: Client) -> list[Host]:
-    """Return the cluster's hosts."""
-    return hosts_of(await client.query("agents"))
+    """Return the cluster's hosts, and those that its pools could add."""
+    hosts = hosts_of(await client.query("agents"))
+    with contextlib.suppress(InvalidInput):  # an older master lacks the query, and has no pools
+        pools: list[Any] = await client.query("pools/list")
+        hosts += hosts_to_come(pools)
+    return hosts
 
 
 class PartitionTimes(NamedTuple):

@@ -5,7 +5,7 @@ import { hostActions } from "./actions.js";
 import { HOST_STATES, KINDS, colourOf, findHosts, jobColour, model, nowUs, usedOn } from "./model.js";
 import { RESOURCES, amount, bar, bytes, chips, clock, command, empty, fact, filter, filtered, hostLink, list } from "./parts.js";
 import { number, page, plural, roleName, roleText, sign, since, span, stateChips, stateWord, swatch, table, to } from "./parts.js";
-import { measured } from "./reads.js";
+import { measured, read, rowsOf } from "./reads.js";
 import { kinds, latest, map, problem, problems, problemsOf, recentEvents, resourceChips, story, taskList, useChart } from "./sections.js";
 import { byNeed, jobState, noJobs, progress } from "./work.js";
 
@@ -94,6 +94,19 @@ const usedOf = (host, kind) => `${amount(usedOn(host, kind), kind)} of ${amount(
 const useBar = (host, kind) =>
   bar(host.loads.map((load) => [load[kind + 1], "", colourOf(load[0])]), host.capacity[kind], `${usedOf(host, kind)} ${RESOURCES[kind]}`);
 
+function pools(ui) {
+  const rows = rowsOf(read(ui, { what: "pools/list" }));
+  if (!rows.length) return nothing;
+
+  const count = (row, ...states) => number(row.hosts.filter((host) => states.includes(host.state)).length);
+  const numbers = ["Starting", "Busy", "Idle", "Leaving", "Min", "Max", "Host-hours"].map((title) => [title, "num"]);
+  const cells = (row) => [
+    row.name, row.provider, count(row, "starting"), count(row, "running"), count(row, "idle"), count(row, "draining", "stopping"),
+    number(row.min), number(row.max), row.host_hours.toFixed(2), row.problem || (row.removed ? "being removed" : ""),
+  ];
+  return html`<section>${table("Pools", [["Pool"], ["Provider"], ...numbers, ["Note"]], rows.map(cells))}</section>`;
+}
+
 export function hosts(ui) {
   const items = findHosts(ui.params.q ?? "");
   const useColumn = (kind) => [RESOURCES[kind], "minmax(150px,1fr)", `wide ${kind === 1 ? "extra" : ""}`,
@@ -109,6 +122,7 @@ export function hosts(ui) {
     "",
     "Hosts",
     ui.params.q ? `${number(items.length)} of ${number(model.hosts.length)} match` : `${number(items.length)}, those in trouble first`,
+    pools(ui),
     html`<div class="tools">${filter(ui, "name, or rack:r03  role:ml  has:gpus")}${stateChips(ui, HOST_STATES.filter((state) => model.hosts.some((host) => host.state === state) || ui.params.q?.includes(state)))}</div>`,
     items.length ? list(ui, { label: "Hosts", items, key: (host) => host.number, link: hostLink, columns }) : empty("No host matches."),
   );

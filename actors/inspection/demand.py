@@ -1,0 +1,143 @@
+"""Unmet demand: the tasks that more hosts would start. Answers the query `demand`.
+
+A job that is held, or waits for another, or is at its `max_running`, declares nothing. Quotas are applied here.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.values import Demand
+from ...protocol.resources.bundle import MILLI
+from ...protocol.validation.quotas import lineage
+from ..allocator.state import state_of
+from ..metrics.series import UNITS, Metrics, series
+from .consumption import consumed, consumption
+from .queries import Candidate, View, amounts
+
+if TYPE_CHECKING:
+    from ...protocol.rows.queue import DemandRow
+
+MAX_SERIES = 200
+"""Shapes among the metrics. The sums by resource count all."""
+
+
+class Unmet(NamedTuple):
+    """Tasks of one job: one shape, or all shapes of a gang. Each `count` is the number that waits."""
+
+    framework_id: FrameworkId
+    demands: tuple[Demand, ...]
+    is_gang: bool
+
+
+class QuotaRoom:
+    """What the roles may still get within their limits. Guarantees do not count, since new hosts would serve them."""
+
+    def __init__(self, view: View) -> None:
+        limits = {role: quota.limits for role, quota in view.cluster.quotas.items() if quota.limits}
+        self._left: dict[str, dict[str, int]] = {}
+        if not limits:
+            return
+
+        in_use = consumed(view.cluster, limits)
+        offered = consumption(limits, ((held.offer.role, held.offer.resources) for held in view.offers.all()))
+        for role, limit in limits.items():
+            self._left[role] = {name: milli - in_use[role][name] - offered[role][name] for name, milli in limit.items()}
+
+    def count_allowed(self, demand: Demand) -> int:
+        """How many of the tasks fit in the limits."""
+        count = demand.count
+        for left, name, milli in self._limits_on(demand):
+            count = min(count, left[name] // milli)
+        return max(0, count)
+
+    def charge(self, demand: Demand, count: int) -> None:
+        """Count so many of the tasks as running. A negative number takes that back."""
+        for left, name, milli in self._limits_on(demand):
+            left[name] -= count * milli
+
+    def _limits_on(self, demand: Demand) -> Iterator[tuple[dict[str, int], str, int]]:
+        for left in filter(None, map(self._left.get, lineage(demand.role))):
+            yield from ((left, name, milli) for name, milli in demand.shape.scalars().items() if milli and name in left)
+
+
+def waiting_work(view: View) -> Iterator[Unmet]:
+    """Yield what is declared and neither runs nor has an offer, whatever the quotas; the longest waiting first."""
+    state = state_of(view.allocator)
+    if state is None:
+        return
+
+    for client in state.waiting:
+        assert client.wanted is not None
+        missing = [replace(demand, count=count, spare=0) for demand, _, count in client.wanted.missing()]
+        missing = [demand for demand in missing if not demand.shape.revocable()]  # an empty host lends nothing
+        if not client.wanted.is_gang:
+            yield from (Unmet(client.framework_id, (demand,), is_gang=False) for demand in missing)
+        elif missing:
+            yield Unmet(client.framework_id, tuple(missing), is_gang=True)
+
+
+def unmet_demand(view: View) -> Iterator[Unmet]:
+    """Yield the waiting work, as far as quotas would let it start."""
+    room = QuotaRoom(view)
+    for work in waiting_work(view):
+        allowed = []
+        for demand in work.demands:
+            allowed.append(replace(demand, count=room.count_allowed(demand)))
+            room.charge(demand, allowed[-1].count)
+
+        if work.is_gang and tuple(allowed) != work.demands:
+            for demand in allowed:
+                room.charge(demand, -demand.count)
+        elif allowed[0].count:
+            yield work._replace(demands=tuple(allowed))
+
+
+def demand_rows(view: View, _match: Mapping[str, str], after: int) -> Iterable[Candidate]:
+    """The unmet demand of the jobs that the asker sees, summed by shape."""
+    rows: dict[str, DemandRow] = {}
+    for work in unmet_demand(view):
+        if not view.viewer.sees(work.framework_id):
+            continue
+
+        gang_size = sum(demand.count for demand in work.demands) if work.is_gang else 0
+        for demand in work.demands:
+            empty = _empty_row(demand, gang_size)
+            row = rows.setdefault(repr(empty), empty)
+            row["tasks"] += demand.count
+    return [(str(place), rows[key].copy, 1) for place, key in enumerate(sorted(rows)) if place > after]
+
+
+def _empty_row(demand: Demand, gang_size: int) -> DemandRow:
+    return {
+        "role": demand.role,
+        "resources": amounts(demand.shape),
+        "constraints": list(demand.constraints),
+        "gang_size": gang_size,
+        "exclusive": demand.exclusive,
+        "needs_lasting_host": demand.needs_lasting_host,
+        "time_limit_ms": demand.time_limit_ms,
+        "tasks": 0,
+    }
+
+
+def demand_series(view: View) -> Metrics:
+    """Return the unmet demand by shape and by resource."""
+    counts = Counter[Demand]()
+    for work in unmet_demand(view):
+        for demand in work.demands:
+            counts[Demand(demand.role, demand.shape, 1, constraints=demand.constraints)] += demand.count
+
+    found: Metrics = {}
+    for demand, count in counts.most_common(MAX_SERIES):
+        found[series("unmet_demand_tasks", demand.role, str(demand.shape), " ".join(demand.constraints))] = count
+    for demand, count in counts.items():
+        for name, milli in demand.shape.scalars().items():
+            key = series("unmet_demand_resources", demand.role, name)
+            found[key] = found.get(key, 0) + count * milli / MILLI * UNITS.get(name, 1)
+    return found

@@ -1,0 +1,41 @@
+"""What the leader's answers need to know of hosts that do not exist yet. A feature that starts hosts provides it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple, Protocol
+
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.values import AgentInfo
+from ..metrics.series import Metrics
+from ..problems.problem import Problem
+
+
+class PossibleHosts(NamedTuple):
+    """Equal hosts that could be added. `number` is 0 if all have been."""
+
+    info: AgentInfo
+    number: int
+
+
+class HostWait(NamedTuple):
+    """What is done about a job that waits for new hosts."""
+
+    text: str
+    is_starting: bool
+
+
+class HostSupply(Protocol):
+    """A source of hosts."""
+
+    def possible_hosts(self) -> list[PossibleHosts]:
+        """Return what could be added to the present hosts."""
+
+    def wait_of(self, framework_id: FrameworkId) -> HostWait | None:
+        """None if no new host would help the job."""
+
+    def problems(self, now_us: int) -> Iterable[Problem]:
+        """Return what needs a person."""
+
+    def metrics(self, now_us: int) -> Metrics:
+        """Return its series."""

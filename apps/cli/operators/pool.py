@@ -1,0 +1,146 @@
+"""Commands for hosts by demand: pool apply|list|show|remove, and demand."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, cast
+
+from ....protocol.durations import exact_text
+from ....protocol.messages.hosts import ApplyPool, Pool, RemovePool
+from ....runtime.connection import Connection, new_id
+from ...terminal.cells import Quantity, duration
+from ...terminal.listing import listing
+from ...terminal.parameters import Argument, Option
+from ..options import CLUSTER, AsJson, Group
+from ..output import Column, fail, note, print_object, print_rows, printable
+from ..views.tables import resource_columns
+
+if TYPE_CHECKING:
+    from ....protocol.rows.hosts import PoolHostRow, PoolRow
+    from ....protocol.rows.queue import DemandRow
+
+Name = Annotated[str, Argument(metavar="NAME", help="The pool's name.")]
+
+
+def _summarize(row: PoolRow) -> str:
+    words = [f"{count} {state}" for state, count in Counter(host["state"] for host in row["hosts"]).items()]
+    if row["problem"]:
+        words.append("failing")
+    if row["removed"]:
+        words.append("being removed")
+    return ", ".join(words) or "empty"
+
+
+POOLS: Sequence[Column[PoolRow]] = [
+    Column("POOL", "name"),
+    Column("PROVIDER", "provider", optional=2),
+    *resource_columns(lambda row: row["resources"], rank=1),
+    Column("MIN", "min", right=True),
+    Column("MAX", "max", right=True),
+    Column("HOSTS", lambda row: len(row["hosts"]), right=True),
+    Column("HOST-HOURS", lambda row: Quantity(f"{row['host_hours']:,.2f}", row["host_hours"]), right=True),
+    Column("STATE", _summarize),
+]
+HOSTS: Sequence[Column[PoolHostRow]] = [
+    Column("HOST", "hostname"),
+    Column("STATE", "state"),
+    Column("AGE", lambda row: duration(time.time() - row["since_us"] / 1e6), right=True),
+]
+DEMAND: Sequence[Column[DemandRow]] = [
+    Column("ROLE", "role"),
+    Column("TASKS", "tasks", right=True),
+    *resource_columns(lambda row: row["resources"], rank=0),
+    Column("GANG OF", lambda row: row["gang_size"] or "", right=True),
+    Column("TIME LIMIT", lambda row: exact_text(row["time_limit_ms"]) if row["time_limit_ms"] else "", right=True),
+    Column("CONSTRAINTS", lambda row: " ".join(row["constraints"])),
+]
+
+
+@listing
+def demand(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
+    """List the waiting tasks that more hosts would start, by the shape of one task.
+
+    What a quota's limit, a hold, `after` or `max_running` keeps from starting is left out.
+    """
+    print_rows(cast("list[DemandRow]", cluster.query("demand")), DEMAND, as_json, "no task waits for a host")
+
+
+def read_pool_file(path: Path) -> Pool:
+    """Return the pool in a file. Raises InvalidInput, with the line."""
+    from ....features.pools.spec import read_pool
+    from ..submission.job_file import JobFile
+
+    file = JobFile(path)
+    with file.located():
+        return read_pool(file.written)
+
+
+def apply(file: Annotated[Path, Argument(help="The pool, in TOML or JSON.")], cluster: Connection = CLUSTER) -> None:
+    """Define a pool, or change it. This also ends its back-off. Hosts that run keep their shape.
+
+    Example: mesos-actor pool apply spot.toml
+    """
+    defined = read_pool_file(file)
+    cluster.order(ApplyPool(new_id(), defined))
+    print(f"pool {defined.name}: {defined.min_hosts} to {defined.max_hosts} hosts of {defined.resources}")
+
+
+def _read_pools(cluster: Connection) -> list[PoolRow]:
+    return cast("list[PoolRow]", cluster.query("pools/list"))
+
+
+def _find_pool(cluster: Connection, name: str) -> PoolRow:
+    for row in _read_pools(cluster):
+        if row["name"] == name:
+            return row
+    fail(f"there is no pool {name!r}; see: mesos-actor pool list")
+
+
+@listing
+def list_pools(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
+    """The pools, with their hosts and host-hours."""
+    print_rows(_read_pools(cluster), POOLS, as_json, "there is no pool; define one with: mesos-actor pool apply FILE")
+
+
+def show(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
+    """Show a pool's hosts and its problem, and to an operator its file."""
+    import tomli_w
+
+    row = _find_pool(cluster, name)
+    if as_json:
+        print_object(row, as_json=True)
+        return
+
+    print_rows([row], POOLS, as_json=False, empty="")
+    if row["problem"]:
+        print(f"\nproblem: {printable(row['problem'])}")
+    if row["hosts"]:
+        print()
+        print_rows(row["hosts"], HOSTS, as_json=False, empty="")
+    if row.get("file"):
+        written = {key: value for key, value in json.loads(row.get("file", "")).items() if value is not None}
+        print("", *map(printable, tomli_w.dumps(written, multiline_strings=True).splitlines()), sep="\n")
+
+
+def remove(
+    name: Name,
+    forget: Annotated[bool, Option("--forget", help="Terminate nothing: you end its instances yourself.")] = False,
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Drain and terminate a pool's hosts, and then delete it. Their tasks may run for one more hour."""
+    hosts = [host["hostname"] for host in _find_pool(cluster, name)["hosts"]]
+    cluster.order(RemovePool(new_id(), name, forget))
+    if hosts and not forget:
+        print(f"pool {name}: removed once its hosts have left; see: mesos-actor pool show {name}")
+        return
+
+    print(f"pool {name}: removed")
+    if hosts:
+        note(f"mesos-actor: these hosts may still cost money: {' '.join(hosts)}")
+
+
+pool = Group("Start and end hosts by demand: apply, list, show, remove.", apply, list_pools, show, remove)

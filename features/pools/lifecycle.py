@@ -1,0 +1,269 @@
+"""The life of one pool's hosts: starting, running, stopping, forgotten.
+
+These rules keep money safe:
+
+1. A host is in the registry before its launch is asked for, and that is asked for once. So a new leader knows every
+   instance that may exist.
+2. Every recorded host counts towards `max`, also one whose launch has failed: it may exist all the same.
+3. A host is stopped if it does not join in time, if its agent is gone, or if its instance has vanished.
+4. A provider may list an instance late. Its answers about a host are believed only from the host's `certain_us` on.
+5. A stopping host is terminated again and again, and forgotten when a later list lacks it.
+6. A listed host without a record, as after a restore, is recorded. One whose name this cluster did not make is ignored.
+7. Nothing is started while listing fails, or during the back-off after a failure.
+
+What the provider has answered is kept only in memory. A new leader asks again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US
+from ...actors.problems.fit import Host
+from ...actors.tables.entries import AgentEntry
+from ...protocol.backoff import Backoff
+from ...protocol.durations import exact_text
+from ...protocol.messages.hosts import CallProvider, Pool, PoolHost, PoolState, ProviderAction, ProviderAnswer
+from ...protocol.messages.registry import PoolRecord
+from ...protocol.validation.hosts import MAX_POOL_HOSTS
+from .names import is_own
+
+FIRST_BACKOFF_US = 5 * SECOND_US
+MAX_BACKOFF_US = 1_800 * SECOND_US
+BUSY_LIST_US = 5 * SECOND_US
+CALM_LIST_US = 60 * SECOND_US
+"""Between two lists while hosts come or go, and otherwise."""
+TERMINATE_AGAIN_US = 15 * SECOND_US
+RECONNECT_US = 10 * SECOND_US
+"""An agent that only looks for a new leader is back within this time."""
+MAX_CALLS = 32
+"""Unanswered launches of one pool, apart from a gang's; and unanswered terminations."""
+PROBE_AFTER_FAILURES = 2
+"""From then on, only one host or gang is tried at a time."""
+
+
+class Answer(NamedTuple):
+    """The end of a call."""
+
+    asked_us: int
+    answered_us: int
+    error: str
+
+
+class Lifecycle:
+    """Derives a pool's next state, and the calls that are due, from its committed `record`."""
+
+    def __init__(self, cluster_id: str, record: PoolRecord) -> None:
+        self.record = record
+        self.answers: dict[tuple[ProviderAction, str], Answer] = {}
+        """(action, host) -> the latest answer"""
+        self._cluster_id = cluster_id
+        #: (action, host) -> when it was asked for
+        self._pending: dict[tuple[ProviderAction, str], int] = {}
+        #: The latest list, and when it was asked for. None: there is none, or the provider cannot list.
+        self._listed: frozenset[str] | None = None
+        self._listed_us = 0
+        self._away_since_us: dict[str, int] = {}
+
+    @property
+    def pool(self) -> Pool:
+        return self.record.pool
+
+    @property
+    def hosts(self) -> tuple[PoolHost, ...]:
+        return self.record.state.hosts
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether no host comes or goes."""
+        return not self._away_since_us and all(host.phase == "running" for host in self.hosts)
+
+    def use_record(self, record: PoolRecord) -> None:
+        """Follow a commit."""
+        if record.revision != self.record.revision:  # what the old settings have listed proves nothing now
+            self.answers.pop(("list", ""), None)
+            self._pending.pop(("list", ""), None)
+            self._listed = None
+            self._listed_us = 0
+
+        self.record = record
+        known = {"", *(host.name for host in self.hosts)}
+        self.answers = {(action, host): answer for (action, host), answer in self.answers.items() if host in known}
+
+    # -- calls
+
+    def begin_call(self, action: ProviderAction, host: str, now_us: int) -> CallProvider:
+        """Return the message for the port, which answers each within the pool's `call_timeout`."""
+        self._pending[action, host] = now_us
+        return CallProvider(self._cluster_id, self.pool, action, host, now_us)
+
+    def end_call(self, answer: ProviderAnswer, now_us: int) -> None:
+        """Take the port's answer, unless the call was of an earlier term."""
+        key = (answer.action, answer.host)
+        if self._pending.get(key) != answer.asked_us:
+            return
+
+        del self._pending[key]
+        self.answers[key] = Answer(answer.asked_us, now_us, answer.error)
+        if answer.action == "list" and not answer.error:
+            self._listed_us = answer.asked_us
+            self._listed = None
+            if answer.listed is not None:
+                self._listed = frozenset(filter(self.is_own, answer.listed))
+
+    def is_own(self, name: str) -> bool:
+        return is_own(self._cluster_id, self.pool.name, name)
+
+    def count_pending(self, action: ProviderAction) -> int:
+        return sum(pending == action for pending, _ in self._pending)
+
+    def begin_due_calls(self, now_us: int) -> list[CallProvider]:
+        """Return the terminations and the list that are due."""
+        due = [host.name for host in self.hosts if self._needs_termination(host, now_us)]
+        room = MAX_CALLS - self.count_pending("terminate")
+        calls = [self.begin_call("terminate", name, now_us) for name in due[:room]]
+        if ("list", "") not in self._pending and now_us >= self.next_list_us():
+            calls.append(self.begin_call("list", "", now_us))
+        return calls
+
+    def next_list_us(self) -> int:
+        last = self.answers.get(("list", ""))
+        if last is None:
+            return 0
+
+        terminations = (answer for (action, _), answer in self.answers.items() if action == "terminate")
+        if any(answer.answered_us > last.asked_us for answer in terminations):
+            return last.answered_us + SECOND_US
+        return last.answered_us + (CALM_LIST_US if self.is_calm and not last.error else BUSY_LIST_US)
+
+    def _needs_termination(self, host: PoolHost, now_us: int) -> bool:
+        if host.phase != "stopping" or self._is_being_asked(host) or self.has_ended(host):
+            return False
+
+        last = self.answers.get(("terminate", host.name))
+        if last is None or last.asked_us < host.certain_us <= now_us:
+            return True
+        return now_us >= last.answered_us + TERMINATE_AGAIN_US
+
+    def _is_being_asked(self, host: PoolHost) -> bool:
+        return ("launch", host.name) in self._pending or ("terminate", host.name) in self._pending
+
+    def error_of(self, action: ProviderAction) -> str:
+        """The words of a call of this kind that has failed, and not succeeded since."""
+        errors = (answer.error for (asked, _), answer in self.answers.items() if asked == action)
+        return next(filter(None, errors), "")
+
+    # -- the next state
+
+    def count_startable(self, state: PoolState, now_us: int) -> int:
+        """How many hosts may be added to `state` now."""
+        if self.record.is_removed or not self._listed_us or self.error_of("list") or now_us < state.retry_us:
+            return 0
+        if state.failures >= PROBE_AFTER_FAILURES and any(host.phase == "starting" for host in state.hosts):
+            return 0
+        return max(0, self.pool.max_hosts - len(state.hosts))
+
+    def advance(self, agents: Mapping[str, Host], now_us: int) -> PoolState:
+        """Return the state after what has happened. `agents` are those that are not gone, by their hosts' names."""
+        away = (host.name for host in self.hosts if host.name in agents and not _is_connected(agents[host.name]))
+        self._away_since_us = {name: self._away_since_us.get(name, now_us) for name in away}
+
+        state = self.record.state
+        hosts = []
+        failed_gangs = set()
+        for recorded in self.hosts:
+            host = self._with_launch(recorded)
+            agent = agents.get(host.name)
+            if host.phase == "starting" and agent is not None:
+                host = replace(host, phase="running", is_refused=False)
+                state = _after_success(state, host)
+            elif host.phase == "starting" and (error := self._find_failure(host, now_us)):
+                host = replace(host, phase="stopping", stopped_us=now_us)
+                state = _after_failure(state, host, error, now_us)
+                failed_gangs.add(host.gang)
+            elif host.phase == "running" and self._is_lost(host, agent, now_us):
+                host = replace(host, phase="stopping", stopped_us=now_us)
+            elif host.phase == "stopping" and agent is None and self.has_ended(host):
+                state = replace(state, used_us=state.used_us + host.used_us(now_us))
+                continue
+            hosts.append(host)
+
+        for place, host in enumerate(hosts):
+            is_useless = self.record.is_removed or (host.gang and host.gang in failed_gangs)
+            if host.phase == "starting" and is_useless:
+                hosts[place] = replace(host, phase="stopping", stopped_us=now_us)
+        return replace(state, hosts=(*hosts, *self.find_strays(agents, now_us)))
+
+    def _with_launch(self, host: PoolHost) -> PoolHost:
+        """An answered launch need not be given its whole timeout."""
+        launch = self.answers.get(("launch", host.name))
+        if launch is None:
+            return host
+
+        is_refused = host.is_refused or (host.phase == "starting" and bool(launch.error))
+        return replace(host, certain_us=launch.answered_us + self.pool.list_delay_ms * 1_000, is_refused=is_refused)
+
+    def _find_failure(self, host: PoolHost, now_us: int) -> str:
+        launch = self.answers.get(("launch", host.name))
+        if launch is not None and launch.error:
+            return launch.error
+        if self.has_vanished(host):
+            return f"{host.name} did not join, and the provider does not list it"
+        if now_us >= host.since_us + self.pool.boot_timeout_ms * 1_000:
+            return f"{host.name} did not join within {exact_text(self.pool.boot_timeout_ms)}"
+        return ""
+
+    def may_exist(self, host: PoolHost) -> bool:
+        """Whether the latest list has the host, if there is one."""
+        return self._listed is None or host.name in self._listed
+
+    def has_vanished(self, host: PoolHost) -> bool:
+        """Whether a list that can be believed lacks the host."""
+        return not self.may_exist(host) and self._listed_us >= host.certain_us
+
+    def _is_lost(self, host: PoolHost, agent: Host | None, now_us: int) -> bool:
+        if agent is None:
+            return True
+
+        away_us = self._away_since_us.get(host.name)
+        if away_us is None:  # a wrong list must not end its tasks
+            return False
+        if self.has_vanished(host) and self._listed_us >= away_us + RECONNECT_US:
+            return True
+        return not isinstance(agent, AgentEntry) and now_us >= away_us + self.pool.boot_timeout_ms * 1_000
+
+    def has_ended(self, host: PoolHost) -> bool:
+        """Whether a stopping host has no instance, and cannot get one any more."""
+        last = self.answers.get(("terminate", host.name))
+        if last is None or last.asked_us < host.certain_us or self._is_being_asked(host):
+            return False
+        if self._listed_us < last.answered_us:
+            return False
+        return not last.error if self._listed is None else host.name not in self._listed
+
+    def find_strays(self, agents: Mapping[str, Host], now_us: int) -> list[PoolHost]:
+        """Return records for the listed hosts that have none. One whose agent may still return gets time for that."""
+        unknown = sorted((self._listed or frozenset()) - {host.name for host in self.hosts})
+        room = MAX_POOL_HOSTS - len(self.hosts)
+        return [PoolHost(name, "running" if name in agents else "starting", now_us, now_us) for name in unknown[:room]]
+
+
+def _is_connected(agent: Host) -> bool:
+    return isinstance(agent, AgentEntry) and agent.connected
+
+
+def _after_success(state: PoolState, host: PoolHost) -> PoolState:
+    if host.since_us <= state.failed_us:  # it says nothing about how launches go now
+        return state
+    return replace(state, failures=0, error="", retry_us=0)
+
+
+def _after_failure(state: PoolState, host: PoolHost, error: str, now_us: int) -> PoolState:
+    if host.since_us <= state.failed_us:  # hosts that were started together count once
+        return state
+
+    wait_us = Backoff(FIRST_BACKOFF_US, MAX_BACKOFF_US, state.failures).wait
+    return replace(state, failures=state.failures + 1, error=error, failed_us=now_us, retry_us=now_us + wait_us)

@@ -1,0 +1,153 @@
+"""Decides in each pass which hosts the waiting jobs need, and remembers how long they have waited."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from ...actors.actor import SECOND_US
+from ...actors.inspection.demand import QuotaRoom, Unmet, waiting_work
+from ...actors.inspection.queries import View
+from ...actors.inspection.supply import HostWait
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.hosts import PoolState
+from ...protocol.validation.time_limits import exceeds
+from .lifecycle import Lifecycle
+from .planning import Outcome, Plan, Room, Source
+from .survey import find_host_services, measure_agent, measure_new_host
+
+UNUSED_US = 60 * SECOND_US
+BARRED_US = 3_600 * SECOND_US
+"""A job that leaves a suitable host idle for the first time starts no hosts of that pool for the second. It has a
+reason that its demand does not show, and would have hosts started and ended for ever."""
+
+
+class Launch(NamedTuple):
+    """Hosts of one pool that are started together."""
+
+    hosts: int
+    gang: str = ""
+
+
+class Needs:
+    """The result of the latest `update`."""
+
+    def __init__(self) -> None:
+        self.launches: defaultdict[str, list[Launch]] = defaultdict(list)
+        """By pool."""
+        self.kept: set[str] = set()
+        """The hosts on which waiting work counts."""
+        self.waits: dict[FrameworkId, HostWait] = {}
+        self.waiting_since_us: dict[FrameworkId, int] = {}
+        self._unused_since_us: dict[tuple[FrameworkId, str], int] = {}
+        self._barred_until_us: dict[tuple[FrameworkId, str], int] = {}
+
+    def update(self, view: View, states: Mapping[Lifecycle, PoolState], idle_since_us: Mapping[str, int]) -> None:
+        """Plan all waiting work. `idle_since_us` has the idle hosts."""
+        now_us = view.now_us
+        frameworks = view.cluster.frameworks
+        waiting = [work for work in waiting_work(view) if not frameworks[work.framework_id].is_on_every_host]
+        jobs = (work.framework_id for work in waiting)
+        self.waiting_since_us = {job: self.waiting_since_us.get(job, now_us) for job in jobs}
+        self._barred_until_us = {key: end_us for key, end_us in self._barred_until_us.items() if now_us < end_us}
+        self.launches.clear()
+        self.kept.clear()
+        self.waits.clear()
+        if not waiting:
+            self._unused_since_us.clear()
+            return
+
+        sources = _make_sources(view, states)
+        plan = Plan(_measure_rooms(view, states, sources, waiting), QuotaRoom(view))
+        obstacles = {life.pool.name: _obstacle_of(life, state) for life, state in states.items()}
+        unused: list[tuple[FrameworkId, str]] = []
+        for work in waiting:
+            outcome = plan.place(work, [source for source in sources if self._may_use(view, work, source)])
+            self._take(work, outcome, obstacles, now_us)
+            if not any(room.is_coming for room in outcome.rooms):
+                idle = (room for room in outcome.rooms if idle_since_us.get(room.info.hostname, now_us) < now_us)
+                unused += ((work.framework_id, room.pool) for room in idle)
+        self._bar(unused, now_us)
+
+    def _may_use(self, view: View, work: Unmet, source: Source) -> bool:
+        if (work.framework_id, source.pool.name) in self._barred_until_us:
+            return False
+
+        limits = view.cluster.time_limits
+        if not limits.binds(view.cluster.frameworks[work.framework_id]):
+            return True
+        max_ms = limits.strictest_for(source.empty.info, work.demands[0].role).max_ms
+        return not any(demand.time_limit_ms and exceeds(demand.time_limit_ms, max_ms) for demand in work.demands)
+
+    def _take(self, work: Unmet, outcome: Outcome, obstacles: Mapping[str, str], now_us: int) -> None:
+        job = work.framework_id
+        self.kept.update(room.info.hostname for room in outcome.rooms)
+
+        coming = [room for room in outcome.rooms if room.is_coming]
+        if coming:
+            hosts = "a host is starting" if len(coming) == 1 else f"a host is starting, and {len(coming) - 1} more,"
+            self.waits[job] = HostWait(f"{hosts} in the pool {coming[0].pool}", is_starting=True)
+        elif outcome.lacking is not None:
+            self.waits.setdefault(job, HostWait(obstacles[outcome.lacking.pool.name], is_starting=False))
+
+        waited_ms = (now_us - self.waiting_since_us[job]) // 1_000
+        due = [room for room in outcome.new_rooms if waited_ms >= room.start_after_ms]
+        if not work.is_gang:
+            for room in due:
+                self.launches[room.pool].append(Launch(1))
+        elif due == outcome.new_rooms:
+            for pool, count in Counter(room.pool for room in due).items():
+                self.launches[pool].append(Launch(count, job))
+
+    def _bar(self, unused: Sequence[tuple[FrameworkId, str]], now_us: int) -> None:
+        self._unused_since_us = {key: self._unused_since_us.get(key, now_us) for key in unused}
+        for key, since_us in self._unused_since_us.items():
+            if now_us - since_us >= UNUSED_US:
+                self._barred_until_us.setdefault(key, now_us + BARRED_US)
+
+        for job, pool in self._barred_until_us:
+            text = f"it left a host of the pool {pool} unused, so that starts none for it for an hour"
+            self.waits.setdefault(job, HostWait(text, is_starting=False))
+
+
+def _make_sources(view: View, states: Mapping[Lifecycle, PoolState]) -> list[Source]:
+    """The highest priority first, and then the smallest hosts."""
+
+    def rank(source: Source) -> tuple[int, list[int], str]:
+        pool = source.pool
+        return -pool.priority, [pool.resources.scalar(name) for name in ("gpus", "cpus", "mem")], pool.name
+
+    host_services = find_host_services(view.cluster)
+    sources = [
+        Source(life.pool, measure_new_host(life.pool, host_services), life.count_startable(state, view.now_us))
+        for life, state in states.items()
+        if not life.record.is_removed
+    ]
+    return sorted(sources, key=rank)
+
+
+def _measure_rooms(
+    view: View, states: Mapping[Lifecycle, PoolState], sources: Sequence[Source], waiting: Sequence[Unmet]
+) -> list[Room]:
+    """Lasting hosts come first, and starting ones last."""
+    hosts = {life.pool.name: state.hosts for life, state in states.items()}
+    pool_of = {host.name: pool for pool in hosts for host in hosts[pool]}
+    agents = sorted(view.cluster.agents.values(), key=lambda agent: agent.info.ephemeral)
+    if not any(work.is_gang for work in waiting):
+        agents = [agent for agent in agents if agent.info.hostname in pool_of]
+
+    measured = (measure_agent(view, agent, pool_of.get(agent.info.hostname, "")) for agent in agents)
+    rooms = [room for room in measured if room is not None]
+    for source in sources:
+        starting = (host for host in hosts[source.pool.name] if host.phase == "starting")
+        rooms += (source.make_room(host.name, "starting") for host in starting)
+    return rooms
+
+
+def _obstacle_of(life: Lifecycle, state: PoolState) -> str:
+    """Why the pool starts no more hosts than it does."""
+    error = life.error_of("list") or state.error
+    if error:
+        return f"the pool {life.pool.name} cannot start hosts: {error}"
+    return f"the pool {life.pool.name} would need more than its max of {life.pool.max_hosts} hosts"

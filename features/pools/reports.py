@@ -1,0 +1,113 @@
+"""A pool's row, problems and metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from ...actors.actor import SECOND_US
+from ...actors.inspection.queries import amounts
+from ...actors.metrics.series import Metrics, series
+from ...actors.problems.fit import Host
+from ...actors.problems.problem import Problem, command
+from ...protocol.durations import rounded_up
+from ...protocol.messages.hosts import PoolHost
+from .lifecycle import Lifecycle
+from .survey import describe_host
+
+if TYPE_CHECKING:
+    from ...protocol.rows.hosts import PoolRow
+
+HOUR_US = 3_600 * SECOND_US
+SHOWN_US = 600 * SECOND_US
+"""How long a failed launch stays a problem after its back-off, if nothing is tried again."""
+SLOW_END_US = 600 * SECOND_US
+
+
+def _used_us(life: Lifecycle, now_us: int) -> int:
+    return life.record.state.used_us + sum(host.used_us(now_us) for host in life.hosts)
+
+
+def describe_pool(life: Lifecycle, agents: Mapping[str, Host], idle: Container[str], now_us: int) -> PoolRow:
+    """Return the row of the query `pools/list`."""
+
+    def state_of(host: PoolHost) -> str:
+        if host.phase != "running" or host.name not in agents:
+            return host.phase
+        cordon = agents[host.name].cordon
+        if cordon is not None and cordon.drain is not None:
+            return "draining"
+        return "idle" if host.name in idle else "running"
+
+    pool = life.pool
+    return {
+        "name": pool.name,
+        "provider": pool.provider.partition(" ")[0],
+        "resources": amounts(pool.resources),
+        "attributes": {attribute.name: attribute.value for attribute in describe_host(pool).attributes},
+        "min": pool.min_hosts,
+        "max": pool.max_hosts,
+        "idle_time_ms": pool.idle_ms,
+        "hosts": [{"hostname": host.name, "state": state_of(host), "since_us": host.since_us} for host in life.hosts],
+        "host_hours": _used_us(life, now_us) / HOUR_US,
+        "removed": life.record.is_removed,
+        "problem": next((problem.text for problem in find_problems(life, now_us)), ""),
+    }
+
+
+def find_problems(life: Lifecycle, now_us: int) -> Iterator[Problem]:
+    """Yield what the provider has failed to do, in its own words."""
+    name = life.pool.name
+    state = life.record.state
+    show = command("pool", "show", name)
+    correct = "Correct that at the provider, or in the pool's file and apply it again."
+
+    error = life.error_of("list")
+    if error:
+        title = f"The pool {name} cannot list its hosts"
+        remedy = f"{correct} Until then it starts none."
+        yield Problem(kind="pool-list", severity="critical", title=title, text=error, remedy=remedy, command=show)
+
+    if state.error and (now_us < state.retry_us + SHOWN_US or not life.is_calm):
+        pause = f" in {rounded_up((state.retry_us - now_us) / SECOND_US)}" if now_us < state.retry_us else ""
+        yield Problem(
+            kind="pool-launch",
+            severity="warning",
+            title=f"The pool {name} could not start a host",
+            text=state.error,
+            remedy=f"{correct} If jobs wait, it tries again{pause}.",
+            command=show,
+            since_us=state.failed_us,
+        )
+
+    error = _find_termination_error(life, now_us)
+    if error:
+        title = f"The pool {name} cannot end a host"
+        remedy = f"It may still cost money. {correct}"
+        yield Problem(kind="pool-terminate", severity="critical", title=title, text=error, remedy=remedy, command=show)
+
+
+def _find_termination_error(life: Lifecycle, now_us: int) -> str:
+    for host in life.hosts:
+        answer = life.answers.get(("terminate", host.name))
+        if answer is None:
+            continue
+
+        is_absent = life.has_vanished(host) or (host.is_refused and not life.may_exist(host))
+        if answer.error and not is_absent:
+            return f"{host.name}: {answer.error}"
+        if now_us >= max(host.stopped_us, host.certain_us) + SLOW_END_US and not life.error_of("list"):
+            return f"{host.name} is still listed, although it was terminated"
+    return ""
+
+
+def measure_pools(pools: Iterable[Lifecycle], now_us: int) -> Metrics:
+    """Return the series of these pools."""
+    found: Metrics = {}
+    for life in pools:
+        name = life.pool.name
+        found[series("pool_max_hosts", name)] = life.pool.max_hosts
+        found[series("pool_host_seconds", name)] = _used_us(life, now_us) / SECOND_US
+        for phase in ("starting", "running", "stopping"):
+            found[series("pool_hosts", name, phase)] = sum(host.phase == phase for host in life.hosts)
+    return found

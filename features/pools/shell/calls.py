@@ -1,0 +1,50 @@
+"""Carries out one call: chooses the provider, and writes the script with which a host joins."""
+
+from __future__ import annotations
+
+import shlex
+
+import msgspec
+from msgspec.structs import replace
+
+from ....protocol.messages.hosts import CallProvider, Pool, ProviderAnswer
+from ....transport.invitations import Token
+from ..spec import CommandTable, PoolFile
+from ..survey import describe_host
+from .commands import CommandProvider
+from .provider import PoolFacts, Provider
+
+
+def make_provider(file: PoolFile, facts: PoolFacts) -> Provider:
+    """Return the provider that the file names."""
+    _, table = file.provider()
+    assert isinstance(table, CommandTable)
+    return CommandProvider(table, facts)
+
+
+def write_script(pool: Pool, file: PoolFile, host: str, token: Token) -> str:
+    """Return the shell script that makes a machine this host. Its arguments are further options of `join`."""
+    token = replace(token, masters=file.masters or token.masters)
+    words = ["join", str(token), "--ephemeral", "--hostname", host, "--isolation", pool.isolation]
+    words += ["--resources", str(pool.resources), "--attributes", str(describe_host(pool).attributes)]
+    if pool.lifetime_ms:
+        words += ["--ends-in", f"{pool.lifetime_ms // 1_000}s"]
+    return f'#!/bin/sh\nset -e\n{file.setup}\nexec {file.program} {shlex.join(words)} "$@"\n'
+
+
+def perform(call: CallProvider, token: Token, timeout_s: float) -> ProviderAnswer:
+    """Call the provider, and wait for it. Raises ProviderError."""
+    pool = call.pool
+    file = msgspec.json.decode(pool.file, type=PoolFile)
+    facts = PoolFacts(call.cluster_id, pool.name, pool.resources, pool.lifetime_ms // 1_000, timeout_s)
+    provider = make_provider(file, facts)
+
+    if call.action == "list":
+        listed = provider.list_hosts()
+        return replace(call.answer(), listed=None if listed is None else tuple(listed))
+
+    if call.action == "launch":
+        provider.launch(call.host, write_script(pool, file, call.host, token))
+    else:
+        provider.terminate(call.host)
+    return call.answer()

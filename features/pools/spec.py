@@ -1,0 +1,104 @@
+"""A pool's file, and the `Pool` that it describes."""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Literal
+
+import msgspec
+
+from ...protocol.durations import duration_ms
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.hosts import Pool
+from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.validation.hosts import pool_error
+from ..jobs.specs.conversion import convert
+
+
+class ProviderTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The settings of one provider."""
+
+    LIST_DELAY: ClassVar[str] = "10s"
+    """The default of the pool's `list_delay`."""
+
+    def location(self) -> str:
+        """The settings that say where instances are. They cannot change while there are some."""
+        return ""
+
+    def check(self, file: PoolFile) -> None:
+        """Raise InvalidInput, whose text begins with the key, if the provider cannot work with the file."""
+
+
+class CommandTable(ProviderTable, frozen=True):
+    """The operator's own lines for /bin/sh."""
+
+    launch: str
+    terminate: str
+    list: str = ""
+
+    def check(self, file: PoolFile) -> None:
+        for key in ("launch", "terminate"):
+            if not getattr(self, key).strip():
+                raise InvalidInput(f"commands.{key}: is empty; write a line for /bin/sh")
+
+
+class PoolFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """docs/operate/pools.md describes the keys."""
+
+    name: str
+    resources: str
+    max: int
+    min: int = 0
+    attributes: str = ""
+    isolation: Literal["cgroups", "process"] = "cgroups"
+    priority: int = 0
+    start_after: str = "2s"
+    idle_time: str = "5m"
+    lifetime: str = "0s"
+    boot_timeout: str = "10m"
+    call_timeout: str = "1m"
+    list_delay: str = ""
+    setup: str = ""
+    program: str = "mesos-actor"
+    masters: str = ""
+    commands: CommandTable | None = None
+
+    def provider(self) -> tuple[str, ProviderTable]:
+        """Return the key and the table of its provider. Raises InvalidInput unless there is exactly one."""
+        values = msgspec.structs.asdict(self)
+        tables = [(key, value) for key, value in values.items() if isinstance(value, ProviderTable)]
+        if len(tables) != 1:
+            choices = ", ".join(f"[{field.name}]" for field in msgspec.structs.fields(self) if field.default is None)
+            raise InvalidInput(f"a pool needs exactly one provider; give it one of the tables {choices}")
+        return tables[0]
+
+
+def read_pool(data: Any) -> Pool:
+    """Return the pool of a parsed file. Raises InvalidInput, whose text begins with the key."""
+    try:
+        file = convert(data, PoolFile)
+    except InvalidInput as error:
+        raise InvalidInput(str(error).replace("reference/job-files.md", "operate/pools.md")) from None
+
+    provider, table = file.provider()
+    table.check(file)
+    pool = Pool(
+        name=file.name,
+        resources=Resources.parse(file.resources),
+        attributes=Attributes.parse(file.attributes),
+        isolation=file.isolation,
+        min_hosts=file.min,
+        max_hosts=file.max,
+        priority=file.priority,
+        start_after_ms=duration_ms(file.start_after, "start_after"),
+        idle_ms=duration_ms(file.idle_time, "idle_time"),
+        lifetime_ms=duration_ms(file.lifetime, "lifetime"),
+        boot_timeout_ms=duration_ms(file.boot_timeout, "boot_timeout"),
+        call_timeout_ms=duration_ms(file.call_timeout, "call_timeout"),
+        list_delay_ms=duration_ms(file.list_delay or table.LIST_DELAY, "list_delay"),
+        provider=f"{provider} {table.location()}".strip(),
+        file=msgspec.json.encode(data).decode(),
+    )
+    problem = pool_error(pool)
+    if problem:
+        raise InvalidInput(problem)
+    return pool

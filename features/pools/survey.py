@@ -1,0 +1,92 @@
+"""Reads the leader's tables for a plan: what is free on each host, and what a pool's new host would have."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from ...actors.actor import SECOND_US
+from ...actors.constraints import parse_constraint
+from ...actors.inspection.queries import View
+from ...actors.problems.fit import Host
+from ...actors.tables.cluster_state import ClusterState
+from ...actors.tables.entries import AgentEntry
+from ...protocol.ids import Address
+from ...protocol.messages.hosts import POOL_ATTRIBUTE, Pool
+from ...protocol.messages.values import AgentInfo, Demand
+from ...protocol.resources.bundle import Attributes, Resources
+from .planning import Room
+
+JUST_JOINED_US = 35 * SECOND_US
+"""Longer than a host is kept for the services with `every_host`."""
+USUAL_PORTS = Resources.parse("ports:[31000-32000]")
+
+
+def describe_host(pool: Pool) -> AgentInfo:
+    """Return what a host of the pool will say of itself."""
+    attributes = Attributes.parse(";".join([*map(str, pool.attributes), f"{POOL_ATTRIBUTE}:{pool.name}"]))
+    resources = pool.resources if pool.resources.ranges("ports") else pool.resources + USUAL_PORTS
+    return AgentInfo(f"{pool.name}-new", Address(""), resources, attributes, isolation=pool.isolation, ephemeral=True)
+
+
+def find_ephemeral_agents(cluster: ClusterState) -> dict[str, Host]:
+    """Return those that are not gone, by their hosts' names."""
+    unreachable = [record for record in cluster.inactive_agents.values() if record.state == "unreachable"]
+    agents: list[Host] = [*unreachable, *cluster.agents.values()]
+    return {agent.info.hostname: agent for agent in agents if agent.info.ephemeral}
+
+
+def count_work(cluster: ClusterState, agent: AgentEntry) -> int:
+    """How many jobs have tasks or executors there. Services with `every_host` are no reason to keep a host."""
+    users = {*(task.framework_id for task in agent.tasks if task.is_live), *agent.executors}
+    return sum(not cluster.frameworks[user].is_on_every_host for user in users if user in cluster.frameworks)
+
+
+def find_host_services(cluster: ClusterState) -> list[Demand]:
+    """Return one copy of each service with `every_host`."""
+    copies = []
+    for framework in cluster.frameworks.values():
+        copy = None if framework.progress is None else framework.progress.per_host
+        if copy is not None and framework.info.roles:
+            copies.append(Demand(framework.info.roles[0], copy.resources, 1, constraints=copy.constraints))
+    return copies
+
+
+def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> Room:
+    """Return the room that a new host will have for waiting work."""
+    free = Counter(pool.resources.scalars())
+    room = Room(
+        describe_host(pool),
+        "new",
+        free,
+        pool.name,
+        left_ms=pool.lifetime_ms or None,
+        start_after_ms=pool.start_after_ms,
+    )
+    for copy in host_services:
+        if room.count_fitting(copy, [parse_constraint(text) for text in copy.constraints]):
+            free.subtract(copy.shape.scalars())
+    return room
+
+
+def measure_agent(view: View, agent: AgentEntry, pool: str) -> Room | None:
+    """Return the room on a host of `pool`, or with "" of none. None: it takes no tasks."""
+    if not agent.connected or agent.cordon is not None:
+        return None
+
+    # An idle host counts even if it is unhealthy, or a broken image would take the pool to its max.
+    work = count_work(view.cluster, agent)
+    is_open = bool(pool) and (not work or view.now_us < agent.registered_us + JUST_JOINED_US)
+    if not (is_open or agent.ready):
+        return None
+
+    free = Counter(agent.total.scalars())
+    free.subtract(view.cluster.in_use(agent).scalars())
+    for outstanding in view.offers.on_agent(agent.agent_id):
+        if view.cluster.frameworks[outstanding.framework_id].demands:  # those tasks do not count as waiting
+            free.subtract(outstanding.offer.resources.scalars())
+
+    room = Room(agent.info, "open" if is_open else "busy", free, pool, agent.agent_id, tasks=work)
+    if agent.info.ends_us:
+        room.left_ms = (agent.info.ends_us + agent.shift_us - view.now_us) // 1_000
+    return room

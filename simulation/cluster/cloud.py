@@ -1,0 +1,134 @@
+"""A simulated provider of hosts, which can be slow, fail, and list late."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+
+import msgspec
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US
+from ...protocol.ids import Address, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.hosts import CallProvider, Pool, ProviderAnswer
+from ...protocol.ownership import LOCAL
+from ...protocol.ports import Outlet
+from ..world.world import World
+from .agents import SimAgent
+
+
+class Weather(msgspec.Struct):
+    """How the provider behaves. Shares are from 0 to 1."""
+
+    boot_s: float = 30
+    max_call_s: float = 0.5
+    max_list_delay_s: float = 0
+    """Until then a new instance is neither listed nor found by a termination."""
+    refused_share: float = 0
+    """Calls that fail without any effect."""
+    unanswered_share: float = 0
+    """Calls that have their effect, and fail all the same."""
+    dead_share: float = 0
+    """Instances that never boot."""
+    capacity: int | None = None
+    can_list: bool = True
+
+
+class Instance(msgspec.Struct, eq=False):
+    """A machine that costs money from `since_us` until `ended_us`."""
+
+    name: str
+    cluster_id: str
+    pool: Pool
+    since_us: int
+    listed_from_us: int = 0
+    ended_us: int | None = None
+    agent: SimAgent | None = None
+
+
+class SimCloud:
+    """Like a careless operator's commands, it lists and terminates the instances of any cluster."""
+
+    def __init__(self, world: World, boot: Callable[[Instance], SimAgent]) -> None:
+        self.weather = Weather()
+        self.rng = random.Random(0)
+        self.instances: list[Instance] = []
+        """All that there have been."""
+        self.running: dict[str, Instance] = {}
+        self.listeners: list[Callable[[CallProvider], None]] = []
+        """Called just before a launch or a termination takes effect."""
+        self._schedule = world.schedule
+        self._boot = boot
+
+    def call(self, call: CallProvider, reply: Callable[[ProviderAnswer], None]) -> None:
+        """Take a call, which goes on if its master dies."""
+        left_us = call.deadline_us - self._schedule.now_us
+        delay_us = self._draw_us(self.weather.max_call_s)
+        if delay_us >= left_us:
+            self._schedule.after(max(0, left_us), lambda: reply(call.answer("no answer in time")))
+        else:
+            self._schedule.after(delay_us, lambda: reply(self._perform(call)))
+
+    def end(self, name: str) -> None:
+        """Cut an instance's power, as a termination or the loss of a spot host does."""
+        instance = self.running.pop(name)
+        instance.ended_us = self._schedule.now_us
+        if instance.agent is not None:
+            instance.agent.crash(machine=True)
+            instance.agent.host.gone = True
+
+    def _draw_us(self, most_s: float) -> int:
+        return round(self.rng.uniform(0, most_s) * SECOND_US)
+
+    def _perform(self, call: CallProvider) -> ProviderAnswer:
+        weather = self.weather
+        if self.rng.random() < weather.refused_share:
+            return call.answer("Request limit exceeded")
+
+        listed = tuple(name for name, known in self.running.items() if known.listed_from_us <= self._schedule.now_us)
+        if call.action == "list":
+            return replace(call.answer(), listed=listed if weather.can_list else None)
+        if call.action == "launch" and weather.capacity is not None and len(self.running) >= weather.capacity:
+            return call.answer("Insufficient capacity")
+
+        for listener in self.listeners:
+            listener(call)
+        if call.action == "launch":
+            self._launch(call)
+        elif call.host in listed:
+            self.end(call.host)
+        return call.answer("Connection reset" if self.rng.random() < weather.unanswered_share else "")
+
+    def _launch(self, call: CallProvider) -> None:
+        def boot() -> None:
+            if instance.ended_us is None:
+                instance.agent = self._boot(instance)
+
+        now_us = self._schedule.now_us
+        listed_from_us = now_us + self._draw_us(self.weather.max_list_delay_s)
+        instance = Instance(call.host, call.cluster_id, call.pool, now_us, listed_from_us)
+        self.instances.append(instance)
+        self.running[instance.name] = instance
+        if self.rng.random() >= self.weather.dead_share:
+            self._schedule.after(round(self.weather.boot_s * SECOND_US), boot)
+
+
+class FakeProviders:
+    """A master's port `providers`."""
+
+    def __init__(self, cloud: SimCloud) -> None:
+        self._cloud = cloud
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        def reply(answer: ProviderAnswer) -> None:
+            self._outlet.call_later(0, lambda: self._outlet.send(sender, answer))  # not if the process has died
+
+        if principal == LOCAL and isinstance(message, CallProvider):
+            self._cloud.call(message, reply)
+
+    def close(self) -> None:
+        """Calls go on."""

@@ -9,9 +9,9 @@ The handlers follow the order of a task's life cycle. The logic is in agent_part
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
-from ..protocol.ids import Address, Node, address
+from ..protocol.ids import Address, ContainerId, Node, address
 from ..protocol.location import copied
 from ..protocol.messages.agents import (
     Ping,
@@ -131,7 +131,7 @@ class Agent(Actor):
         # Earlier parts reach later ones through callbacks.
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.tasks.warn = self.sessions.warn
-        self.reports.on_framework_left = self._report_frameworks
+        self.reports.on_framework_left = self.send_pong
 
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self.samples = Samples(self.sessions, self.requests, self.workload)
@@ -141,6 +141,8 @@ class Agent(Actor):
         self.access = AgentAccess(self.workload.access, self.sessions.follow_access)
         self.keys = AgentKeys(settings.has_keys)
         self.oversubscription = Oversubscription(settings, self.workload, self.requests, kills, self._report_conditions)
+        self.unsaved_results: Collection[ContainerId] | None = None
+        """Set by the extension that answers Vacate: the sandboxes whose declared files are only here."""
         self._shutdown_text = ""
         self._polls_left = 0
         for create in extensions:
@@ -275,6 +277,8 @@ class Agent(Actor):
             resource_state=self.resources.state(),
             image_types=settings.image_types,
             has_queue_options=True,
+            saves_results=self.unsaved_results is not None,
+            has_unsaved_results=bool(self.unsaved_results),
             keys_digest=self.keys.digest,
         )
 
@@ -343,9 +347,11 @@ class Agent(Actor):
             volumes=self.resources.sizes.report(),
             keys_digest=self.keys.digest,
             leaving=self.workload.serving(leaving=True),
+            has_unsaved_results=bool(self.unsaved_results),
         )
 
-    def _report_frameworks(self, ctx: Context) -> None:
+    def send_pong(self, ctx: Context) -> None:
+        """Tell the leader of a change without waiting for its next ping."""
         if self.registration.connected:
             ctx.send(self.registration.master, self._pong())  # in order: it counts the reports that went before
 
@@ -427,6 +433,7 @@ class Agent(Actor):
         counters.executor_directory_max_allowed_age_secs = age_ms / 1_000
         if message.removed:
             delete_ended(ctx, self.workload.ended.forget(message.removed))
+            self.extensions.emit("sandboxes_removed", ctx, message.removed)
             ctx.log("garbage_collected", removed=len(message.removed), free_permille=message.free_fraction_permille)
 
     @timer(GC_TIMER)

@@ -32,6 +32,8 @@ Event = Literal[
     "task_launched",
     "task_updated",
     "array_finished",
+    "vacating",
+    "sandboxes_removed",
 ]
 """What an extension can listen to. The arguments after `ctx`:
 
@@ -45,6 +47,8 @@ Event = Literal[
     task_launched   the `TaskRun` and its `RunTasks`, before the task is persisted
     task_updated    the `TaskRun` and its new `Status` or `TaskOutcome`, in the handler that persists it
     array_finished  pairs of `TaskRun` and `Status`, likewise: it replaces `task_updated` for instances that were quick
+    vacating        the leader's `Vacate`
+    sandboxes_removed  their containers' ids
 """
 
 

@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
+from ..protocol.messages.bounds import MAX_CONDITION_TEXT, MAX_CONDITIONS
 from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.values import MAX_CONDITION_TEXT, MAX_CONDITIONS, Condition
+from ..protocol.messages.values import Condition
 from .actor import Context
 
 _UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))

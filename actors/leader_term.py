@@ -32,6 +32,7 @@ from .master_parts.membership.agent_failures import AgentFailures
 from .master_parts.membership.agents import Agents, RegistrationParts
 from .master_parts.membership.history import History
 from .master_parts.membership.maintenance import Drains, Hosts
+from .master_parts.membership.removals import Removals
 from .master_parts.membership.restores import Restores
 from .master_parts.offers import Offers
 from .master_parts.operators import Operators
@@ -126,6 +127,7 @@ class LeaderTerm:
         )
         self.hosts = Hosts(tables, self.registry, self.offers, self.quarantine)
         self.drains = Drains(tables, self.registry, self.kills, self.failures)
+        self.removals = Removals(tables, self.registry)
         self.journal_writer = JournalWriter(tables, self.registry)
         self.progress_reports = ProgressReports(tables)
 

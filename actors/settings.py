@@ -100,6 +100,10 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long `mesos-actor history` keeps ended tasks, frameworks and daily usage. 0: no history is recorded."""
     history_max_bytes: int = 1 << 30
     """Limit on a master's history file. Above it, the oldest ended tasks are deleted; their usage stays."""
+    results_max_age_ms: int = 7 * 24 * 3600 * 1000
+    """How long the masters keep the output files and logs that leaving hosts have saved."""
+    results_max_bytes: int = 10 << 30
+    """Limit on those, on each master; a team may take half. A host whose output files do not fit is not removed."""
     event_write_delay_ms: int = 1_000
     """How long events of frameworks, and floods of other events, are collected for one registry write.
     0: events and audit lines are not written, and are lost with the leader."""

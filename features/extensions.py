@@ -11,10 +11,21 @@ from .jobs.hosting.sampling import Sampling
 from .jobs.hosting.takeover import Takeovers
 from .optional import has_feature
 from .pools.autoscaler import Autoscaler
+from .results.archivist import Archivist
 
 
 def _master_extensions() -> tuple[type, ...]:
-    parts: list[type] = [SchedulerPools, Jobs, DormantJobs, Takeovers, Parents, Sampling, Autoscaler, Recorder]
+    parts: list[type] = [
+        SchedulerPools,
+        Jobs,
+        DormantJobs,
+        Takeovers,
+        Parents,
+        Sampling,
+        Autoscaler,
+        Archivist,
+        Recorder,
+    ]
     if has_feature("slurm"):
         from .slurm.query import JobQuery
 

@@ -28,6 +28,7 @@ from ..protocol.ids import Address, ContainerId, Principal
 from ..protocol.messages.base import Message
 from ..protocol.messages.bounds import MAX_FEW
 from ..protocol.messages.containers import (
+    ASK_LATER,
     MAX_LISTINGS,
     REMOVED,
     CollectGarbage,
@@ -168,7 +169,7 @@ MAX_READ_BYTES = 256 << 10
 """Maximum file bytes per reply."""
 MAX_WAITING_READS = 1_000
 """Reads that may wait for a team's thread."""
-TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; ask again later"
+TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; {ASK_LATER}"
 
 DELETIONS_PER_S = 100
 MAX_PAUSES_S = 10.0
@@ -319,7 +320,7 @@ class FileSandbox:
 
         self._listings += 1
         if self._listings > MAX_LISTINGS:
-            reply(FileList(message.operation_id, error=f"{MAX_LISTINGS} listings are waiting; ask again later"))
+            reply(FileList(message.operation_id, error=f"{MAX_LISTINGS} listings are waiting; {ASK_LATER}"))
         else:
             self._threads.run(work, reply, f"list {message.framework_id}")  # a large one delays no other
 

@@ -10,7 +10,7 @@ import re
 
 from .ids import Principal
 from .messages.registry import InvitationRecord, KeyRecord
-from .ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, TRUSTED
+from .ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, TRUSTED, is_joined_agent
 
 MAX_USES = 100_000
 MAX_VALID_MS = 366 * 86_400_000
@@ -53,3 +53,8 @@ def redemption_error(invitation: InvitationRecord, now_us: int) -> str | None:
         often = "already" if invitation.uses == 1 else f"all {invitation.uses} times"
         return f"This invitation has been used {often}; {ASK_FOR_ANOTHER}"
     return f"This invitation has expired; {ASK_FOR_ANOTHER}" if now_us >= invitation.expires_us else None
+
+
+def agent_key_id(principal: str) -> str:
+    """Return the id of the key behind an agent that has joined by invitation; empty for any other principal."""
+    return principal.rpartition("/")[2] if is_joined_agent(principal) else ""

@@ -217,14 +217,14 @@ def job_with_chunk(job: Job, command: AppendToJob) -> Job | str:
     return replace(job, chunks=chunks, next_index=job.next_index + 1, wait=None)
 
 
-def job_after_removal(job: Job | None, outcome: str) -> Job | None:
-    """Return the job of a removed framework. Only an unfinished batch keeps its log, for `submit --again`. A finished
-    one keeps its submission, for `show`, if that is small."""
+def job_after_removal(job: Job | None, outcome: str, may_lose_results: bool = False) -> Job | None:
+    """Return the job of a removed framework. A batch keeps its log for `submit --again` if it is unfinished or has
+    output files. Another keeps its submission, for `show`, if that is small."""
     if job is None:
         return None
 
     job = replace(job, wait=None)
-    if job.properties.runs_to_completion and outcome != "finished":
+    if job.properties.runs_to_completion and (outcome != "finished" or may_lose_results):
         return job
     if job.properties.runs_to_completion and job.chunks and len(job.chunks[0]) <= MAX_KEPT_SUBMISSION_BYTES:
         return replace(job, chunks=job.chunks[:1])

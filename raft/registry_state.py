@@ -15,13 +15,13 @@ from msgspec.structs import replace
 
 from ..protocol import audit, passed_variables
 from ..protocol.errors import InvalidInput
-from ..protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, role_error
+from ..protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, id_number, role_error
 from ..protocol.keys import PUBLIC_KEY, UNKNOWN_INVITATION, key_id, redemption_error
 from ..protocol.messages.access import MAX_SECRET_BYTES
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ..protocol.messages.events import EVENT_KINDS, newest_events
 from ..protocol.messages.hosts import Maintenance
-from ..protocol.messages.jobs import Job, is_batch
+from ..protocol.messages.jobs import OUTPUT_LABEL, Job, is_batch
 from ..protocol.messages.registry import (
     AccessRecord,
     AddInvitation,
@@ -41,8 +41,10 @@ from ..protocol.messages.registry import (
     CreateJob,
     DropPool,
     EventsRecord,
+    ForgetAgents,
     FoundCluster,
     FrameworkRecord,
+    GoneAgentsRecord,
     InvitationRecord,
     KeyRecord,
     MaintenanceRecord,
@@ -77,6 +79,7 @@ from ..protocol.messages.registry import (
 )
 from ..protocol.ownership import JOB_PRINCIPAL, LOCAL, TRUSTED
 from ..protocol.resources.bundle import shared
+from ..protocol.resources.ranges import canonical
 from ..protocol.validation.access import changed_table
 from ..protocol.validation.hosts import MAX_POOLS, NOT_CORDONED, changed_maintenance, cordon_error, pool_error
 from ..protocol.validation.quotas import update_error
@@ -199,11 +202,13 @@ def _replace_member(state: RegistryState, _cluster: ClusterRecord, command: Repl
 def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAgent) -> Applied | NotApplied:
     known = state.by_registration.get(command.registration)
     if known is not None:
-        return _update_agent(state, cluster, UpdateAgent(known, command.info, command.now_us))
+        return _update_agent(state, cluster, UpdateAgent(known, command.info, command.now_us, command.key_id))
     info = replace(command.info, resources=shared(command.info.resources))
     new = AgentRecord(
         agent_id(cluster.cluster_id, cluster.next_agent), info, command.registration, "admitted", command.now_us
     )
+    if state.version >= 7:
+        new = replace(new, key_id=command.key_id)
     if state.version > 1 and (problem := state.room_error(new)):
         return NotApplied("full", problem)
     removed: tuple[str, ...] = ()
@@ -218,11 +223,16 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
     return Applied((new, cluster), (*removed, *state.make_room()))
 
 
+def _gone_agents(state: RegistryState) -> GoneAgentsRecord:
+    record: GoneAgentsRecord = state.tables[GoneAgentsRecord].get("", GoneAgentsRecord())
+    return record
+
+
 def _known_agent(state: RegistryState, agent: AgentId) -> AgentRecord | NotApplied:
     record = state.agents.get(agent)
-    if record is None:
+    if record is None and not _gone_agents(state).has(agent):
         return NotApplied("unknown-agent", f"Agent {agent} is not known")
-    if record.state == "gone":
+    if record is None or record.state == "gone":
         return NotApplied("gone", "Agent has been marked gone")
     return record
 
@@ -231,10 +241,11 @@ def _update_agent(state: RegistryState, _cluster: ClusterRecord, command: Update
     record = _known_agent(state, command.agent_id)
     if isinstance(record, NotApplied):
         return record
-    if record.state == "admitted" and record.info == command.info:
+    key = command.key_id if state.version >= 7 else ""
+    if record.state == "admitted" and record.info == command.info and record.key_id == key:
         return Applied((record,))
     since = record.since_us if record.state == "admitted" else command.now_us
-    changed = replace(record, info=command.info, state="admitted", since_us=since, volumes=())
+    changed = replace(record, info=command.info, state="admitted", since_us=since, volumes=(), key_id=key)
     if state.version > 1 and (problem := state.room_error(changed)):
         return NotApplied("full", problem)
     state.put(changed)
@@ -262,6 +273,37 @@ def _mark_gone(state: RegistryState, _cluster: ClusterRecord, command: MarkGone)
         record = replace(record, state="gone", since_us=command.now_us)
         state.put(record)
     return Applied((record,))
+
+
+def _forget_agents(state: RegistryState, cluster: ClusterRecord, command: ForgetAgents) -> Applied:
+    gone = [agent for _, agent in sorted(state.agents.items()) if agent.state == "gone"]
+    keyed = [agent for agent in gone if agent.key_id and agent.since_us <= command.keys_until_us]
+    for agent in keyed:
+        state.put(replace(agent, key_id=""))
+    removed = _drop_unused_keys(state, {agent.key_id for agent in keyed})
+
+    old = [agent.agent_id for agent in gone if agent.since_us <= command.records_until_us]
+    removed += [state.drop(state.agents[name]) for name in old]
+    added = [(id_number(name), id_number(name)) for name in old]
+    numbers = GoneAgentsRecord(cluster.cluster_id, canonical((*_gone_agents(state).numbers, *added)))
+    state.put(numbers)
+
+    changed = [state.agents[agent.agent_id] for agent in keyed if agent.agent_id in state.agents]
+    return Applied((numbers, *changed), tuple(removed))
+
+
+def _drop_unused_keys(state: RegistryState, key_ids: set[str]) -> list[str]:
+    """Delete those of the keys that no agent has, with their invitations if these are spent."""
+    removed = []
+    for name in sorted(key_ids - {agent.key_id for agent in state.agents.values()}):
+        key = state.keys.get(name)
+        if key is None:
+            continue
+        removed.append(state.drop(key))
+        invitation = state.invitations.get(key.invitation_id)
+        if invitation is not None and invitation.used >= invitation.uses:
+            removed.append(state.drop(invitation))
+    return removed
 
 
 def _admit_framework(
@@ -352,7 +394,8 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
     if record.removed:
         return Applied((record,))
     outcome = command.outcome.encode("utf-8", "replace")[:MAX_OUTCOME_BYTES].decode("utf-8", "ignore")
-    job = job_after_removal(record.job, outcome)
+    may_lose_results = state.version >= 7 and OUTPUT_LABEL in record.info.labels
+    job = job_after_removal(record.job, outcome, may_lose_results)
     changed = replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome, job=job)
     state.put(changed)
     surplus = len(state.frameworks) - state.live_frameworks - MAX_REMOVED_FRAMEWORKS
@@ -753,6 +796,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     UpdateAgent: _update_agent,
     MarkUnreachable: _mark_unreachable,
     MarkGone: _mark_gone,
+    ForgetAgents: _forget_agents,
     AdmitFramework: _admit_framework,
     UpdateFramework: _update_framework,
     RemoveFramework: _remove_framework,

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, TypeVar
 
+from msgspec.structs import replace
+
 from ..actors.file_cursor import PIECE_BYTES, FileCursor
 from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ..protocol.ids import Address, FrameworkId
 from ..protocol.messages.base import Message
-from ..protocol.messages.containers import DirectoryEntry, FileData, FileList, ListFiles, ReadFile
+from ..protocol.messages.containers import NOT_SAVED, REMOVED, DirectoryEntry, FileData, FileList, ListFiles, ReadFile
 from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
 from ..protocol.messages.scheduler import Refused
 from ..protocol.task_state import TERMINAL, TaskState
@@ -37,6 +39,10 @@ def not_started_text(task_id: str) -> str:
     return f"{task_id} has not started yet: it waits for its image, its files, its init steps or a service"
 
 
+class ResultLost(NotFound):
+    """A task's host has left, and the masters have no copy of the file."""
+
+
 class SandboxClient:
     """The sandbox of `task`, a row of the query `tasks`. Raises NotFound if the sandbox or a path does not exist,
     Unavailable if the agent does not answer, and MesosActorError if the agent refuses."""
@@ -44,9 +50,8 @@ class SandboxClient:
     def __init__(self, client: Client, task: LocatedTask) -> None:
         self.task_id: str = task["task_id"]
         self.framework_id: FrameworkId = task["framework_id"]
-        if not task["agent_address"] or not task["container_id"]:
-            why = f"it is {task['state']}" if task["agent_address"] else f"its host {task['hostname']} has left"
-            raise NotFound(f"task {self.task_id!r} has no sandbox to read from; {why}")
+        if not task["container_id"]:
+            raise NotFound(f"task {self.task_id!r} has no sandbox to read from; it is {task['state']}")
         self.client = client
         self._task = task
 
@@ -59,10 +64,60 @@ class SandboxClient:
             self._task = task
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
+        answer = await self._ask_holder(request)
+        if not isinstance(answer, kind):
+            raise MesosActorError(f"the agent refused: {answer.text if isinstance(answer, Refused) else answer}")
+        if answer.error and self._task["state"] == TaskState.STAGING:
+            raise NotFound(not_started_text(self.task_id))
+        if answer.error:
+            error = ResultLost if answer.error == NOT_SAVED else NotFound
+            raise error(f"{request.path or '.'} of {self.task_id}: {answer.error}")
+        return answer
+
+    async def _ask_holder(self, request: ReadFile | ListFiles) -> Message:
+        """Ask the agent, or the leader if the agent has left, is silent, or no longer has the sandbox."""
+        agent_id = self._task["agent_id"]
+        of_leader = replace(request, agent_id=agent_id, operation_id=new_id())
+        if not self._task["agent_address"]:
+            return await self.client.read_saved(of_leader)
+        if agent_id in self.client.silent_agents and (saved := await self._find_saved(of_leader)):
+            return saved
+
+        try:
+            answer = await self._ask_agent(request)
+        except Unavailable:
+            saved = await self._find_saved(of_leader)
+            if saved is None:
+                raise
+            self.client.silent_agents.add(agent_id)
+            return saved
+
+        if answer is None:
+            return await self.client.read_saved(of_leader)
+        # A new agent at the same address knows neither the sandbox nor its owner.
+        if not isinstance(answer, FileData | FileList) or answer.error == REMOVED:
+            return await self._find_saved(of_leader) or answer
+        return answer
+
+    async def _find_saved(self, request: ReadFile | ListFiles) -> Message | None:
+        if self._task["state"] not in TERMINAL:
+            return None
+        try:
+            answer = await self.client.read_saved(request)
+        except (InvalidInput, Unavailable):  # the caller reports what happened at the agent
+            return None
+        return answer if isinstance(answer, FileData | FileList) and answer.error != NOT_SAVED else None
+
+    async def _ask_agent(self, request: ReadFile | ListFiles) -> Message | None:
+        """Return None if the agent has left the cluster."""
         agent = self._task["agent_address"]
         timeout_s = self.client.timeout_s
         silences = 0
-        while (answer := await self.client.ask(agent, request, request.operation_id, timeout_s)) is None:
+        while agent:
+            answer = await self.client.ask(agent, request, request.operation_id, timeout_s)
+            if answer is not None:
+                return answer
+
             outages = self.client.outages
             await self._refresh()
             silences = silences + 1 if self.client.outages == outages else 0  # else it may be our network
@@ -71,13 +126,8 @@ class SandboxClient:
             ):
                 raise Unavailable(f"the agent at {agent} did not answer within {timeout_s:g} s")
             agent = self._task["agent_address"]  # the agent restarted at another address
-        if not isinstance(answer, kind):
-            raise MesosActorError(f"the agent refused: {answer.text if isinstance(answer, Refused) else answer}")
-        if answer.error and self._task["state"] == TaskState.STAGING:
-            raise NotFound(not_started_text(self.task_id))
-        if answer.error:
-            raise NotFound(f"{request.path or '.'} of {self.task_id}: {answer.error}")
-        return answer
+        self.client.silent_agents.add(self._task["agent_id"])
+        return None
 
     async def read(self, path: str, offset_bytes: int, length_bytes: int = PIECE_BYTES) -> FileData:
         """Return part of a file; a negative offset counts from the end."""

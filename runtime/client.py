@@ -42,6 +42,7 @@ from .progress import activity, tell_once
 if TYPE_CHECKING:
     from ..protocol.messages.access import Join
     from ..protocol.messages.clients import Order, ResolveImage
+    from ..protocol.messages.containers import ListFiles, ReadFile
     from ..protocol.messages.history import QueryHistory
     from ..protocol.messages.jobs import ReadJob, SubmitJob
     from ..protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
@@ -101,6 +102,8 @@ class Client:
         """If longer than `timeout_s`, a request to the leader is repeated for this long. For those who follow a job."""
         self.outages = 0
         """How often such a request was repeated."""
+        self.silent_agents: set[str] = set()
+        """The ids of the agents whose saved results were read because they did not answer."""
         self._waiting_text = f"waiting for a leading master at {', '.join(map(name_of, masters))}"
         #: The last known leader.
         self._leader = self.masters[0]
@@ -219,6 +222,10 @@ class Client:
         if not answer.ok:
             raise _refusal(answer.reason, answer.text)
         return answer
+
+    async def read_saved(self, request: ReadFile | ListFiles) -> Message:
+        """Ask the leader for results that a host has saved. Raises Unavailable, InvalidInput."""
+        return await self._ask_leader(request, request.operation_id)
 
     async def leader(self) -> Address:
         """The leading master's address, empty when none is known."""

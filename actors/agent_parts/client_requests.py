@@ -63,6 +63,7 @@ class CompletedRow(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 Request = ListFiles | ReadFile | WriteFile | Query
+OnFile = Callable[[Context, FileData | FileList], None]
 OnUsage = Callable[[Context, Mapping[ContainerId, Usage]], None]
 
 
@@ -77,9 +78,12 @@ def may_read(workload: Workload, principal: Principal, framework_id: FrameworkId
     """Return whether `principal` may read a sandbox: a client by the access table, an executor its own."""
     if principal.startswith(EXECUTOR_PRINCIPAL):
         return principal == EXECUTOR_PRINCIPAL + container_id
-    hosted = workload.frameworks.get(framework_id)
-    info = workload.owners.of(framework_id) if hosted is None else hosted.sandbox_info()
-    return workload.access.may_read_sandboxes(principal, info)
+    return workload.access.may_read_sandboxes(principal, workload.sandbox_owner(framework_id))
+
+
+def read_refusal_text(principal: Principal) -> str:
+    text = f"user '{principal}' may not read this task's files; that needs its role or the right 'exec'"
+    return f"{text}; use a key with its role, or the cluster's"
 
 
 def _info_of(workload: Workload, framework_id: FrameworkId) -> FrameworkInfo:
@@ -101,6 +105,7 @@ class ClientRequests:
         self._workload = workload
         self._waiting: dict[OperationId, _Pending] = {}
         self._on_usage: list[tuple[Principal, OnUsage]] = []
+        self._on_file: dict[OperationId, OnFile] = {}
         self._number = 0
         self._usages: dict[ContainerId, Usage] = {}
         self._measured_us: int | None = None
@@ -137,8 +142,7 @@ class ClientRequests:
     def on_read(self, ctx: Context, sender: Address, message: ReadFile | ListFiles) -> None:
         """Forward the request to the sandbox port, if the sender may read the sandbox."""
         if not may_read(self._workload, ctx.principal, message.framework_id, message.container_id):
-            text = f"user '{ctx.principal}' may not read this task's files; that needs its role or the right 'exec'"
-            self._refuse(ctx, sender, message, "unauthorized", f"{text}; use a key with its role, or the cluster's")
+            self._refuse(ctx, sender, message, "unauthorized", read_refusal_text(ctx.principal))
         elif (name := self._add_pending(ctx, sender, message)) is not None:
             if isinstance(message, ReadFile):
                 access = self._workload.access
@@ -147,6 +151,14 @@ class ClientRequests:
                 length_bytes = max(0, min(message.length_bytes, MAX_READ_BYTES))
                 message = replace(message, length_bytes=length_bytes, team_name=team)
             ctx.send(SANDBOX, replace(message, operation_id=name))
+
+    def read_own(self, ctx: Context, request: ReadFile | ListFiles, then: OnFile) -> None:
+        """Read a sandbox for a part of this agent, which must bound its open requests."""
+        name = OperationId(f"own{ctx.rng.getrandbits(64):x}")
+        self._on_file[name] = then
+        if isinstance(request, ReadFile):
+            request = replace(request, team_name=LOCAL)  # on a thread of its own
+        ctx.send(SANDBOX, replace(request, operation_id=name))
 
     @handles(WriteFile, sender=Sender.ANYBODY)
     def on_write(self, ctx: Context, sender: Address, message: WriteFile) -> None:
@@ -172,6 +184,8 @@ class ClientRequests:
         waiting = self._waiting.pop(message.operation_id, None)
         if waiting is not None:
             ctx.send(waiting.sender, replace(message, operation_id=waiting.request.operation_id))
+        elif message.operation_id in self._on_file:
+            self._on_file.pop(message.operation_id)(ctx, message)
 
     # -- rows -------------------------------------------------------------------------------------------------------
 

@@ -20,6 +20,7 @@ from ...protocol.messages.containers import ForgetContainer, StopChecks
 from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, ExecutorLost, Update
 from ...protocol.messages.values import InstanceEnd, Status, TaskReport
+from ...protocol.ownership import DRAIN
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation.task_queue import indexes_error
@@ -173,6 +174,10 @@ class StatusUpdates:
 
     def record(self, ctx: Context, stream: Stream, status: Status, name: str = "", run: TaskRun | None = None) -> None:
         """Persist a new status of a stream, then forward it in order. `run` is the task, if this agent has it."""
+        if status.state is TaskState.FAILED and run and ctx.now_us < run.evicted_until_us and not run.overdue:
+            run.killed_by = DRAIN
+            status = replace(status, state=TaskState.KILLED)
+
         self.counts[status.state] += 1
         if run is not None and run.killed_by and status.state is TaskState.KILLED:
             status = replace(status, killed_by=run.killed_by)  # the next leader would not know

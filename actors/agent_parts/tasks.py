@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ...protocol.arrays import indexes_in, queued_ids, task_ids
 from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error, run_id
-from ...protocol.messages.agents import RunTasks
+from ...protocol.messages.agents import RunTasks, Vacate
 from ...protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
@@ -66,6 +66,9 @@ REFUSALS = {
 
 MAX_TASK_BYTES = 512 << 20
 """Limit on `Workload.task_bytes`. A task is kept until its end is acknowledged, which a framework may never do."""
+
+EVICTION_US = 60_000_000
+"""A warned task that still runs this long after a drain's deadline has been spared."""
 
 
 class Configures(Protocol):
@@ -420,6 +423,17 @@ class Tasks:
             run.save(ctx)
             if self._workload.limited.pop(run.stream.run_id, None) or run.stream.running_since_us:
                 self.start_time_limit(ctx, run)
+
+    @handles(Vacate, sender=Sender.LEADER)
+    def on_vacate(self, ctx: Context, _sender: Address, message: Vacate) -> None:
+        """Warn tasks of a drain's deadline as of their time limits."""
+        for run in self._workload.runs():
+            warning = run.task.warning
+            is_due = warning is not None and message.left_ms <= warning.before_ms
+            if is_due and run.stream.state is TaskState.RUNNING and ctx.now_us >= run.evicted_until_us:
+                run.evicted_until_us = ctx.now_us + message.left_ms * 1_000 + EVICTION_US
+                self.warn(ctx, run)
+        self._reports.extensions.emit("vacating", ctx, message)
 
     @timer(COMPLETION_TIMER)
     def on_completion_timer(self, ctx: Context, name: str) -> None:

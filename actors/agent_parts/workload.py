@@ -241,6 +241,8 @@ class TaskRun(msgspec.Struct, eq=False):
     overdue: bool = False
     """Its `max_completion_ms` has passed."""
     is_warned: bool = False
+    evicted_until_us: int = 0
+    """A drain has warned it, so until this time a failure is its way to leave the host."""
     owes_delay: bool = False
     """Its shutdown delay must pass before the first signal."""
     gpus: tuple[str, ...] = ()
@@ -428,6 +430,11 @@ class Workload:
     def executor(self, framework_id: FrameworkId, executor_id: ExecutorId) -> Executor | None:
         framework = self.frameworks.get(framework_id)
         return framework.executors.get(executor_id) if framework is not None else None
+
+    def sandbox_owner(self, framework_id: FrameworkId) -> FrameworkInfo:
+        """The principal and roles that decide who may read a framework's sandboxes."""
+        hosted = self.frameworks.get(framework_id)
+        return self.owners.of(framework_id) if hosted is None else hosted.sandbox_info()
 
     def sandboxes_in_use(self) -> tuple[ContainerId, ...]:
         """The containers that run, or whose sandboxes hold the group volumes of a running task."""

@@ -7,7 +7,7 @@ others `endpoint`. An unknown service has no rows. If the leader changes between
 `service` row.
 
 A leader that has lost nearly all agents at once is more likely cut off than they are dead, so it still lists their
-tasks.
+tasks, until their replacements are ready. That does not hold for agents that were expected to leave.
 """
 
 from __future__ import annotations
@@ -67,10 +67,13 @@ def candidates(
         if task.number > last
     ]
     # While a copy is replaced, its name stays with the task that is ready.
-    of_copies = (framework for framework, name in sources if name and _is_service(framework))
+    of_copies = (framework for framework, name in sources if (name or lost) and _is_service(framework))
     ready = {_copy_of(task) for framework in of_copies for task in framework.tasks.values() if is_ready(cluster, task)}
     for task, name in sorted(tasks, key=lambda pair: pair[0].number):
-        listed = _was_ready(task) if task.agent_id in lost else is_ready(cluster, task)
+        if task.agent_id in lost:
+            listed = _was_ready(task) and _copy_of(task) not in ready
+        else:
+            listed = is_ready(cluster, task)
         if not name:
             listed = listed and not is_sidecar(task.task_id)
         elif _is_service(cluster.frameworks[task.framework_id]):
@@ -106,6 +109,7 @@ def _lost_at_once(cluster: ClusterState, now_us: int) -> dict[AgentId, None]:
     if connected > most:
         return {}
     unreachable = [agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable"]
+    unreachable = [agent for agent in unreachable if not (agent.cordon and agent.cordon.drain)]
     latest_us = max((agent.since_us for agent in unreachable), default=0)
     lost = dict.fromkeys(agent.agent_id for agent in unreachable if agent.since_us >= latest_us - AT_ONCE_US)
     is_over = connected and now_us - latest_us > cluster.settings.reregister_window_ms * 1_000

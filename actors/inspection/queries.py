@@ -33,6 +33,7 @@ from ..allocator.interface import Allocator
 from ..allocator.offer_backoff import OfferBackoff
 from ..conditions import lasting
 from ..forecast.forecast import ForecastCache
+from ..problems.losses import at_stake
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.event_journal import EventJournal
@@ -210,6 +211,11 @@ def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
         yield str(number), partial(agent_row, view, agent), 1
 
 
+def may_see_losses(view: View) -> bool:
+    """Whether the asker may learn what a removal would destroy, which names other teams' volumes."""
+    return view.viewer.sees_all or view.cluster.access.has(view.viewer.principal, "hosts")
+
+
 def agent_row(view: View, agent: AgentEntry | AgentRecord) -> HostRow:
     info = agent.info
     row: HostRow = {
@@ -226,6 +232,8 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> HostRow:
         "mode": agent_mode(view.cluster, agent),
         "cordon": msgspec.to_builtins(agent.cordon),
     }
+    if agent.cordon and agent.cordon.drain and row["state"] != "gone" and may_see_losses(view):
+        row["at_stake"] = at_stake(agent, agent.cordon.drain.lose)
     if isinstance(agent, AgentRecord):
         row["since_us"] = agent.since_us
         return row
@@ -454,7 +462,7 @@ def task_row(view: View, task: TaskEntry) -> TaskRow:
         "framework_name": "" if framework is None else framework.info.name,
         "agent_id": task.agent_id,
         "hostname": "" if agent is None else agent.info.hostname,
-        "agent_address": Address("") if agent is None else agent.info.address,
+        "agent_address": Address("") if agent is None or view.cluster.is_gone(task.agent_id) else agent.info.address,
         "name": task.summary.name,
         "role": task.role,
         "state": task.state.value,

@@ -14,14 +14,16 @@ from msgspec.structs import replace
 
 from ...protocol.access import Access
 from ...protocol.ids import Address, AgentId, FrameworkId, Principal, TaskId, UpdateId
+from ...protocol.messages.registry import AgentRecord
 from ...protocol.messages.scheduler import Reconcile, Update
 from ...protocol.messages.values import Status
+from ...protocol.ownership import DRAIN
 from ...protocol.senders import Sender
 from ...protocol.task_state import LATEST_STATE, TERMINAL, Reason, Source, TaskState
 from ..actor import Context, handles
 from ..composition import timer
 from ..tables.cluster_state import ClusterState
-from ..tables.entries import FrameworkEntry, TaskEntry
+from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.term_tables import TermPart, TermTables
 from ..task_history import EVICTIONS
 
@@ -109,17 +111,15 @@ def explicit(
     if agent is not None:
         state = TaskState.GONE
         text = "Reconciliation: Task is unknown to the agent"
+    elif cluster.is_gone(agent_id):
+        state = TaskState.GONE_BY_OPERATOR
+        text = "Reconciliation: Agent has been marked gone"
     elif agent_id in cluster.inactive_agents:
-        record = cluster.inactive_agents[agent_id]
-        if record.state == "gone":
-            state = TaskState.GONE_BY_OPERATOR
-            text = "Reconciliation: Agent has been marked gone"
-        else:
-            state = TaskState.UNREACHABLE
-            text = "Reconciliation: Agent is unreachable"
-            since_us = record.since_us
-            if lost is None:
-                cluster.awaited.add(framework.info.principal, framework.framework_id, task_id, agent_id)
+        state = TaskState.UNREACHABLE
+        text = "Reconciliation: Agent is unreachable"
+        since_us = cluster.inactive_agents[agent_id].since_us
+        if lost is None:
+            cluster.awaited.add(framework.info.principal, framework.framework_id, task_id, agent_id)
     elif lost is not None:
         agent_id = lost.agent_id
         since_us = cluster.inactive_agents[agent_id].since_us if agent_id in cluster.inactive_agents else 0
@@ -137,7 +137,14 @@ def explicit(
         agent_id=agent_id,
         timestamp_us=now_us,
         unreachable_since_us=since_us,
+        killed_by=announcer_of_loss(cluster.inactive_agents.get(agent_id)),
     )
+
+
+def announcer_of_loss(agent: AgentEntry | AgentRecord | None) -> Principal:
+    """`Status.killed_by` of the tasks that are lost with this agent: DRAIN if it was being drained."""
+    is_announced = agent is not None and agent.cordon is not None and agent.cordon.drain is not None
+    return DRAIN if is_announced else Principal("")
 
 
 class Backlog:

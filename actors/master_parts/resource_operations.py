@@ -219,10 +219,10 @@ class ResourceOperations(TermPart):
         """The state and text for an operation on this agent of which the master has no record."""
         if agent_id in self.cluster.not_reregistered:
             return "RECOVERING", "Agent is recovered but has not re-registered"
-        if (record := self.cluster.inactive_agents.get(agent_id)) is None:
-            return "UNKNOWN", "Operation is unknown" + ("" if agent_id else " and no 'agent_id' was provided")
-        if record.state == "gone":
+        if self.cluster.is_gone(agent_id):
             return "GONE_BY_OPERATOR", "Agent marked gone"
+        if agent_id not in self.cluster.inactive_agents:
+            return "UNKNOWN", "Operation is unknown" + ("" if agent_id else " and no 'agent_id' was provided")
         return "UNREACHABLE", "Agent is unreachable"
 
     # -- operators

@@ -15,17 +15,19 @@ from ...protocol.messages.clients import Needs
 from ...protocol.messages.containers import ONLY_LOOPBACK
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
+from ...protocol.messages.registry import AgentRecord
 from ...protocol.messages.values import Condition
 from ...protocol.task_state import NEVER_RAN, TaskState
 from ..actor import SECOND_US
 from ..conditions import lasting
 from ..inspection.consumption import limit_in_the_way
-from ..inspection.queries import Candidate, Sources, View, number_place, status_row
+from ..inspection.queries import Candidate, Sources, View, may_see_losses, number_place, status_row
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.suspects import Suspect
 from .addresses import of_addresses
 from .drivers import of_drivers
 from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
+from .losses import at_stake
 from .members import of_lost_role, of_root_users
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 from .restores import of_newer_copies, of_orphan
@@ -168,6 +170,8 @@ def of_agents(view: View) -> Iterator[Problem]:
         yield _disconnected(view, away)
     yield from _unreachable(view)
     yield from _slow_drains(view)
+    if may_see_losses(view):
+        yield from islice(_held_removals(view), MAX_SUSPECTS)
     if view.lacks_hosts and view.now_us - view.elected_us >= AWAY_GRACE_US:
         yield Problem(
             kind="no-agents",
@@ -234,17 +238,43 @@ def _unreachable(view: View) -> Iterator[Problem]:
     lost = [agent for agent in lost if not (agent.cordon and agent.cordon.drain) and not cluster.is_down(agent.info)]
     if lost:
         names = [agent.info.hostname for agent in lost]
+        has_volumes = any(agent.volumes for agent in lost)
+        warning = " That destroys the volumes there." if has_volumes else ""
         yield Problem(
             kind="agent-unreachable",
             severity="warning",
             title=_subject(names, "is unreachable", "are unreachable"),
             text=_listed(names) + "Its jobs may run their tasks elsewhere.",
-            remedy="Start the agent again. If it will never return, mark it gone.",
-            command=command("gone", lost[0].agent_id),
+            remedy=f"Start the agent again. If it will never return, mark it gone.{warning}",
+            command=command("volume", "list") if has_volumes else command("gone", lost[0].agent_id),
             since_us=min(agent.since_us for agent in lost),
             count=len(lost),
             agent_id=lost[0].agent_id,
         )
+
+
+def _held_removals(view: View) -> Iterator[Problem]:
+    """Yield a problem for each host that a drain was to remove, and that now waits for an operator."""
+    waiting: list[AgentEntry | AgentRecord] = [agent for agent in view.cluster.vacating.values() if agent.drained]
+    waiting += (agent for agent in view.cluster.inactive_agents.values() if agent.state == "unreachable")
+    for agent in waiting:
+        cordon = agent.cordon
+        if cordon is None or cordon.drain is None or not cordon.drain.mark_gone:
+            continue
+
+        losses = at_stake(agent, cordon.drain.lose)
+        if losses:
+            options = [word for name in (*cordon.drain.lose, *losses) for word in ("--lose", name)]
+            yield Problem(
+                kind="removal-held",
+                severity="warning",
+                title=f"{agent.info.hostname} is not removed",
+                text=sentence(f"That would destroy {'; '.join(losses.values())}"),
+                remedy="Copy what you need, and then accept the loss. Or uncordon the host.",
+                command=command("gone", agent.agent_id, *options),
+                since_us=cordon.since_us,
+                agent_id=agent.agent_id,
+            )
 
 
 def _slow_drains(view: View) -> Iterator[Problem]:

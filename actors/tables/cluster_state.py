@@ -31,7 +31,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import MachineId, Maintenance
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, claimed_properties, is_batch
 from ...protocol.messages.quotas import Quota
-from ...protocol.messages.registry import AgentRecord, FrameworkRecord
+from ...protocol.messages.registry import AgentRecord, FrameworkRecord, GoneAgentsRecord
 from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
 from ...protocol.ownership import TRUSTED
 from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of, nice_of, priority_of
@@ -123,6 +123,7 @@ class ClusterState:
         self.agents: dict[AgentId, AgentEntry] = {}
         #: unreachable and gone agents
         self.inactive_agents: dict[AgentId, AgentRecord] = {}
+        self.gone_agents = GoneAgentsRecord()
         #: agent -> its unreachable tasks, which are also in their frameworks' `unreachable`
         self.unreachable_on: dict[AgentId, dict[TaskEntry, None]] = {}
         #: unreachable tasks from an earlier term, known to this leader only through their frameworks
@@ -203,6 +204,7 @@ class ClusterState:
             self.not_reregistered[record.agent_id] = None
 
         entry.info = record.info
+        entry.key_id = record.key_id
         self.apply_schedule(entry)
         self.changes.note(("agent", record.agent_id))
         return entry
@@ -210,6 +212,11 @@ class ClusterState:
     def any_agent(self, agent_id: AgentId) -> AgentEntry | AgentRecord | None:
         """Return the agent in any state, or None if it is unknown."""
         return self.agents.get(agent_id) or self.inactive_agents.get(agent_id)
+
+    def is_gone(self, agent_id: AgentId) -> bool:
+        """Whether the agent was removed for good, however long ago."""
+        record = self.inactive_agents.get(agent_id)
+        return self.gone_agents.has(agent_id) if record is None else record.state == "gone"
 
     def set_maintenance(self, maintenance: Maintenance) -> None:
         """Replace the schedule. The caller applies it to each agent."""
@@ -240,6 +247,8 @@ class ClusterState:
         entry.down = is_down
         if entry.drain is None:
             entry.drained = False
+            entry.emptied_us = 0
+            entry.save_problem = ""
 
         if entry.drain or entry.unavailability:
             self.vacating[entry.agent_id] = entry

@@ -298,8 +298,16 @@ class AgentEntry(msgspec.Struct, eq=False):
     #: its machine's planned maintenance, and whether the machine is down
     unavailability: Unavailability | None = None
     down: bool = False
-    #: whether a drain has found it empty
+    #: when a drain has found it empty; 0: it is not
+    emptied_us: int = 0
+    #: whether it is empty, and has saved the results that it can
     drained: bool = False
+    #: as in RegisterAgent
+    saves_results: bool = False
+    has_unsaved_results: bool = False
+    key_id: str = ""
+    #: the `problem` of its last Vacated
+    save_problem: str = ""
     #: framework -> (its answer to the inverse offer, when)
     answers: dict[FrameworkId, tuple[str, int]] = {}
     #: its reservations, volumes and operations; None before the first operation

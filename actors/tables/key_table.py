@@ -30,6 +30,8 @@ class KeyTable:
     def __init__(self) -> None:
         self.keys: dict[str, KeyRecord] = {}
         self.invitations: dict[str, InvitationRecord] = {}
+        self.retired: set[str] = set()
+        """The keys of gone agents, until the registry has revoked them. They register no agent."""
         self.files = KeyFiles()
 
     def put(self, record: KeyRecord | InvitationRecord) -> None:
@@ -43,6 +45,7 @@ class KeyTable:
     def drop(self, name: str) -> None:
         """Forget the key or the invitation with this id."""
         self.invitations.pop(name, None)
+        self.retired.discard(name)
         if (record := self.keys.pop(name, None)) is not None and record.user:
             self._changed()
 
@@ -68,6 +71,8 @@ class KeyTable:
         """The rows of the query `keys`. Invitations that admit nobody any more are left out."""
         records: list[KeyRecord | InvitationRecord] = [*self.keys.values(), *self.invitations.values()]
         for record in records:
+            if record.key_id in self.retired:
+                continue
             row = {"key_id": record.key_id, "kind": "user" if record.user else "agent", "invited_by": record.invited_by}
             if isinstance(record, KeyRecord):
                 source = "job" if record.framework_id else "joined"

@@ -81,8 +81,12 @@ async def read_history(
 
 
 def agents_named(agents: Sequence[HostRow], name: str) -> list[HostRow]:
-    """Return the agents with this id or host name."""
-    return [row for row in agents if name == row["agent_id"] or name.lower() == row["hostname"].lower()]
+    """Return the agents with this id or host name. Names are used again, so a name means those most alive."""
+    named = [row for row in agents if name == row["agent_id"] or name.lower() == row["hostname"].lower()]
+    present = [row for row in named if row["state"] not in ("unreachable", "gone")]
+    addresses = {row["address"] for row in present if row["state"] == "active"}
+    present = [row for row in present if row["state"] == "active" or row["address"] not in addresses]
+    return present or [row for row in named if row["state"] != "gone"] or named
 
 
 # -- jobs -----------------------------------------------------------------------------------------------------------
@@ -271,6 +275,7 @@ async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list
         known = tasks.get(task["task_id"], task)
         task["container_id"] = task["container_id"] or known["container_id"]
         task["agent_address"] = task["agent_address"] or known["agent_address"]
+        task["hostname"] = task["hostname"] or known["hostname"]
         if known["reason"] == REQUEUED:  # only the history tells a requeue from a failure
             task["reason"] = REQUEUED
         tasks[task["task_id"]] = known | task

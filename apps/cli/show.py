@@ -58,7 +58,7 @@ def agents(
 ) -> None:
     """The hosts: where, what they have, what is used."""
     match = _match(state=state)
-    rows = cluster.query("agents", match)
+    rows = [row for row in cluster.query("agents", match) if state or row["state"] != "gone"]
     start = "no agents; start one with: mesos-actor start --masters HOST:PORT --as agent"
     print_rows(rows, AGENTS, as_json, _empty(match, "agents", start))
 

@@ -16,6 +16,7 @@ from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.clients import KillByOperator
+from ...protocol.messages.jobs import OUTPUT_LABEL
 from ...protocol.messages.scheduler import Teardown
 from ...runtime.client import Client
 from ...runtime.connection import Connection, new_id
@@ -26,7 +27,7 @@ from .exit_status import Exit
 from .names import Target, chosen_tasks, find_job, find_task, job_id, label, latest_run, resolve, runs_of
 from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option
 from .output import fail, note, printable
-from .submission.jobs import OUTPUT_LABEL, instruct
+from .submission.jobs import instruct
 from .views.tables import REPORT_AWAY_S, ends_in, progress_of
 
 if TYPE_CHECKING:

@@ -17,6 +17,7 @@ from mesos_actor._version import __version__
 from ...actors.agent import Agent
 from ...features.history.accountant import Accountant
 from ...features.optional import load_shortcuts
+from ...features.results.saver import Saver
 from ...isolation.checks.factory import checks_port
 from ...isolation.composing import ComposingContainerizer, find
 from ...isolation.containerizer import Containerizer, ContainerizerConfig
@@ -190,7 +191,7 @@ class AgentAssembly:
             if self._has_master:
                 settings = replace(settings, masters=(address(self._transport().node, "master"),))
             http = self.http
-            self.actor = http.agent(settings, self._transport().node) if http else Agent(settings, (Accountant,))
+            self.actor = http.agent(settings, self._transport().node) if http else Agent(settings, (Accountant, Saver))
             if masters is not None:
                 self.actor.registration.use_masters(masters)
                 self._transport().routes.masters = masters

@@ -26,6 +26,7 @@ from ...features.history.shell.database import FileDatabase
 from ...features.history.shell.port import HistoryPort, Retention
 from ...features.jobs.shell.port import SchedulersPort
 from ...features.pools.shell.port import ProvidersPort
+from ...features.results.shell.port import ResultsPort
 from ...protocol.errors import ConfigError
 from ...protocol.messages.access import PublishedKeys
 from ...protocol.messages.history import TaskHistory
@@ -128,6 +129,7 @@ class MasterAssembly:
         """Pass reloaded settings to the ports, and keep them for a restart of the actor."""
         self.config = config
         self._registry.use_settings(NodeSettings().with_master(config.master))
+        self._results.retention = self._results_retention()
         if self._history is not None:
             self._history.retention = self._retention()
 
@@ -143,6 +145,8 @@ class MasterAssembly:
             self._history = self._history_port(runtime)
             self._registry.begin_copy_check = self._history.begin_copy_check
             runtime.add_port("history", self._history)
+        self._results = ResultsPort(self._registry.own_and_others, self._results_database, self._results_retention())
+        runtime.add_port("results", self._results)
         self.relay = RelayPort(
             self._transport, lambda: self._registry.member_names, self._registry.leader, self._part.role == "both"
         )
@@ -210,6 +214,15 @@ class MasterAssembly:
 
     def _retention(self) -> Retention:
         return Retention(self.config.master.history_max_age_ms * 1_000, self.config.master.history_max_bytes)
+
+    def _results_database(self, _outlet: object) -> FileDatabase:
+        def low_bytes() -> int:
+            return 2 * LOW_FACTOR * self.config.master.disk_low_bytes  # it leaves room for the history
+
+        return FileDatabase(self._directory / "results", low_bytes, "results.db")
+
+    def _results_retention(self) -> Retention:
+        return Retention(self.config.master.results_max_age_ms * 1_000, self.config.master.results_max_bytes)
 
     def gateway(self, log: Log) -> contextlib.AbstractAsyncContextManager[object]:
         """Start the HTTP gateway, if there is one; it runs until the end of the returned context.

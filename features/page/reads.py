@@ -112,7 +112,7 @@ class Reads:
         if what == "addresses":
             return _Question(leader, Query(_UNSET, "endpoints", {"service": job_id}), lambda rows: rows[1:])
         if what in ("files", "file"):
-            return _about_files(visibility, query)
+            return _about_files(visibility, query, leader)
         if not state.access.may_read(visibility.principal, job.row.info):
             raise CallError(403, "Only the job's owner, its team and operators may read this")
         if what == "launch" and (task := find_task(visibility, query)):
@@ -157,20 +157,22 @@ class Reads:
         ctx.send(HTTP, HttpResponse(request.exchange, 200, self._headers, msgspec.json.encode(value)))
 
 
-def _about_files(visibility: Visibility, query: dict[str, str]) -> _Question:
+def _about_files(visibility: Visibility, query: dict[str, str], leader: Address) -> _Question:
     task = find_task(visibility, query)
     path = query.get("path", "")
     after = query.get("after", "")
-    if task is None or not (task.container_id and (agent := Address(visibility.state.address_of(task)))):
+    if task is None or not (task.container_id and (agent := Address(visibility.state.holder_of_files(task, leader)))):
         raise CallError(404, "The task has no sandbox")
     if not visibility.may_read_sandbox(task):
         raise CallError(403, "Only the task's owner, its team and operators may read its files")
     if max(len(path), len(after)) > MAX_ID_CHARS:
         raise CallError(400, f"path: has more than {MAX_ID_CHARS} characters; use mesos-actor files")
     if query["what"] == "files":
-        return _Question(agent, ListFiles(_UNSET, task.framework_id, task.container_id, path, after))
+        return _Question(agent, ListFiles(_UNSET, task.framework_id, task.container_id, path, after, task.agent_id))
     offset_bytes = number(query, "offset", 0, 1 << 60)
-    return _Question(agent, ReadFile(task.container_id, task.framework_id, path, offset_bytes, PIECE_BYTES))
+    return _Question(
+        agent, ReadFile(task.container_id, task.framework_id, path, offset_bytes, PIECE_BYTES, agent_id=task.agent_id)
+    )
 
 
 def _content(answer: QueryResult | OperationResult | FileData | FileList | Refused) -> object:

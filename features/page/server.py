@@ -335,7 +335,7 @@ class Page:
         # A new leader numbers the tasks anew, so the number of the last view can be another task's.
         if task is not None and (task.framework_id, task.task_id) == view.task_key:
             stream.output = stream.output or OutputReader(f"{PREFIX}{exchange}")
-            if notice := stream.output.ask(ctx, visibility, task):
+            if notice := stream.output.ask(ctx, visibility, task, self._feed.leader):
                 chunks.append(event("output", msgspec.json.encode(notice)))
         return chunks
 
@@ -380,13 +380,13 @@ class OutputReader:
         self._agent = Address("")
         self._notice = ""
 
-    def ask(self, ctx: Context, visibility: Visibility, task: TaskRow) -> dict[str, Any] | None:
+    def ask(self, ctx: Context, visibility: Visibility, task: TaskRow, leader: Address) -> dict[str, Any] | None:
         """Send the reads that are due. Returns a notice if there is a new one. The right is checked for each read."""
         if self._container != task.container_id:  # a framework may use a task's id again
             self._container = task.container_id
             self._notice = ""
             self._files = {"stdout": _File(), "stderr": _File()}
-        self._agent = Address(visibility.state.address_of(task))
+        self._agent = Address(visibility.state.holder_of_files(task, leader))
         if not visibility.may_read_sandbox(task):
             return self._tell("Only the task's owner, its team and operators may read its output.")
         if not (task.container_id and self._agent) or task.state is TaskState.STAGING:
@@ -400,7 +400,7 @@ class OutputReader:
             file.asked_us = ctx.now_us
             file.is_last = task.state in TERMINAL
             where = (task.container_id, task.framework_id, path, file.cursor.offset_bytes, READ_BYTES)
-            ctx.send(self._agent, ReadFile(*where, OperationId(file.asked)))
+            ctx.send(self._agent, ReadFile(*where, OperationId(file.asked), agent_id=task.agent_id))
         return self._tell("The task's agent does not answer; trying again.") if is_late else None
 
     def take(self, sender: Address, answer: FileData) -> dict[str, Any] | None:

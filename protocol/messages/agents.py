@@ -71,6 +71,12 @@ class RegisterAgent(Message, frozen=True):
     """The types of containers for which it answers LookUpImage."""
     has_queue_options: bool = False
     """As in Offer. An agent of 0.2.0 would ignore those fields."""
+    saves_results: bool = False
+    """Whether it answers Vacate."""
+    has_unsaved_results: bool = False
+    """As in Pong."""
+    key_id: Id[str] = ""
+    """Filled in by the leader: as in AgentRecord."""
 
 
 class RegistrationPart(Message, frozen=True):
@@ -120,6 +126,17 @@ class Pong(Message, frozen=True):
     """That of the last UpdateKeys; empty: this agent takes none."""
     leaving: All[Id[FrameworkId]] = ()
     """Removed frameworks whose tasks are still stopping. A Pong is also sent when the last of one has stopped."""
+    has_unsaved_results: bool = False
+    """Whether it has the only copy of declared output files. A Pong is also sent when this changes."""
+
+
+class Vacated(Message, frozen=True):
+    """The empty agent has saved all results that it can."""
+
+    emptied_us: int
+    """As in the Vacate that it answers."""
+    problem: Text = ""
+    """Whose output files are not saved, and why."""
 
 
 class KillTaken(Message, frozen=True):
@@ -159,6 +176,16 @@ class RegistrationPartReceived(Message, frozen=True):
     attempt: int
     size_bytes: int
     """How much of the registration the leader has."""
+
+
+class Vacate(Message, frozen=True):
+    """Repeated during a drain: warn the tasks in time, and save the results. Answer, once it is empty: Vacated."""
+
+    term: Term
+    left_ms: int
+    """The time until the drain's deadline."""
+    emptied_us: int = 0
+    """When the leader found the agent empty; 0: it is not."""
 
 
 class UpdateAccess(Message, frozen=True):

@@ -38,6 +38,10 @@ MAX_GANG_TASKS = 500
 """Tasks of one gang, including sidecars. The offers for this many fit in one message."""
 MAX_DEMAND_CONSTRAINTS = 100
 """Different constraints in all demands of a framework."""
+MAX_CONDITIONS = 16
+"""Conditions kept per agent; further ones are dropped."""
+MAX_CONDITION_TEXT = 500
+"""Characters in a condition's kind and text together; the rest is cut off."""
 MAX_FIELDS = 100
 """Filter fields in one query."""
 

@@ -75,6 +75,8 @@ class MarkAgentGone(Message, frozen=True):
 
     operation_id: Id[OperationId]
     agent_id: Id[AgentId]
+    lose: Few[Id[str]] | None = None
+    """As in Drain: the order is refused if it would destroy anything else. None: no check, as in Mesos."""
 
 
 class KillByOperator(Message, frozen=True):

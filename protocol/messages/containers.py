@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from typing import Literal
 
-from ..ids import ContainerId, FrameworkId, OperationId, TaskId, Term
+from ..ids import Address, AgentId, ContainerId, FrameworkId, OperationId, Principal, TaskId, Term
 from ..ownership import LOCAL, TRUSTED
 from ..resources.bundle import Resources
 from .access import SecretValue
 from .base import Message, Value
 from .bounds import MAX_ID_CHARS, Data, Few, Id, Text
 from .operations import BoundVolume
-from .values import NO_LIMITS, Check, Command, OutputLimit, Statistics, TaskLimits
+from .values import NO_LIMITS, Check, Command, FrameworkInfo, OutputLimit, Statistics, TaskLimits
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
 
@@ -270,12 +270,18 @@ class ReadFile(Message, frozen=True):
     operation_id: Id[OperationId] = OperationId("")
     team_name: Text = ""
     """Set by the agent while the access table is enforced: the sandbox's team, whose reads delay no other's."""
+    agent_id: Id[AgentId] = AgentId("")
+    """For the leader, which answers from the results that this agent has saved."""
 
 
 REMOVED = (
     "its sandbox is not there any more: an agent removes those of ended tasks by and by, and at once on a full disk"
 )
 """The error of a read in a sandbox that its agent has removed."""
+NOT_SAVED = "it is lost with its host; the masters have no copy"
+"""The leader's error for what is not among the saved results."""
+ASK_LATER = "ask again later"
+"""The end of an error that says nothing about the file."""
 STDIN = "stdin"
 """The path of a command's standard input."""
 
@@ -337,6 +343,8 @@ class ListFiles(Message, frozen=True):
     """Relative to the sandbox; empty: the sandbox itself."""
     after: Id[str] = ""
     """The `next` of the previous page."""
+    agent_id: Id[AgentId] = AgentId("")
+    """As in ReadFile."""
 
 
 class FileList(Message, frozen=True):
@@ -535,3 +543,56 @@ class ProbeResult(Message, frozen=True):
     """As in CheckStatus."""
     text: str
     """The result in words."""
+
+
+# -- results that outlive their host: see features/results/ -----------------------------------------------------------
+
+
+class ResultPiece(Value, frozen=True):
+    """What an agent answers to one read or listing in an ended task's sandbox."""
+
+    framework_id: Id[FrameworkId]
+    container_id: Id[ContainerId]
+    path: Text
+    position: int
+    """The offset of the read, or the number of the page's first entry."""
+    answer: FileData | FileList
+    owner: FrameworkInfo
+    """Its principal and roles decide who may read the piece."""
+    has_declared: bool = False
+    """False: the sandbox has only logs, which may be deleted early."""
+    team: Id[str] = ""
+    """Set by the leader: whose share of the room it takes."""
+
+
+class SaveResults(Message, frozen=True):
+    """Agent: store these pieces on a majority of the masters. Answer: ResultsSaved."""
+
+    operation_id: Id[OperationId]
+    pieces: Few[ResultPiece]
+
+
+class ResultsSaved(Message, frozen=True):
+    """The pieces are on disk, except for some of the `refused` sandboxes, each of which comes with the reason."""
+
+    operation_id: Id[OperationId]
+    refused: Few[tuple[Id[ContainerId], Text]] = ()
+
+
+class AskArchive(Message, frozen=True):
+    """The leader passes a request to its port `results`, and that to the other masters'. Answer: ArchiveAnswer."""
+
+    client: Id[Address]
+    principal: Id[Principal]
+    agent_id: Id[AgentId]
+    request: SaveResults | ReadFile | ListFiles
+
+
+class ArchiveAnswer(Message, frozen=True):
+    """The answer for the client of an AskArchive."""
+
+    client: Id[Address]
+    principal: Id[Principal]
+    answer: ResultsSaved | FileData | FileList
+    owner: FrameworkInfo | None = None
+    """Set if a read has found its piece."""

@@ -12,6 +12,9 @@ HANDLES_DRAINS = "mesos-actor/handles-drains"
 """A framework with this label ends its own tasks on a draining agent. Only a forced drain kills them."""
 EVERY_HOST = "mesos-actor/every-host"
 """The label of a service with `every_host`, which a drain stops last."""
+RESULTS = "results"
+ALL_VOLUMES = "all-volumes"
+"""What an order to remove a host can give up, besides single volumes by their ids."""
 
 
 class Drain(Value, frozen=True):
@@ -25,6 +28,8 @@ class Drain(Value, frozen=True):
     """Mark the agent gone once it is empty."""
     force: bool = False
     """At the deadline, also kill the tasks of frameworks that handle drains themselves."""
+    lose: Few[Id[str]] = ()
+    """What `mark_gone` may destroy: ids of volumes, `all-volumes`, `results`. Anything else keeps the agent."""
 
 
 class Cordon(Value, frozen=True):

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ..ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, Term
+from ..ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, Term, agent_id, id_number
+from ..resources.ranges import contains
 from .access import AccessRule, AccessTable, AuditLine
 from .base import Message, Record
 from .events import ClusterEvent
@@ -58,6 +59,19 @@ class AgentRecord(Record, frozen=True):
     cordon: Cordon | None = None
     volumes: tuple[tuple[str, str], ...] | None = ()
     """While it is unreachable: the role and id of each of its persistent volumes. None: not known."""
+    key_id: str = ""
+    """The key with which it has registered, if that came from an invitation."""
+
+
+class GoneAgentsRecord(Record, frozen=True):
+    """Key `gone-agents`: the gone agents that have no record any more, as ranges of the numbers in their ids."""
+
+    cluster_id: ClusterId = ClusterId("")
+    numbers: tuple[tuple[int, int], ...] = ()
+
+    def has(self, agent: AgentId) -> bool:
+        number = id_number(agent)
+        return agent == agent_id(self.cluster_id, number) and contains(self.numbers, ((number, number),))
 
 
 class FrameworkRecord(Record, frozen=True):
@@ -198,6 +212,7 @@ AnyClusterRecord = (
     ClusterRecord
     | MemberRecord
     | AgentRecord
+    | GoneAgentsRecord
     | FrameworkRecord
     | WeightRecord
     | QuotaRecord
@@ -229,6 +244,7 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     ClusterRecord: RecordKind("cluster"),
     MemberRecord: RecordKind("member", "name"),
     AgentRecord: RecordKind("agent", "agent_id", by_age=True),
+    GoneAgentsRecord: RecordKind("gone-agents"),
     FrameworkRecord: RecordKind("framework", "framework_id", by_age=True),
     WeightRecord: RecordKind("weight", "role"),
     QuotaRecord: RecordKind("quota", "role"),
@@ -299,6 +315,8 @@ class AdmitAgent(Message, frozen=True):
     info: AgentInfo
     registration: str
     now_us: int
+    key_id: str = ""
+    """As in AgentRecord. Stored from version 7 on."""
 
 
 class UpdateAgent(Message, frozen=True):
@@ -307,6 +325,8 @@ class UpdateAgent(Message, frozen=True):
     agent_id: AgentId
     info: AgentInfo
     now_us: int
+    key_id: str = ""
+    """As in AgentRecord. Stored from version 7 on."""
 
 
 class MarkUnreachable(Message, frozen=True):
@@ -323,6 +343,13 @@ class MarkGone(Message, frozen=True):
 
     agent_id: AgentId
     now_us: int
+
+
+class ForgetAgents(Message, frozen=True):
+    """Deletes the keys of the agents that were gone at one time, and the records of those gone at an earlier one."""
+
+    keys_until_us: int
+    records_until_us: int
 
 
 class AdmitFramework(Message, frozen=True):
@@ -550,6 +577,7 @@ Command = (
     | UpdateAgent
     | MarkUnreachable
     | MarkGone
+    | ForgetAgents
     | AdmitFramework
     | UpdateFramework
     | RemoveFramework
@@ -591,6 +619,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     RemoveKeys: 5,
     AddJobKey: 5,
     ChangeMembers: 5,
+    ForgetAgents: 7,
     SetPastUse: 7,
     SetJobWait: 7,
     TransferJob: 7,

@@ -368,6 +368,8 @@ class Command(Value, frozen=True):
     ends. Clients find it by themselves. (Mesos: none)"""
     fresh_container: bool = False
     """Never run it in a container that another task of its framework uses before or after it. (Mesos: always so)"""
+    results: Many[Text] = ()
+    """Paths in the sandbox that are saved before its host leaves. `%a` is MESOS_ACTOR_INDEX, `%t` the task's id."""
 
     @property
     def image(self) -> str:
@@ -775,12 +777,6 @@ class FrameworkInfo(Value, frozen=True):
     capabilities: Many[Id[str]] | None = None
     """The Mesos capability names declared by a framework that uses Apache Mesos' API; reported in queries. None: the
     framework uses the native protocol and supports everything."""
-
-
-MAX_CONDITIONS = 16
-"""Conditions kept per agent; further ones are dropped."""
-MAX_CONDITION_TEXT = 500
-"""Characters in a condition's kind and text together; the rest is cut off."""
 
 
 class Condition(Value, frozen=True):

@@ -135,6 +135,8 @@ class Description(TypedDict):
     """The job."""
     tasks: list[TaskRow]
     """Its tasks with their measured use, or the one that was asked about."""
+    lost_results: NotRequired[int]
+    """If hosts of a batch have left: the instances whose output files are neither here nor in the cluster."""
     addresses: NotRequired[list[str]]
     """`HOST:PORT` of those that are ready."""
     runs: NotRequired[list[ListedJob]]

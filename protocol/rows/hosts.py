@@ -14,7 +14,7 @@ class HostCordon(TypedDict):
     reason: NotRequired[str]
     """The operator's reason."""
     drain: NotRequired[JsonObject]
-    """Present for a drain, with those of `deadline_ms`, `max_grace_ms`, `mark_gone` and `force` that are set."""
+    """Present for a drain, with those of `deadline_ms`, `max_grace_ms`, `mark_gone`, `force`, `lose` that are set."""
 
 
 class HostCondition(TypedDict):
@@ -31,7 +31,7 @@ class HostCondition(TypedDict):
 
 
 class HostRow(TypedDict):
-    """A row of the query `agents`. Of the optional keys, an unreachable or gone host has only `since_us`."""
+    """A row of the query `agents`. Of the optional keys, an unreachable or gone host has `since_us`, `at_stake`."""
 
     agent_id: AgentId
     """The id of its agent."""
@@ -57,6 +57,8 @@ class HostRow(TypedDict):
     """What its agent wants operators to know, or empty."""
     unenforced: list[str]
     """What its agent cannot enforce."""
+    at_stake: NotRequired[dict[str, str]]
+    """During a drain, for operators: what its removal would destroy, by the names that `--lose` takes."""
     since_us: NotRequired[int]
     """When it became unreachable or gone."""
     used: NotRequired[Amounts]

@@ -101,7 +101,7 @@ class LocatedTask(TaskIdentity):
     """What it takes to reach a task's sandbox."""
 
     agent_address: Address
-    """Where its agent listens; empty if that is forgotten."""
+    """Where its agent listens; empty if that is gone or forgotten."""
     container_id: ContainerId
     """Its container, which names its sandbox; empty until that is known."""
     updated_us: int

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Iterable, Sequence
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -31,6 +32,12 @@ def cordon_error(cordon: Cordon) -> str | None:
             if not least <= value <= MAX_DRAIN_MS:
                 return f"drain.{name} is {value}; give a time from 0 to 365 days"
     return None
+
+
+def removal_error(hostname: str, losses: Mapping[str, str]) -> str:
+    """Say why a host is not removed. `losses` has the name and a description of each thing at stake."""
+    options = " ".join(f"--lose {shlex.quote(name)}" for name in losses)
+    return f"removing {hostname} would destroy {'; '.join(losses.values())}. To accept that, add: {options}"
 
 
 def canonical(machine: MachineId) -> MachineId:

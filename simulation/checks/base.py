@@ -375,8 +375,7 @@ class NothingKeptIsForgotten(ClusterInvariant):
         master = self.sim.leading()
         if master is None or framework_id not in master.cluster.frameworks:
             return True
-        record = master.cluster.inactive_agents.get(agent.actor.registration.agent_id)
-        return record is not None and record.state == "gone"
+        return master.cluster.is_gone(agent.actor.registration.agent_id)
 
     def _judge_pending(self, agent: SimAgent) -> None:
         noted = self._noted.get(agent.name, set())

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from ...features.jobs.batch.output_names import result_path
 from ...features.jobs.service.scheduler import Service
-from ...protocol.ids import Address, AgentId, FrameworkId, TaskId, id_number, node_of
-from ...protocol.messages.agents import KillTask, RunTasks, ShutdownFramework
+from ...features.results.shell.store import ResultStore
+from ...protocol.environment import INDEX
+from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, id_number, node_of
+from ...protocol.messages.agents import KillTask, RunTasks, ShutdownFramework, Vacated
 from ...protocol.messages.base import Message
+from ...protocol.messages.containers import LaunchContainer, ReadFile
 from ...protocol.messages.scheduler import Subscribed, Teardown, Update
+from ...protocol.messages.values import Command
 from ...protocol.ownership import DRAIN, TRUSTED
 from ...protocol.task_state import TaskState
+from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
 from .base import ClusterInvariant, TaskKey, tasks_in
@@ -192,3 +198,40 @@ class EveryHostIsLastOut(ClusterInvariant):
         for task in agent.tasks if agent.drain is not None else ():
             if task.is_live and not frameworks[task.framework_id].is_on_every_host:
                 self.fail_later(f"{copy.task_id} is stopped on a draining host where {task.task_id} still runs")
+
+
+class ResultsOutliveHosts(ClusterInvariant):
+    """When an agent reports its results as saved, a majority of the masters has the end of each declared file of its
+    finished tasks. Runs in which a master's disk was wiped, or the masters changed, are not judged."""
+
+    name = "results-outlive-hosts"
+    looks_at = (LaunchContainer, Vacated)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._commands: dict[ContainerId, Command] = {}
+        self._founders = len(sim.masters)
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, LaunchContainer) and message.command.results:
+            self._commands[message.container_id] = message.command
+        elif isinstance(message, Vacated) and not message.problem:
+            agent = self.agent_on(self.sim.world.nodes.get(node_of(Address(event.sender)), ""))
+            has_changed = len(self.sim.masters) != self._founders or any(master.wipes for master in self.sim.masters)
+            if agent is not None and agent.up and not has_changed:
+                self._judge(agent)
+
+    def _judge(self, agent: SimAgent) -> None:
+        for task in agent.actor.workload.ended:
+            command = self._commands.get(task.container_id)
+            if command is None or task.state is not TaskState.FINISHED:
+                continue
+
+            files = agent.survivors.files.get((task.framework_id, task.container_id), {})
+            paths = {result_path(pattern, command.env.get(INDEX, ""), task.task_id) for pattern in command.results}
+            for path in sorted(paths.intersection(files)):
+                read = ReadFile(task.container_id, task.framework_id, path, -1, 1, agent_id=agent.agent_id)
+                copies = sum(bool(ResultStore(master.results.connection).find(read)) for master in self.sim.masters)
+                if 2 * copies <= len(self.sim.masters):
+                    self.fail(f"{agent.agent_id} may leave, but only {copies} masters have {path} of {task.task_id}")

@@ -12,6 +12,7 @@ from ...actors.executor import Executor, ExecutorActor
 from ...actors.settings import AgentSettings
 from ...features.history.accountant import Accountant
 from ...features.mesos_api.http_agent import AgentApis
+from ...features.results.saver import Saver
 from ...isolation.checks.port import ChecksPort
 from ...isolation.disk.fullness import Space
 from ...protocol import environment
@@ -137,7 +138,7 @@ class SimAgent:
             self.host.add_port("host", FakeHostLoad)
             self.host.add_port("libprocess", lambda: FakeLibprocess(self.http))
             self.host.add_port("files", lambda: FakeFiles(self.survivors))
-        extensions = (Accountant, partial(AgentApis, "/work")) if settings.http_endpoint else (Accountant,)
+        extensions = (Accountant, Saver, partial(AgentApis, "/work")) if settings.http_endpoint else (Accountant, Saver)
         self.host.spawn("agent", lambda: Agent(self._in_this_boot(), extensions), durable=True)
 
     def _in_this_boot(self) -> AgentSettings:

@@ -114,11 +114,13 @@ class SimCluster:
         registry = (registry_settings or NodeSettings()).with_master(master_settings)
         self.registry_settings = registry
         history = Retention(master_settings.history_max_age_ms * 1_000, master_settings.history_max_bytes)
+        results = Retention(master_settings.results_max_age_ms * 1_000, master_settings.results_max_bytes)
 
         def new_master(number: int) -> SimMaster:
             name = "master" if (masters, number) == (1, 0) else f"master{number}"
             master = SimMaster(world, name, number, masters, make_master, registry)
             master.host.add_port("providers", lambda: FakeProviders(self.cloud))
+            master.keep_results(results)
             if history.max_age_us:
                 master.keep_history(history)
             return master

@@ -16,6 +16,7 @@ from ...features.history.shell.port import HistoryPort, Retention
 from ...features.jobs.hosting.runner import SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
 from ...features.optional import load_schedulers
+from ...features.results.shell.port import ResultsPort
 from ...isolation.disk.fullness import Space
 from ...protocol.ids import Address, Principal, address, local
 from ...protocol.messages.base import Message
@@ -157,8 +158,22 @@ class SimMaster:
         self.host.add_port("schedulers", lambda: self.schedulers)
         self.host.when_down = lambda _kind: self.schedulers.close()
         self.host.spawn("master", make)
+        self.results = SimDatabase(self.host)
+        """What leaving hosts have saved here."""
         self.wipes = 0
         self._history: SimDatabase | None = None
+
+    def keep_results(self, retention: Retention) -> None:
+        """Add the port for the results of leaving hosts. Call this before the first start.
+
+        Args:
+            retention: How much is kept.
+        """
+
+        def port() -> ResultsPort:
+            return ResultsPort(lambda: self.registry.own_and_others(), self.results.used_by, retention)
+
+        self.host.add_port("results", port)
 
     def keep_history(self, retention: Retention) -> None:
         """Add the history port. Call this before the first start.
@@ -266,4 +281,5 @@ class SimMaster:
         self.host.files = MemoryFiles()
         self._how = "replace"
         self.wipes += 1
+        self.results = SimDatabase(self.host)
         self._history = self._history and SimDatabase(self.host)

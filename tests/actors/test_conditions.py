@@ -12,9 +12,10 @@ from mesos_actor.apps.cli.views.status_view import problem_lines, summary_lines
 from mesos_actor.apps.terminal.style import PLAIN
 from mesos_actor.protocol.ids import AgentId, Term
 from mesos_actor.protocol.messages.agents import Ping, Pong, RegisterAgent
+from mesos_actor.protocol.messages.bounds import MAX_CONDITION_TEXT, MAX_CONDITIONS
 from mesos_actor.protocol.messages.containers import LaunchContainer, ReportCondition
 from mesos_actor.protocol.messages.scheduler import Rescind
-from mesos_actor.protocol.messages.values import MAX_CONDITION_TEXT, MAX_CONDITIONS, Condition
+from mesos_actor.protocol.messages.values import Condition
 from mesos_actor.protocol.rows.cluster import StatusRow
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import cluster

@@ -32,6 +32,7 @@ FEATURES = (
     "gateway",
     "jobs",
     "history",
+    "results",
     "pools",
     "page",
     "mesos_api",

@@ -8,26 +8,31 @@ from __future__ import annotations
 from collections import deque
 from itertools import islice
 
+from msgspec.structs import replace
+
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId
 from ....protocol.messages.agents import KillTask, Ping, Pong, ReconcileTasks, ShutdownAgent, ShutdownFramework
 from ....protocol.messages.clients import MarkAgentGone
-from ....protocol.messages.registry import AgentRecord, Committed, MarkGone, MarkUnreachable, ProposalRefused
+from ....protocol.messages.registry import AgentRecord, Committed, MarkGone, MarkUnreachable, ProposalRefused, SetCordon
 from ....protocol.messages.scheduler import AgentLost, OperationResult, Update
 from ....protocol.messages.values import Condition
 from ....protocol.ownership import LOCAL
 from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL, Reason, TaskState
+from ....protocol.validation.hosts import removal_error
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, timer
 from ...conditions import bounded, obstacles
+from ...problems.losses import at_stake, volumes_at_stake
 from ...registry_client import Operation, RegistryClient, request_of
 from ...tables.entries import AgentEntry, TaskEntry
 from ...tables.failure_detector import SLICES
 from ...tables.term_tables import TermPart, TermTables
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
-from ..reconciliation import explicit, status_of
+from ..reconciliation import announcer_of_loss, explicit, status_of
 from ..sessions import Sessions
+from . import removals
 from .history import History
 
 STAGING_DOUBT_US = 10_000_000
@@ -51,7 +56,7 @@ MIN_RECOVERY_MS = 1_000
 """A shorter recovery is not announced, because the agents' default back-off covers it."""
 GONE = (
     "Agent has been marked gone, which cannot be taken back; to use its host again, start it with an empty work"
-    " directory (--work-dir): it joins as a new agent"
+    " directory (--work-dir): it joins as a new agent. A host that was invited needs a new invitation"
 )
 MACHINE_DOWN = "Machine is `DOWN` for maintenance; start the agent again after: mesos-actor maintenance up HOST"
 
@@ -115,7 +120,7 @@ class AgentFailures(TermPart):
         #: agents not heard from in this term, to be contacted in this round of `call_rounds`
         self._calls: deque[AgentId] = deque()
         self._call_rounds = 0
-        #: why each pending MarkUnreachable was proposed
+        #: why each pending MarkUnreachable or MarkGone was proposed
         self._causes: dict[AgentId, str] = {}
         self.recovered_agents = 0
         """Agents that the registry knew when this master began to lead."""
@@ -140,7 +145,7 @@ class AgentFailures(TermPart):
         doomed = [(agent_id, f"{self.settings.max_missed_pings} pings missed") for agent_id in lost]
         doomed += [(agent_id, "it did not register again in time") for agent_id in self._removable(ctx)]
         for agent_id, why in self._rate_limited(ctx, doomed):
-            self.mark_unreachable(ctx, agent_id, why)
+            self._give_up(ctx, agent_id, why)
 
     def _recovery_ms(self) -> int:
         """Return the value of `Ping.recovery_ms`."""
@@ -223,6 +228,7 @@ class AgentFailures(TermPart):
             self.history.check_reports(ctx, entry, message.reports)
             entry.access_digest = message.access_digest
             entry.keys_digest = message.keys_digest
+            entry.has_unsaved_results = message.has_unsaved_results
             entry.send_access(ctx, self.term.number, self.cluster.access)
             entry.send_keys(ctx, self.term.number, self.cluster.keys)
         if entry.ledger is not None:
@@ -274,6 +280,28 @@ class AgentFailures(TermPart):
             ("lose", agent_id)
         )
 
+    def _give_up(self, ctx: Context, agent_id: AgentId, why: str) -> None:
+        """A silent agent that was to be removed is gone, unless it is known to hold what must not be lost."""
+        agent = self.cluster.agents.get(agent_id)
+        drain = None if agent is None else agent.drain
+        if agent is None or drain is None or not drain.mark_gone:
+            self.mark_unreachable(ctx, agent_id, why)
+            return
+
+        losses = at_stake(agent, drain.lose) if agent.save_problem else volumes_at_stake(agent, drain.lose)
+        if losses:
+            self.mark_unreachable(ctx, agent_id, why)
+        else:
+            self.end_drain(ctx, agent_id, f"it was lost during its drain: {why}")
+
+    def end_drain(self, ctx: Context, agent_id: AgentId, why: str) -> None:
+        """Propose that a draining agent is gone, unless it is busy."""
+        # A pending SetCordon may cancel this drain, and MarkGone cannot be undone.
+        if self.is_busy(agent_id) or self.registry.pending.count(SetCordon):
+            return
+        if self.registry.propose(ctx, ("agent", agent_id), MarkGone(agent_id, ctx.now_us)):
+            self._causes[agent_id] = why
+
     def mark_unreachable(self, ctx: Context, agent_id: AgentId, why: str) -> None:
         """Propose that the agent is unreachable, unless it is busy."""
         if not self.is_busy(agent_id):
@@ -298,6 +326,17 @@ class AgentFailures(TermPart):
             text = f"Agent {message.agent_id} is just being registered or removed; ask again"
             ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="unavailable", text=text))
             return
+
+        if self.cluster.gone_agents.has(message.agent_id):
+            ctx.send(sender, OperationResult(message.operation_id, ok=True))
+            return
+        agent = self.cluster.any_agent(message.agent_id)
+        if agent is not None and message.lose is not None and not self.cluster.is_gone(message.agent_id):
+            losses = at_stake(agent, message.lose)
+            if losses:
+                self.replies.refuse(ctx, sender, message, "invalid", removal_error(agent.info.hostname, losses))
+                return
+
         ctx.log("gone_by_order", agent=message.agent_id, principal=ctx.principal)
         command = MarkGone(message.agent_id, ctx.now_us)
         self.registry.propose(ctx, ("agent", message.agent_id), command, request_of(ctx, sender, message))
@@ -308,17 +347,32 @@ class AgentFailures(TermPart):
         entry = self.cluster.agents.get(record.agent_id)
         text = f"Agent {record.agent_id} was marked gone by an operator"
         cause = "its drain is complete" if operation.principal == LOCAL else f"ordered by '{operation.principal}'"
+        cause = self._causes.pop(record.agent_id, cause)
+        if entry is not None and entry.has_unsaved_results:
+            cause += "; output files are lost with it"
         self.journal.add(ctx, "agent-gone", cause, record.agent_id)
+        self._retire_key(record)
         if entry is not None and entry.connected:
             ctx.send(entry.address, ShutdownAgent(GONE, end_tasks=True))
         self._report_unreachable_gone(ctx, record.agent_id, text)
         self.portions.do(ctx, ("lose", record.agent_id), self._remove_gone(ctx, operation, record, text))
+
+    def _retire_key(self, gone: AgentRecord) -> None:
+        """Refuse the agent's key from now on, unless its host has another agent."""
+        cluster = self.cluster
+        if gone.key_id not in cluster.keys.keys:
+            return
+        everyone: list[AgentEntry | AgentRecord] = [*cluster.agents.values(), *cluster.inactive_agents.values()]
+        holders = {agent.agent_id for agent in everyone if agent.key_id == gone.key_id}
+        if all(map(cluster.is_gone, holders - {gone.agent_id})):
+            cluster.keys.retired.add(gone.key_id)
 
     def _remove_gone(self, ctx: Context, operation: Operation, record: AgentRecord, text: str) -> Portions[None]:
         """Remove a gone agent permanently. Notify the frameworks of its tasks, and reply to the requesters."""
         state = TaskState.GONE_BY_OPERATOR
         reason = Reason.AGENT_REMOVED_BY_OPERATOR
         ctx = yield from self._remove_agent(ctx, record.agent_id, record, state, reason, text)
+        self.timers.advance(ctx, removals.TIMER, removals.KEY_US)
         for framework_id, task_id in self.cluster.awaited.take(record.agent_id):
             framework = self.cluster.frameworks.get(framework_id)
             if framework is not None and framework.connected:
@@ -396,5 +450,8 @@ class AgentFailures(TermPart):
             self.journal.add(ctx, "task-lost", text, task.agent_id, task.framework_id, task.task_id)
         since_us = since_us if task.state is TaskState.UNREACHABLE else 0
         if task.forwarded not in TERMINAL:
-            self.sessions.send_status(ctx, task, status_of(task, task.state, reason, text, ctx.now_us, since_us))
+            status = status_of(task, task.state, reason, text, ctx.now_us, since_us)
+            if task.state is state:
+                status = replace(status, killed_by=announcer_of_loss(self.cluster.agents[task.agent_id]))
+            self.sessions.send_status(ctx, task, status)
         self.cluster.forget_task(task)

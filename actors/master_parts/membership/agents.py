@@ -8,8 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from ....protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, host_of, node_of
+from ....protocol.keys import agent_key_id
 from ....protocol.messages.agents import (
     ExecutorReport,
     KillTask,
@@ -43,6 +45,7 @@ from ..portions import PortionedWork, Portions
 from ..reconciliation import status_of
 from ..resource_operations import ResourceOperations
 from ..sessions import Sessions
+from . import removals
 from .agent_failures import GONE, MACHINE_DOWN, AgentFailures
 from .history import History, shift_us, shifted
 from .restores import Restores
@@ -284,9 +287,16 @@ class Agents(TermPart):
             self.liveness.open_window(record.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
         else:
             self.cluster.inactive_agents[record.agent_id] = record
+        if record.state == "gone":
+            self.timers.arm(ctx, removals.TIMER, 0)
 
     @handles(RegisterAgent, sender=Sender.HOST)
     def on_register_agent(self, ctx: Context, sender: Address, message: RegisterAgent) -> None:
+        message = replace(message, key_id=agent_key_id(ctx.principal))
+        if message.key_id in self.cluster.keys.retired:
+            self._shut_down_agent(ctx, sender, GONE, end_tasks=True)
+            return
+
         work = self._validate(ctx, Request(sender, LOCAL, message), message)
         self.portions.do(ctx, ("join", message.agent_id), work, node_of(sender))
 
@@ -348,9 +358,9 @@ class Agents(TermPart):
         if self._is_duplicate(ctx, entry, request.sender) or self._has_clashed(ctx, entry, request.sender):
             return
         busy = self.registry.pending.about(("agent", entry.agent_id))
-        if busy is not None or entry.info != message.info:
+        if busy is not None or entry.info != message.info or entry.key_id != message.key_id:
             if busy is None or isinstance(busy.command, UpdateAgent):
-                command = UpdateAgent(entry.agent_id, message.info, ctx.now_us)
+                command = UpdateAgent(entry.agent_id, message.info, ctx.now_us, message.key_id)
                 self.registry.propose(ctx, ("agent", entry.agent_id), command, request)
             return  # being removed or marked: the agent retries, and is validated again then
         self._join(ctx, request.sender, message, entry)
@@ -368,7 +378,7 @@ class Agents(TermPart):
                 text = f"This cluster has {count} agents, the most it may (max_agents)"
                 self.replies.refuse(ctx, request.sender, message, "full", text)
                 return
-            admit = AdmitAgent(message.info, message.registration, ctx.now_us)
+            admit = AdmitAgent(message.info, message.registration, ctx.now_us, message.key_id)
             self.registry.propose(ctx, subject, admit, request)
             return
         known = self.cluster.agents.get(message.agent_id) or self.cluster.inactive_agents.get(message.agent_id)
@@ -379,7 +389,7 @@ class Agents(TermPart):
         else:
             # If this master was paused, the agent may have joined under a newer leader that this master does not know.
             # So the registry, which answers only the current leader, decides whether the agent is unknown.
-            command = UpdateAgent(message.agent_id, message.info, ctx.now_us)
+            command = UpdateAgent(message.agent_id, message.info, ctx.now_us, message.key_id)
             self.registry.propose(ctx, ("agent", message.agent_id), command, request)
 
     def _is_duplicate(self, ctx: Context, entry: AgentEntry, sender: Address) -> bool:
@@ -565,6 +575,8 @@ class Agents(TermPart):
             ctx.send(sender, Ping(self.term.number, connected=False))
         entry.access_digest = self.cluster.access.digest
         entry.keys_digest = message.keys_digest
+        entry.saves_results = message.saves_results
+        entry.has_unsaved_results = message.has_unsaved_results
         entry.image_types = message.image_types
         entry.has_queue_options = message.has_queue_options
         entry.send_keys(ctx, self.term.number, self.cluster.keys)

@@ -8,7 +8,8 @@ from __future__ import annotations
 from itertools import islice
 
 from ....protocol.ids import Address, FrameworkId
-from ....protocol.messages.agents import ShutdownAgent, ShutdownExecutor
+from ....protocol.messages.agents import ShutdownAgent, ShutdownExecutor, Vacate, Vacated
+from ....protocol.messages.bounds import MAX_REASON_CHARS
 from ....protocol.messages.hosts import (
     HANDLES_DRAINS,
     AnswerInverseOffer,
@@ -24,7 +25,6 @@ from ....protocol.messages.registry import (
     AgentRecord,
     Committed,
     MaintenanceRecord,
-    MarkGone,
     SetCordon,
     SetMaintenance,
 )
@@ -35,6 +35,7 @@ from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL
 from ...actor import Context, handles
 from ...composition import after_commit, recovers, timer
+from ...problems.losses import at_stake
 from ...registry_client import Operation, RegistryClient, request_of
 from ...tables.entries import AgentEntry, FrameworkEntry
 from ...tables.term_tables import TermPart, TermTables
@@ -76,6 +77,7 @@ class Drains(TermPart):
         for agent in self.cluster.vacating.values():
             self._add_inverse_offers(ctx, agent, wanted)
             if (drain := agent.drain) is not None and agent.connected:
+                self._vacate(ctx, agent)
                 if ctx.now_us >= agent.deadline_us:
                     self._evict(ctx, agent, drain)
                 self._finish(ctx, agent, drain)
@@ -117,16 +119,38 @@ class Drains(TermPart):
                 if (framework_id, executor_id) not in busy:
                     ctx.send(agent.address, ShutdownExecutor(self.term.number, framework_id, executor_id))
 
-    def _finish(self, ctx: Context, agent: AgentEntry, drain: Drain) -> None:
-        """Record that the agent is empty. Remove it, if ordered, once the frameworks have acknowledged the ends."""
-        drained = not agent.executors and all(task.state in TERMINAL for task in agent.tasks)
-        if drained != agent.drained:
-            agent.drained = drained
+    def _vacate(self, ctx: Context, agent: AgentEntry) -> None:
+        """Have the agent warn its tasks and save their results. It is drained when it is empty and has done so."""
+        is_empty = not agent.executors and all(task.state in TERMINAL for task in agent.tasks)
+        if not is_empty:
+            agent.emptied_us = 0
+        elif not agent.emptied_us:
+            agent.emptied_us = ctx.now_us
+
+        if not (is_empty and agent.saves_results):
+            self._set_drained(ctx, agent, is_drained=is_empty)
+        if agent.saves_results and (agent.save_problem or not agent.drained):
+            left_ms = max(0, agent.deadline_us - ctx.now_us) // 1_000
+            ctx.send(agent.address, Vacate(self.term.number, left_ms, agent.emptied_us))
+
+    @handles(Vacated, sender=Sender.AGENT)
+    def on_vacated(self, ctx: Context, agent: AgentEntry, message: Vacated) -> None:
+        if agent.drain is not None and 0 < message.emptied_us == agent.emptied_us:
+            agent.save_problem = message.problem[:MAX_REASON_CHARS]
+            self._set_drained(ctx, agent, is_drained=True)
+            self._finish(ctx, agent, agent.drain)
+
+    def _set_drained(self, ctx: Context, agent: AgentEntry, *, is_drained: bool) -> None:
+        if is_drained != agent.drained:
+            agent.drained = is_drained
             self.cluster.changes.note(("agent", agent.agent_id))
             earlier = [event.kind for event in self.journal.topics["cluster"] if event.agent_id == agent.agent_id]
-            if drained and earlier[-1:] != ["agent-drained"]:  # a former leader may have recorded it
+            if is_drained and earlier[-1:] != ["agent-drained"]:  # a former leader may have recorded it
                 self.journal.add(ctx, "agent-drained", "no task or executor is left", agent.agent_id)
-        if not drained or self.failures.is_busy(agent.agent_id):
+
+    def _finish(self, ctx: Context, agent: AgentEntry, drain: Drain) -> None:
+        """Remove a drained agent, if ordered, once the frameworks have acknowledged the ends."""
+        if not agent.drained or self.failures.is_busy(agent.agent_id):
             return
         awaited = (task.framework_id for task in agent.tasks)
         if any(not drain.force or self.cluster.frameworks[framework_id].connected for framework_id in awaited):
@@ -134,11 +158,8 @@ class Drains(TermPart):
         if agent.down:
             ctx.send(agent.address, ShutdownAgent(MACHINE_DOWN, end_tasks=True))
             self.failures.mark_unreachable(ctx, agent.agent_id, "its machine is down for maintenance")
-        elif drain.mark_gone and not any(
-            isinstance(operation.command, SetCordon) for operation in self.registry.pending.all()
-        ):
-            # A pending SetCordon may cancel this drain, and MarkGone cannot be undone.
-            self.registry.propose(ctx, ("agent", agent.agent_id), MarkGone(agent.agent_id, ctx.now_us))
+        elif drain.mark_gone and not at_stake(agent, drain.lose):
+            self.failures.end_drain(ctx, agent.agent_id, "its drain is complete")
 
     def _add_inverse_offers(
         self, ctx: Context, agent: AgentEntry, wanted: dict[FrameworkId, list[InverseOffer]]

@@ -11,6 +11,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
 from ....protocol.messages.clients import MarkAgentGone
 from ....protocol.messages.hosts import (
+    RESULTS,
     ChangeMaintenance,
     CordonAgent,
     Drain,
@@ -20,7 +21,7 @@ from ....protocol.messages.hosts import (
     UncordonAgent,
 )
 from ....protocol.messages.values import Unavailability
-from ....protocol.validation.hosts import check_maintenance, is_ip
+from ....protocol.validation.hosts import check_maintenance, is_ip, removal_error
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ...terminal.parameters import Argument, Option
@@ -37,6 +38,10 @@ if TYPE_CHECKING:
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
 Machines = Annotated[list[str], Argument(metavar="HOST...", help="Host names or IP addresses.")]
 Reason = Annotated[str, Option(metavar="TEXT", help="Shown by why and events.")]
+Lose = Annotated[
+    list[str] | None,
+    Option(metavar="NAME", help="What the removal may destroy: a volume's id, all-volumes, or results. Repeatable."),
+]
 
 MACHINES = (
     Column("HOST", "hostname"),
@@ -85,6 +90,7 @@ def drain(
     ] = False,
     max_grace: Annotated[str, Option(metavar="DURATION", help="Limit the time from TERM to KILL.")] = "",
     mark_gone: Annotated[bool, Option("--mark-gone", help="Remove the agent for good once it is empty.")] = False,
+    lose: Lose = None,
     watch: Annotated[bool, Option("--watch", help="Show the progress until the host is empty.")] = False,
     reason: Reason = "",
     cluster: Connection = CLUSTER,
@@ -92,13 +98,28 @@ def drain(
     """Cordon a host and move its tasks away.
 
     Services start replacements first and keep their min_instances; a copy with nowhere to go runs until the deadline.
-    Python calls finish. Other tasks are killed at the deadline; batches run them again and count no retry. The drain
-    continues if this command ends.
+    Python calls finish. Other tasks are killed at the deadline; batches run them again and count no retry. Output files
+    and the ends of logs are saved on the masters. The drain continues if this command ends.
     """
+    if lose and not mark_gone:
+        raise InvalidInput("--lose: only --mark-gone destroys anything; add that, or leave this out")
+
     grace_ms = duration_ms(max_grace, "--max-grace") if max_grace else -1
-    agents = _cordon(cluster, host, reason, Drain(duration_ms(deadline, "--deadline"), grace_ms, mark_gone, force))
-    for agent in agents if watch else ():
-        _watch(cluster, agent, mark_gone)
+    how = Drain(duration_ms(deadline, "--deadline"), grace_ms, mark_gone, force, tuple(lose or ()))
+    for agent in _cordon(cluster, host, reason, how):
+        if mark_gone and agent["state"] == "unreachable":  # it cannot drain
+            cluster.order(MarkAgentGone(new_id(), agent["agent_id"], how.lose))
+        if watch:
+            _watch(cluster, agent, mark_gone)
+        elif mark_gone:
+            _warn_of_volumes(cluster, agent)
+
+
+def _warn_of_volumes(cluster: Connection, agent: HostRow) -> None:
+    for row in cluster.query("agents", {"agent_id": agent["agent_id"]}):
+        volumes = {name: text for name, text in row.get("at_stake", {}).items() if name != RESULTS}
+        if volumes:
+            note(printable(f"mesos-actor: it will stay: {removal_error(row['hostname'], volumes)}"))
 
 
 def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
@@ -111,12 +132,20 @@ def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
         if host is None or host["mode"] not in ("draining", "drained", "down"):
             raise InvalidInput(f"{name}: the drain was cancelled; see: mesos-actor events --agent {agent['agent_id']}")
         holders = [row for row in rows if row["kind"] == "holder"]
+        losses = host.get("at_stake", {})
+        if losses and until_gone and (host["mode"] == "drained" or host["state"] == "unreachable"):
+            raise InvalidInput(printable(removal_error(name, losses)))
+        if RESULTS in losses and host["mode"] == "drained":
+            note(printable(f"mesos-actor: {name} has the only copy of {losses[RESULTS]}"))
+
         if host["state"] == "gone" or (host["mode"] == "drained" and not until_gone):
             print(f"{name}: drained{', and marked gone' if host['state'] == 'gone' else ''}")
             return None
         if host["state"] == "unreachable":
             raise InvalidInput(f"{name} is unreachable, so tasks may still run there; it is drained when it returns")
         left = f"{sum(row['tasks'] for row in holders)} tasks left" if host["state"] == "active" else host["state"]
+        if RESULTS in losses:
+            left += ", saving output files"
         text = "\n".join((f"{name}: {left}", *map(holder_text, holders)))
         if text != shown:
             shown = text
@@ -135,10 +164,26 @@ def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
         print(f"{_name(agent)}: {'uncordoned' if agent.get('cordon') else otherwise}")
 
 
-def gone(agent: Annotated[str, Argument(help="The agent's id.")], cluster: Connection = CLUSTER) -> None:
-    """Declare that an agent never comes back: its tasks are gone and its id is banned."""
-    cluster.order(MarkAgentGone(operation_id=new_id(), agent_id=AgentId(agent)))
-    print(f"{agent} is gone")
+def gone(
+    agent: Annotated[str, Argument(help="A host name, or an agent's id.")],
+    lose: Lose = None,
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Declare that a host never comes back: its tasks are gone, its id is banned, and its key is revoked.
+
+    If a name has both connected and lost agents, it means the lost ones. To remove a working host with its results
+    saved, use drain --mark-gone.
+    """
+    named = [row for row in cluster.query("agents") if agents_named([row], agent)]
+    lost = [row for row in named if row["state"] in ("unreachable", "gone")]
+    chosen = lost or [row for row in named if row["state"] != "active"] or named
+    for agent_id in [row["agent_id"] for row in chosen] or [AgentId(agent)]:
+        cluster.order(MarkAgentGone(new_id(), agent_id, tuple(lose or ())))
+        print(f"{agent_id} is gone")
+
+    for row in named:
+        if row not in chosen:
+            note(f"mesos-actor: {row['agent_id']} has the same name, is {row['state']}, and stays")
 
 
 def schedule(

@@ -77,6 +77,7 @@ UNCOUNTED_TABLES = (
     ("PoolRecord", "pools", (Column("POOL", "name"),)),
     ("TimeLimitsRecord", "time_limits", (Column("TIME LIMITS", lambda row: len(row["limits"])),)),
     ("MaintenanceRecord", "maintenance", (Column("WINDOWS", lambda row: len(row["maintenance"].get("windows", ()))),)),
+    ("GoneAgentsRecord", "gone_agents", (Column("RANGES OF GONE AGENTS", lambda row: len(row.get("numbers", ()))),)),
     ("PastUseRecord", "past_use", (Column("AVERAGES OF PAST USE", lambda row: len(row["averages"])),)),
     ("AccessRecord", "access", (Column("ACCESS RULES", lambda row: len(row["table"].get("rules", ()))),)),
     ("AuditRecord", "audit", (Column("PRINCIPAL", "principal"), Column("ORDERS", lambda row: len(row["lines"])))),

@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
-OUTPUT_LABEL = "mesos-actor/output"
-"""The label of a batch that holds its `output_files.Plan`, as JSON. A finished batch has no spec any more."""
 ASK_INTERVAL_S = 0.001
 """The pause between the questions of a list, so that thousands do not fill the queues on their way."""
 

@@ -34,17 +34,19 @@ from ....features.jobs.batch.scheduler import Batch
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.jobs import BatchSpec
 from ....features.jobs.specs.placeholders import PLACEHOLDER
-from ....features.jobs.summary import is_over
-from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
+from ....features.jobs.summary import instance_of, is_over
+from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ....protocol.ids import Address, id_number
-from ....runtime.agent_client import SandboxClient
+from ....protocol.messages.jobs import OUTPUT_LABEL
+from ....protocol.task_state import TERMINAL, TaskState
+from ....runtime.agent_client import ResultLost, SandboxClient
 from ....runtime.client import Client, new_id
 from ....runtime.connection import Connection
 from ..file_transfer import copy_files, copy_out
 from ..names import Target, tasks_of
 from ..output import note
 from . import jobs
-from .jobs import AGAIN_LABEL, OUTPUT_LABEL
+from .jobs import AGAIN_LABEL
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
@@ -205,6 +207,7 @@ class _Fetcher:
         self._silent_agents: set[str] = set()
         self._own_markers: list[Path] = []
         self.problems: list[str] = []
+        self.has_lost_results = False
 
     async def fetch_in_place(self, directory: Path, parts: list[Part]) -> None:
         """Complete the files without a receipt, if this user has submitted the batch for this directory."""
@@ -225,7 +228,8 @@ class _Fetcher:
 
             path = directory / last.name
             with self._collecting_problem(path):
-                if path.is_dir() or not _is_newer(path, last.task, marker):
+                is_newer = _is_newer(path, last.task, marker)
+                if not is_newer or (path.is_dir() and not await _is_lost(self._client, last)):
                     await _fetch_attempts(self._client, attempts, receipts, path, directory, self._silent_agents)
                 with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
                     (marker / last.receipt).touch()
@@ -251,6 +255,7 @@ class _Fetcher:
             yield
         except MesosActorError as error:
             self.problems.append(f"{path}: {error}")
+            self.has_lost_results |= isinstance(error, ResultLost)
 
 
 async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -> bool:
@@ -281,14 +286,44 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -
 
     if has_ended and problems:
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        note(
-            f"mesos-actor: output of job {id_number(framework_id)} is missing: {problems[0]}{more}; "
-            "`wait` tries again each time"
-        )
+        advice = "`wait` tries again each time"
+        if fetcher.has_lost_results:
+            advice = f"to run those instances: mesos-actor submit --again {id_number(framework_id)}"
+        note(f"mesos-actor: output of job {id_number(framework_id)} is missing: {problems[0]}{more}; {advice}")
         return False
     if has_ended:
         fetcher.remove_markers()
     return True
+
+
+async def lost_instances(client: Client, batch: JobRow) -> set[tuple[str, int]]:
+    """Return the group and index of each finished instance with a file that is neither here nor in the cluster."""
+    plan = _plan_of(batch)
+    items = _items_of(plan, batch["framework_id"])
+    if items is None:
+        return set()
+
+    receipts = {path: _receipts(path / plan.marker, batch["framework_id"]) for path in plan.directories()}
+    parts, _ = _parts_of(plan, items, batch, await _tasks_of(client, batch))
+    lost = set()
+    for part in parts:
+        known = receipts[Path(part.directory)]
+        is_here = os.path.lexists(Path(part.directory, part.name)) if known is None else part.receipt in known
+        if part.task["state"] == "FINISHED" and not is_here and await _is_lost(client, part):
+            group, _, index = instance_of(part.task["task_id"]).rpartition(".")
+            lost.add((group, int(index)))
+    return lost
+
+
+async def _is_lost(client: Client, part: Part) -> bool:
+    if part.task["agent_address"]:
+        return False
+    try:
+        for path in part.streams or (part.source,):
+            await SandboxClient(client, part.task).entries(path)
+    except NotFound as error:
+        return isinstance(error, ResultLost)
+    return False
 
 
 def _plan_of(batch: JobRow) -> Plan:
@@ -308,9 +343,16 @@ def _plan_of(batch: JobRow) -> Plan:
 
 async def _tasks_of(client: Client, batch: JobRow) -> list[TaskRow]:
     """Return the batch's tasks; before its end, the finished ones. The history has those that the leader forgot."""
-    if is_over(batch):
-        return await tasks_of(client, Target(batch))
-    return await client.query("tasks", {"framework_id": batch["framework_id"], "state": "FINISHED"})
+    if not is_over(batch):
+        return await client.query("tasks", {"framework_id": batch["framework_id"], "state": "FINISHED"})
+
+    tasks = await tasks_of(client, Target(batch))
+    if batch.get("outcome") == "finished":
+        # A host can vanish before the history has heard of a task's end. The batch would have repeated a lost task.
+        for task in {instance_of(task["task_id"]): task for task in tasks}.values():
+            if not task["agent_address"] and task["state"] not in TERMINAL:
+                task["state"] = TaskState.FINISHED
+    return tasks
 
 
 def _items_of(plan: Plan, framework_id: str) -> Items | None:

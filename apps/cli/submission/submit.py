@@ -16,6 +16,7 @@ from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ids import Principal, id_error, id_number
+from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....protocol.ownership import may_act_for
 from ....runtime.connection import Connection
 from ...terminal.parameters import Argument, BadParameter, Option, Typed
@@ -70,7 +71,9 @@ def _successor(known: dict[str, JobRow], framework_id: str) -> str:
     return next((name for name in labelled if may_act_for(owner, known[name]["principal"])), "")
 
 
-def _ended_batch(cluster: Connection, framework_id: str, row: JobRow | None) -> tuple[dict[str, Any], dict[str, bytes]]:
+def _ended_batch(
+    cluster: Connection, framework_id: str, row: JobRow | None, has_lost_results: bool
+) -> tuple[dict[str, Any], dict[str, bytes]]:
     """Return the spec and the records of an ended batch. `row` is None if the cluster has forgotten the batch."""
     if not row:
         raise NotFound(
@@ -84,7 +87,7 @@ def _ended_batch(cluster: Connection, framework_id: str, row: JobRow | None) -> 
             f"--again {id_number(framework_id)}: the batch has not ended; "
             f"see: mesos-actor wait {id_number(framework_id)}"
         )
-    if row.get("outcome") == "finished":
+    if row.get("outcome") == "finished" and not has_lost_results:
         raise InvalidInput(f"--again {id_number(framework_id)}: {NOTHING_LEFT}")
     submission, kept = jobs.read(cluster, framework_id)
     if submission.scheduler:
@@ -94,18 +97,30 @@ def _ended_batch(cluster: Connection, framework_id: str, row: JobRow | None) -> 
     return with_changes(submission.spec, kept) | {"hold": False}, kept
 
 
+def _lost_instances(cluster: Connection, row: JobRow | None) -> set[tuple[str, int]]:
+    if row is None or row["state"] != "removed" or OUTPUT_LABEL not in row["labels"]:
+        return set()
+    from .output_files import lost_instances
+
+    return cluster.call(partial(lost_instances, batch=row))
+
+
 def unfinished(
     cluster: Connection, known: dict[str, JobRow], framework_id: str, changes: dict[str, Any]
 ) -> dict[str, Any]:
-    """Return the spec of a batch, with finished instances marked as done.
+    """Return the spec of a batch, with finished instances marked as done unless their files are lost.
 
     The spec depends on the latest run of each of the original dependencies. `changes` overrides task fields; its files
     are added, replacing those of the same name. Raises InvalidInput if there is nothing to run or the batch has not
     ended.
     """
-    data, kept = _ended_batch(cluster, framework_id, known.get(framework_id))
+    row = known.get(framework_id)
+    lost = _lost_instances(cluster, row)
+    data, kept = _ended_batch(cluster, framework_id, row, has_lost_results=bool(lost))
     before = BatchState(batch_spec(data), kept)
-    again = before.unfinished()
+    again = {} if known[framework_id].get("outcome") == "finished" else before.unfinished()
+    for name, index in lost:
+        again.setdefault(name, set()).add(index)
     if not again:
         raise InvalidInput(f"--again {id_number(framework_id)}: {NOTHING_LEFT}")
     groups = [
@@ -270,8 +285,8 @@ def submit(
         str,
         Option(
             metavar="JOB",
-            help="Submit a batch anew that has ended, and run only what has not finished. With --mem 4GiB it has more "
-            "memory, with --uri part.sh a mended file.",
+            help="Submit a batch anew that has ended, and run only what has not finished or has lost its files. With "
+            "--mem 4GiB it has more memory, with --uri part.sh a mended file.",
         ),
     ] = "",
     dry_run: Annotated[

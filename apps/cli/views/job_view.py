@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, kind_of, state_of
 from ....protocol.errors import InvalidInput, Unavailable
+from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
 from ....runtime.connection import Connection
@@ -162,11 +163,14 @@ async def describe(client: Client, target: Target) -> Description:
     ready = (await read_endpoints(client, job["framework_id"])).endpoints if hosts else ()
     ids = {task["task_id"] for task in tasks}
     addresses = [endpoint.address("") for endpoint in ready if endpoint.task_id in ids and endpoint.ports]
-    return {
-        "job": job,
-        "tasks": tasks,
-        "addresses": list(filter(None, addresses)),
-    }
+    description: Description = {"job": job, "tasks": tasks, "addresses": list(filter(None, addresses))}
+
+    if not target.part and OUTPUT_LABEL in job["labels"] and not all(task["agent_address"] for task in tasks):
+        from ..submission.output_files import lost_instances
+
+        with contextlib.suppress(InvalidInput):  # not everybody who sees a job may read its files
+            description["lost_results"] = len(await lost_instances(client, job))
+    return description
 
 
 def _with_defaults(cluster: Connection, job: JobRow, data: dict[str, Any]) -> dict[str, Any]:
@@ -212,6 +216,8 @@ def print_description(found: Description, is_task: bool) -> None:
     fields = _task_fields(job, tasks[0]) if is_task else _job_fields(job)
     fields["command"] = next(filter(None, commands), "")
     fields["addresses"] = " ".join(found.get("addresses", ()))
+    if lost := found.get("lost_results"):
+        fields["lost files"] = f"those of {lost:,} instances; run them with: mesos-actor submit --again {job['number']}"
     fields["measured"] = _measured(tasks)
     print_object({name: text for name, text in fields.items() if text}, as_json=False)
 

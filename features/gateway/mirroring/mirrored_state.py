@@ -144,6 +144,13 @@ class MirroredState:
         """Return the address of the task's agent; empty if the agent is forgotten."""
         return self.agents[task.agent_id].row.info.address if task.agent_id in self.agents else ""
 
+    def holder_of_files(self, task: TaskRow, leader: str) -> str:
+        """Return whom to ask for the task's files: its agent, or for what a gone agent has saved, the leader."""
+        agent = self.agents.get(task.agent_id)
+        if agent is None or agent.row.state == "gone":
+            return leader
+        return agent.row.info.address
+
     def put_framework(self, row: FrameworkRow) -> None:
         known = self.frameworks.get(row.framework_id)
         if known is None:

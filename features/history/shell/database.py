@@ -28,7 +28,8 @@ class FileDatabase:
     """Implements port.Database in `directory`. Nothing is written while its file system has less than `low_bytes()`
     free (on a small one, a tenth of its size), so that the history cannot take the registry's space."""
 
-    def __init__(self, directory: Path, low_bytes: Callable[[], int]) -> None:
+    def __init__(self, directory: Path, low_bytes: Callable[[], int], file: str = FILE) -> None:
+        self._file = file
         self._directory = directory
         self._low_bytes = low_bytes
         self._is_closed = False
@@ -42,7 +43,7 @@ class FileDatabase:
             if not reading:
                 self.check_room()
                 self._directory.mkdir(mode=0o700, exist_ok=True)
-            db = sqlite3.connect(self._directory / FILE, isolation_level=None, check_same_thread=False)
+            db = sqlite3.connect(self._directory / self._file, isolation_level=None, check_same_thread=False)
             try:
                 db.executescript("PRAGMA query_only = ON" if reading else WRITING)
             except sqlite3.Error:

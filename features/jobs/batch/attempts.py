@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from ....protocol.ids import AgentId
 from ....protocol.messages.values import Status
-from ....protocol.ownership import EVICTORS
+from ....protocol.ownership import DRAIN, EVICTORS
 from ....protocol.task_state import Reason, TaskState
 from ....protocol.validation.network import taken_port
 from .requeues import is_unfinished
@@ -88,6 +88,8 @@ def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> End:
         return End.FINISHED
     if state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED or taken_port(status)):
         return End.DROPPED
+    if state in LOST and status.killed_by == DRAIN:  # the loss was announced
+        return End.EVICTED
     # If a host goes down and returns quickly, the only sign is the unknown exit status of its tasks.
     if state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN:
         return End.HOST_LOST

@@ -65,6 +65,24 @@ def file_name(pattern: str, values: Mapping[str, str]) -> str:
     return name
 
 
+def result_pattern(pattern: str, values: Mapping[str, str]) -> str:
+    """Return an entry of `Command.results`. It keeps the placeholders in which the tasks of an array differ."""
+    if PLACEHOLDER.search(pattern) and "{}" in values:  # tasks with items form no array
+        return file_name(pattern, values).replace("%", "%%")
+
+    def value(part: re.Match[str]) -> str:
+        letter = part[2]
+        return part[0] if letter in ("%", *OF_EACH) else values[LETTERS[letter]].replace("%", "%%")
+
+    return _PART.sub(value, pattern)
+
+
+def result_path(pattern: str, index: str, task_id: str) -> str:
+    """Expand an entry of `Command.results`. Any framework can write those, so an unknown placeholder stays as it is."""
+    values = {"a": index, "t": task_id, "%": "%"}
+    return _PART.sub(lambda part: values.get(part[2], part[0]).zfill(int(part[1] or 0)), pattern)
+
+
 def split_pattern(pattern: str) -> tuple[str, str]:
     """Return the deepest directory that all files of an absolute pattern are in, and the pattern below it."""
     first = next((part.start() for part in _ANY_PART.finditer(pattern) if part[2] != "%"), len(pattern))

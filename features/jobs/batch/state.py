@@ -35,7 +35,7 @@ from ..summary import instance_of
 from .attempts import End, InstanceRecord, after_end, counts_as_loss, end_of, end_of_gang, failure_text
 from .group import Group
 from .order import FAILURE, OVER, BatchOrder
-from .output_names import output_files
+from .output_names import output_files, result_pattern
 from .pending import PendingQueue
 from .records import END, Instance
 from .requeues import REQUEUE_LABEL
@@ -380,12 +380,16 @@ class BatchState(BatchOrder):
             task = replace(task, labels=task.labels | {REQUEUE_LABEL: "true"})
         if spec.mounts and task.command is not None:
             task = replace(task, command=replace(task.command, mounts=spec.volume_mounts(self.spec.role)))
-        if not self.spec.output_marker or task.command is None:
+        if not (self.spec.output_marker or spec.output_files) or task.command is None:
             return task
 
         values = spec.name_values(index, self.framework_id, task_id)
-        files = output_files(spec.stdout, spec.stderr, self.spec.output_marker, values, record.failures)
-        return replace(task, command=replace(task.command, output_files=files))
+        results = [result_pattern(source, values) for source, _ in spec.fetched_files()]
+        files = task.command.output_files
+        if self.spec.output_marker:
+            files = output_files(spec.stdout, spec.stderr, self.spec.output_marker, values, record.failures)
+            results += (stream for file in files for stream in file.streams)
+        return replace(task, command=replace(task.command, output_files=files, results=tuple(results)))
 
     def tolerated_failures(self, group: Group, record: InstanceRecord) -> int:
         """`Task.tolerated_failures` of an attempt: a queue stops once its own failures would abort the batch."""
@@ -440,7 +444,7 @@ class BatchState(BatchOrder):
         name, index = instance
         group = self.groups[name]
         self._release(group, status.task_id)
-        if status.state is TaskState.UNREACHABLE:
+        if status.state is TaskState.UNREACHABLE and end is not End.EVICTED:
             remember(self.away, status.task_id, instance)
 
         record = self.instances[instance]

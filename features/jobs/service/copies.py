@@ -19,6 +19,7 @@ from ....protocol.backoff import Backoff
 from ....protocol.durations import duration_ms
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.messages.values import Status, Task
+from ....protocol.ownership import DRAIN
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Reason, TaskState, is_terminal
 from ..batch.attempts import agents_lost
@@ -491,7 +492,7 @@ class ServiceCopies:
 
         if status.state is not TaskState.UNREACHABLE:
             copy.agent_losses = 0
-        elif not copy.ending:
+        elif not copy.ending and status.killed_by != DRAIN:
             if _uptime_us(copy, now_us) > HARMLESS_US:
                 copy.agent_losses = 0
             copy.agent_losses += 1

@@ -16,12 +16,13 @@ from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, Query, QueryResult
+from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.jobs import JobKind, SubmitJob
 from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from mesos_actor.simulation.world.host import Host
 from mesos_actor.testing import SimCluster
 
-Answer = OperationResult | QueryResult | Refused
+Answer = OperationResult | QueryResult | FileData | Refused
 
 
 class Requester(Actor):
@@ -39,15 +40,15 @@ class Requester(Actor):
             ctx.send(master, self.request)
         ctx.set_timer(name, 500_000)
 
-    @handles(OperationResult, QueryResult, Refused)
+    @handles(OperationResult, QueryResult, FileData, Refused)
     def on_answer(self, ctx: Context, sender: Address, message: Answer) -> None:
-        if isinstance(message, QueryResult) or message.reason not in (*ASK_ELSEWHERE, "unavailable"):
+        if isinstance(message, QueryResult | FileData) or message.reason not in (*ASK_ELSEWHERE, "unavailable"):
             self.answers.append(message)
 
 
 def ask(sim: SimCluster, request: Message, principal: str = "ann") -> OperationResult | Refused:
-    answer = _ask(sim, request, principal)
-    assert not isinstance(answer, QueryResult)
+    answer = answer_to(sim, request, principal)
+    assert not isinstance(answer, QueryResult | FileData)
     return answer
 
 
@@ -56,12 +57,12 @@ def rows(sim: SimCluster, what: str, principal: str = "ann", **match: str) -> li
 
 
 def rows_of(sim: SimCluster, query: Message, principal: str = "ann") -> list[Any]:
-    answer = _ask(sim, query, principal)
+    answer = answer_to(sim, query, principal)
     assert isinstance(answer, QueryResult)
     return list(map(json.loads, answer.rows))
 
 
-def _ask(sim: SimCluster, request: Message, principal: str) -> Answer:
+def answer_to(sim: SimCluster, request: Message, principal: str) -> Answer:
     """Return the answer to a request from a new host, which then vanishes."""
     requester = Requester(sim, request)
     host = sim.world.add_host(f"client{len(sim.world.hosts)}", principal=principal)

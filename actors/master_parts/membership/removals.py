@@ -1,0 +1,50 @@
+"""What follows when an agent is gone: its key is revoked, and then only the number of its id is remembered."""
+
+from __future__ import annotations
+
+from ....protocol.messages.registry import AgentRecord, Committed, ForgetAgents, GoneAgentsRecord, ProposalRefused
+from ...actor import SECOND_US, Context
+from ...composition import after_commit, after_refusal, recovers, timer
+from ...registry_client import Operation, RegistryClient
+from ...tables.term_tables import TermPart, TermTables
+
+TIMER = "removals"
+KEY_US = SECOND_US
+"""A revocation closes the agent's connection, on which the order to exit must arrive first."""
+RECORD_US = 60 * SECOND_US
+"""For this long the agent is listed as gone, for those who watch it leave."""
+REFUSED_US = 600 * SECOND_US
+"""The registry refuses until all masters are upgraded."""
+
+
+class Removals(TermPart):
+    """Runs while the registry has records of gone agents, so a new leader completes what the last one began."""
+
+    def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
+        super().__init__(tables)
+        self.registry = registry
+
+    @recovers(GoneAgentsRecord)
+    def use_numbers(self, _ctx: Context, record: GoneAgentsRecord) -> None:
+        self.cluster.gone_agents = record
+
+    @timer(TIMER)
+    def forget_due(self, ctx: Context, _rest: str) -> None:
+        gone = [record for record in self.cluster.inactive_agents.values() if record.state == "gone"]
+        if any(ctx.now_us - record.since_us >= (KEY_US if record.key_id else RECORD_US) for record in gone):
+            self.registry.propose(ctx, TIMER, ForgetAgents(ctx.now_us - KEY_US, ctx.now_us - RECORD_US))
+        if gone:
+            self.timers.arm(ctx, TIMER, KEY_US)
+
+    @after_commit(ForgetAgents)
+    def forgotten(self, ctx: Context, _operation: Operation, committed: Committed) -> None:
+        for record in committed.records:
+            if isinstance(record, GoneAgentsRecord):
+                self.use_numbers(ctx, record)
+            elif isinstance(record, AgentRecord) and record.agent_id in self.cluster.inactive_agents:
+                self.cluster.inactive_agents[record.agent_id] = record
+
+    @after_refusal(ForgetAgents)
+    def not_forgotten(self, ctx: Context, _operation: Operation, _refused: ProposalRefused) -> bool:
+        self.timers.reset(ctx, TIMER, REFUSED_US)
+        return True

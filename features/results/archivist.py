@@ -1,0 +1,44 @@
+"""The leader's part: an agent saves only under its own id, and a reader needs the same rights as at that agent."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from ...actors.actor import Context, handles
+from ...actors.agent_parts.client_requests import read_refusal_text
+from ...actors.leader_term import LeaderTerm
+from ...actors.tables.entries import AgentEntry
+from ...protocol.ids import Address, local
+from ...protocol.messages.containers import ArchiveAnswer, AskArchive, ListFiles, ReadFile, SaveResults
+from ...protocol.messages.scheduler import Refused
+from ...protocol.senders import Sender
+
+RESULTS = local("results")
+
+
+class Archivist:
+    """Stands between the port `results` and its users. It has no state: they repeat what is not answered."""
+
+    def __init__(self, term: LeaderTerm) -> None:
+        self._access = term.cluster.access
+
+    @handles(SaveResults, sender=Sender.AGENT)
+    def on_save(self, ctx: Context, agent: AgentEntry, message: SaveResults) -> None:
+        pieces = tuple(replace(piece, team=self._team_of(piece.owner.principal)) for piece in message.pieces)
+        ctx.send(RESULTS, AskArchive(agent.address, ctx.principal, agent.agent_id, replace(message, pieces=pieces)))
+
+    def _team_of(self, principal: str) -> str:
+        is_limited = self._access.enforced and not self._access.has(principal, "all")
+        return self._access.team_of(principal) if is_limited else ""
+
+    @handles(ReadFile, ListFiles, sender=Sender.ANYBODY)
+    def on_read(self, ctx: Context, sender: Address, message: ReadFile | ListFiles) -> None:
+        ctx.send(RESULTS, AskArchive(sender, ctx.principal, message.agent_id, message))
+
+    @handles(ArchiveAnswer, sender=Sender.PORT)
+    def on_answer(self, ctx: Context, _sender: Address, message: ArchiveAnswer) -> None:
+        if message.owner is None or self._access.may_read_sandboxes(message.principal, message.owner):
+            ctx.send(message.client, message.answer)
+        else:
+            text = read_refusal_text(message.principal)
+            ctx.send(message.client, Refused("unauthorized", text, operation_id=message.answer.operation_id))

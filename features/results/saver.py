@@ -1,0 +1,253 @@
+"""The agent's part: remembers which sandboxes hold results, and saves them during a drain.
+
+An ephemeral agent may vanish without notice, so it saves after each task. Only declared files are persisted and can
+hold a host back. Logs are saved for the ended tasks that the agent remembers anyway.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import chain, islice
+
+from msgspec import msgpack
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US, Context, handles
+from ...actors.agent import Agent
+from ...actors.agent_parts.workload import TaskRun
+from ...actors.composition import on_event, timer
+from ...protocol.environment import INDEX
+from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, id_number
+from ...protocol.messages.agents import Vacate, Vacated
+from ...protocol.messages.base import Record
+from ...protocol.messages.containers import FileData, FileList, ResultsSaved, SaveResults
+from ...protocol.messages.records import UserRecord
+from ...protocol.messages.values import FrameworkInfo, Status
+from ...protocol.senders import Sender
+from ...protocol.task_state import TaskState
+from ..history.accountant import Accountant
+from ..jobs.batch.output_names import result_path
+from .upload import STREAMS, Sandbox, Steps, Upload, normalize
+
+KEY_PREFIX = "results/"
+ROUND_TIMER = "results-round"
+RESEND_TIMER = "results-resend"
+ROUND_SANDBOXES = 100
+LOG_PAUSE_US = SECOND_US
+"""Outside a drain, this pause between two rounds of logs limits what a flood of short tasks costs."""
+RESEND_US = 2 * SECOND_US
+MAX_RESEND_US = 16 * SECOND_US
+RETRY_US = 30 * SECOND_US
+"""How often a drain offers refused results again."""
+HISTORY_PATIENCE_US = 30 * SECOND_US
+"""Readers find old tasks by the history, so an empty host waits this long for the masters to confirm its rows."""
+MAX_UNSAVED = 200_000
+"""The sandboxes with declared files that are remembered. Beyond that the oldest is forgotten, with a warning."""
+MAX_NAMED = 3
+
+
+class Saver:
+    """Runs one `Upload` at a time. It comes after `Accountant`."""
+
+    def __init__(self, agent: Agent) -> None:
+        self._agent = agent
+        self._workload = agent.workload
+        self._accountant = agent.extensions.get(Accountant)
+        #: The sandboxes whose declared files are not saved, oldest first; and why, for those that were refused.
+        self._unsaved: dict[ContainerId, Sandbox] = {}
+        self._problems: dict[ContainerId, str] = {}
+        #: The ended tasks whose logs need no upload any more.
+        self._done: set[ContainerId] = set()
+        self._steps: Steps[None] | None = None
+        self._upload = Upload()
+        self._round: list[Sandbox] = []
+        self._sent: SaveResults | None = None
+        self._resend_us = RESEND_US
+        self._retry_at_us = 0
+        self._is_round_due = False
+        #: The leader's latest order, until it is answered.
+        self._order: Vacate | None = None
+        self._last_end_us = 0
+        agent.unsaved_results = self._unsaved
+
+    # -- what there is to save ----------------------------------------------------------------------------------------
+
+    @on_event("recovered")
+    def load(self, ctx: Context, records: Mapping[str, Record]) -> None:
+        self._last_end_us = ctx.now_us
+        for key, record in records.items():
+            if key.startswith(KEY_PREFIX) and isinstance(record, UserRecord):
+                sandbox = msgpack.decode(record.data, type=Sandbox)
+                self._unsaved[sandbox.container_id] = sandbox
+
+    @on_event("task_updated")
+    def note_task(self, ctx: Context, run: TaskRun, _status: object) -> None:
+        if not run.stream.terminal:
+            return
+
+        self._last_end_us = ctx.now_us
+        if run.task.command is not None and run.task.command.results:
+            self._remember(ctx, run)
+        if self._agent.settings.ephemeral:
+            self._continue(ctx)
+
+    @on_event("array_finished")
+    def note_array(self, ctx: Context, ended: Sequence[tuple[TaskRun, Status]]) -> None:
+        for run, status in ended:
+            self.note_task(ctx, run, status)
+
+    def _remember(self, ctx: Context, run: TaskRun) -> None:
+        command = run.task.command
+        assert command is not None
+        task_id = run.task.task_id
+        paths = [normalize(result_path(pattern, command.env.get(INDEX, ""), task_id)) for pattern in command.results]
+        if run.stream.state is not TaskState.FINISHED:  # nobody fetches its other files
+            paths = [path for path in paths if path in STREAMS]
+        if not paths:
+            return
+
+        sandbox = Sandbox(run.framework_id, run.container_id, task_id, self._owner_of(run.framework_id), tuple(paths))
+        self._unsaved[run.container_id] = sandbox
+        ctx.persist(KEY_PREFIX + run.container_id, UserRecord(msgpack.encode(sandbox)))
+        if len(self._unsaved) == 1:
+            self._agent.send_pong(ctx)
+        elif len(self._unsaved) > MAX_UNSAVED:
+            oldest = list(islice(self._unsaved, MAX_UNSAVED // 100))
+            ctx.warn("results_forgotten", tasks=len(oldest), text="a drain will not save the oldest output files")
+            self.forget(ctx, oldest)
+
+    def _owner_of(self, framework_id: FrameworkId) -> FrameworkInfo:
+        info = self._workload.sandbox_owner(framework_id)
+        return FrameworkInfo("", roles=info.roles, principal=info.principal)
+
+    @on_event("sandboxes_removed")
+    def forget(self, ctx: Context, containers: Collection[ContainerId]) -> None:
+        had_some = bool(self._unsaved)
+        for container_id in containers:
+            self._problems.pop(container_id, None)
+            if self._unsaved.pop(container_id, None) is not None:
+                ctx.persist(KEY_PREFIX + container_id, None)
+        if had_some and not self._unsaved:
+            self._agent.send_pong(ctx)
+
+    def _due_files(self) -> Iterator[Sandbox]:
+        return (sandbox for name, sandbox in self._unsaved.items() if name not in self._problems)
+
+    def _due_logs(self) -> Iterator[Sandbox]:
+        unacknowledged = (run.report() for run in self._workload.runs() if run.stream.terminal)
+        tasks = {task.container_id: task for task in chain(unacknowledged, reversed(self._workload.ended))}
+        self._done.intersection_update(tasks)
+        for name, task in tasks.items():
+            if name and not (name in self._done or name in self._unsaved or name in self._workload.containers):
+                yield Sandbox(task.framework_id, name, task.task_id, self._owner_of(task.framework_id))
+
+    # -- when ----------------------------------------------------------------------------------------------------------
+
+    @on_event("vacating")
+    def vacate(self, ctx: Context, order: Vacate) -> None:
+        self._order = order
+        if self._steps is None and ctx.now_us >= self._retry_at_us:
+            self._problems.clear()
+        self._continue(ctx)
+
+    def _continue(self, ctx: Context) -> None:
+        """Begin the next round, unless one is running: at once, or for logs outside a drain after a pause."""
+        if self._steps is not None:
+            return
+        if self._order is not None:
+            if not self._begin_round(ctx, chain(self._due_files(), self._due_logs())):
+                self._answer(ctx, self._order)
+        elif not self._begin_round(ctx, self._due_files()) and not self._is_round_due:
+            self._is_round_due = True
+            ctx.set_timer(ROUND_TIMER, LOG_PAUSE_US)
+
+    @timer(ROUND_TIMER)
+    def on_round_timer(self, ctx: Context, _rest: str) -> None:
+        self._is_round_due = False
+        if self._steps is None:
+            self._begin_round(ctx, self._due_logs())
+
+    def _answer(self, ctx: Context, order: Vacate) -> None:
+        self._order = None
+        awaits_history = self._accountant.enabled and not self._accountant.is_settled
+        if awaits_history and ctx.now_us - self._last_end_us < HISTORY_PATIENCE_US:
+            return
+        if order.emptied_us and self._agent.registration.connected:
+            ctx.send(self._agent.registration.master, Vacated(order.emptied_us, self._describe_problems()))
+
+    def _describe_problems(self) -> str:
+        if not self._problems:
+            return ""
+        numbers = sorted({id_number(self._unsaved[name].framework_id) for name in self._problems})
+        jobs = ", ".join(map(str, numbers[:MAX_NAMED]))
+        if len(numbers) > MAX_NAMED:
+            jobs += " and others"
+        return f"{len(self._problems):,} of the tasks of job {jobs}: {next(iter(self._problems.values()))}"
+
+    # -- one round -----------------------------------------------------------------------------------------------------
+
+    def _begin_round(self, ctx: Context, sandboxes: Iterator[Sandbox]) -> bool:
+        """Returns False if there is nothing to save."""
+        self._round = list(islice(sandboxes, ROUND_SANDBOXES))
+        if not self._round:
+            return False
+
+        self._upload = Upload()
+        self._steps = self._upload.run(self._round)
+        self._advance(ctx, None)
+        return True
+
+    def _advance(self, ctx: Context, answer: FileData | FileList | ResultsSaved | None) -> None:
+        assert self._steps is not None
+        try:
+            request = self._steps.send(answer)
+        except StopIteration:
+            self._end_round(ctx)
+            return
+
+        if isinstance(request, SaveResults):
+            self._sent = replace(request, operation_id=OperationId(f"{ctx.rng.getrandbits(64):x}"))
+            self._resend_us = RESEND_US
+            self.send(ctx, "")
+        else:
+            self._agent.requests.read_own(ctx, request, self._advance)
+
+    @on_event("registered")
+    def on_registered(self, ctx: Context, _message: object) -> None:
+        self.send(ctx, "")
+        if self._agent.settings.ephemeral:
+            self._continue(ctx)
+
+    @timer(RESEND_TIMER)
+    def send(self, ctx: Context, _rest: str) -> None:
+        if self._sent is not None and self._agent.registration.connected:
+            ctx.send(self._agent.registration.master, self._sent)
+            ctx.set_timer(RESEND_TIMER, self._resend_us)
+            self._resend_us = min(MAX_RESEND_US, 2 * self._resend_us)
+
+    @handles(ResultsSaved, sender=Sender.LEADER)
+    def on_saved(self, ctx: Context, _sender: Address, message: ResultsSaved) -> None:
+        if self._sent is not None and self._sent.operation_id == message.operation_id:
+            self._sent = None
+            ctx.cancel_timer(RESEND_TIMER)
+            self._advance(ctx, message)
+
+    def _end_round(self, ctx: Context) -> None:
+        self._steps = None
+        problems = self._upload.problems
+        for sandbox in self._round:
+            name = sandbox.container_id
+            if name in problems:
+                ctx.warn("results_not_saved", task=sandbox.task_id, framework=sandbox.framework_id, text=problems[name])
+
+            if name in problems and name in self._unsaved:
+                self._problems[name] = problems[name]
+            else:
+                self._done.add(name)
+                if sandbox.declared:
+                    self.forget(ctx, (name,))
+
+        if len(self._done) > 2 * self._workload.ended.limit + self._workload.run_count:
+            self._done.intersection_update(task.container_id for task in self._workload.ended)
+        self._retry_at_us = ctx.now_us + RETRY_US
+        self._continue(ctx)

@@ -1,0 +1,1 @@
+"""The archive of results on a master's disk."""

@@ -1,0 +1,235 @@
+"""The port `results` of a master. For its own master it asks the others; for those it uses only its store.
+
+Pieces never change, so they need no order and no consensus. A piece is saved once a majority has it, and therefore it
+is lost if a majority lacks it. A master that was away does not catch up: it asks the others for what it lacks.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+from msgspec import DecodeError, Struct
+from msgspec.structs import replace
+
+from ....protocol.ids import Address, OperationId, Principal
+from ....protocol.messages.base import Message
+from ....protocol.messages.containers import (
+    NOT_SAVED,
+    ArchiveAnswer,
+    AskArchive,
+    FileData,
+    FileList,
+    ReadFile,
+    ResultsSaved,
+    SaveResults,
+)
+from ....protocol.messages.scheduler import Refused
+from ....protocol.ownership import LOCAL
+from ....protocol.ports import Outlet
+from ....protocol.senders import Sender, may_send
+from ...history.shell.port import Database, Retention
+from .store import ResultStore
+
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AskArchive, ArchiveAnswer), Sender.KEY_HOLDER)
+MAX_SAVES = 32
+MAX_READS = 32
+"""The open requests of all agents, and of each reader. Further ones are dropped, and their senders repeat them."""
+MAX_WORK = 256
+"""The requests that wait for the disk."""
+PATIENCE_US = 200_000
+"""How long a request that has failed at a majority waits for the other masters."""
+EXPIRY_US = 5_000_000
+PRUNE_US = 3_600_000_000
+_OWN = Address("")
+
+Key = tuple[Address, Principal, OperationId]
+
+
+class _Poll(Struct, eq=False):
+    """A request of our master, and the answer of each store so far."""
+
+    master: Address
+    question: AskArchive
+    peers: list[Address]
+    answers: dict[Address, ArchiveAnswer] = {}
+    is_late: bool = False
+
+    @property
+    def key(self) -> Key:
+        return self.question.client, self.question.principal, self.question.request.operation_id
+
+    @property
+    def majority(self) -> int:
+        return (len(self.peers) + 1) // 2 + 1
+
+    def result(self) -> ArchiveAnswer | None:
+        """The answer for the master; None while further answers could change it."""
+        answers = list(self.answers.values())
+        found = next((answer for answer in answers if answer.owner is not None), None)
+        if found is not None or len(answers) < self.majority:
+            return found
+
+        is_final = self.is_late or len(answers) > len(self.peers)
+        saves = [answer.answer for answer in answers if isinstance(answer.answer, ResultsSaved)]
+        if not saves:
+            return answers[0] if is_final else None
+
+        reasons = dict(pair for save in saves for pair in save.refused)
+        refusals = Counter(name for save in saves for name, _ in save.refused)
+        refused = tuple(pair for pair in reasons.items() if len(saves) - refusals[pair[0]] < self.majority)
+        if refused and not is_final:
+            return None
+        return replace(answers[0], answer=replace(saves[0], refused=refused))
+
+
+class ResultsPort:
+    """The arguments are those of `HistoryPort`. The database is opened at its first use."""
+
+    def __init__(
+        self,
+        members: Callable[[], tuple[str, Sequence[str]]],
+        make_database: Callable[[Outlet], Database],
+        retention: Retention,
+    ) -> None:
+        self._members = members
+        self._make_database = make_database
+        self.retention = retention
+        self._store: ResultStore | None = None
+        self._polls: dict[Key, _Poll] = {}
+        self._work = 0
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+        self._database = self._make_database(outlet)
+        self._pruning = outlet.call_later(PRUNE_US, self._prune)
+
+    def close(self) -> None:
+        self._pruning.cancel()
+        self._polls.clear()
+        self._database.close()
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, Refused):
+            return  # our master no longer leads, or another is of an older release
+        if not may_send(ACCEPTS, principal, message):
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+        elif isinstance(message, ArchiveAnswer):
+            self._count(sender, message)
+        elif isinstance(message, AskArchive) and principal == LOCAL:
+            self._open_poll(sender, message)
+        elif isinstance(message, AskArchive):
+            self._use_store(message, partial(self._answer_peer, sender))
+
+    def _answer_peer(self, peer: Address, answer: ArchiveAnswer | None) -> None:
+        if answer is not None:
+            self._outlet.send(peer, answer)
+
+    # -- asking all masters -------------------------------------------------------------------------------------------
+
+    def _open_poll(self, master: Address, question: AskArchive) -> None:
+        _, others = self._members()
+        poll = _Poll(master, question, [Address(f"tcp://{name}/results") for name in others])
+        if poll.key in self._polls or self._is_full_for(question):
+            return
+
+        self._polls[poll.key] = poll
+        self._outlet.call_later(EXPIRY_US, partial(self._expire, poll.key))
+        self._use_store(question, partial(self._ask_peers, poll))
+
+    def _is_full_for(self, question: AskArchive) -> bool:
+        others = [poll.question for poll in self._polls.values()]
+        if isinstance(question.request, SaveResults):
+            return sum(isinstance(other.request, SaveResults) for other in others) >= MAX_SAVES
+        return sum(other.principal == question.principal for other in others) >= MAX_READS
+
+    def _ask_peers(self, poll: _Poll, own_answer: ArchiveAnswer | None) -> None:
+        if own_answer is not None:
+            self._count(_OWN, own_answer)
+        if poll.key in self._polls:
+            for peer in poll.peers:
+                self._outlet.send(peer, poll.question)
+
+    def _count(self, sender: Address, answer: ArchiveAnswer) -> None:
+        poll = self._polls.get((answer.client, answer.principal, answer.answer.operation_id))
+        if poll is not None and sender in (_OWN, *poll.peers):
+            poll.answers[sender] = answer
+            self._conclude(poll)
+            if poll.key in self._polls and len(poll.answers) == poll.majority:
+                self._outlet.call_later(PATIENCE_US, partial(self._stop_waiting, poll))
+
+    def _stop_waiting(self, poll: _Poll) -> None:
+        poll.is_late = True
+        self._conclude(poll)
+
+    def _expire(self, key: Key) -> None:
+        self._polls.pop(key, None)
+
+    def _conclude(self, poll: _Poll) -> None:
+        result = poll.result()
+        if result is not None and self._polls.pop(poll.key, None) is not None:
+            self._outlet.send(poll.master, result)
+
+    # -- the own store ------------------------------------------------------------------------------------------------
+
+    def _use_store(self, question: AskArchive, then: Callable[[ArchiveAnswer | None], None]) -> None:
+        """A read that fails has no answer, because it does not show that the piece is missing."""
+
+        def done(result: ArchiveAnswer | str | None) -> None:
+            self._work -= 1
+            request = question.request
+            if isinstance(result, ArchiveAnswer):
+                then(result)
+            elif isinstance(request, SaveResults):
+                refused = {piece.container_id: f"a master cannot store them: {result}" for piece in request.pieces}
+                saved = ResultsSaved(request.operation_id, tuple(refused.items()))
+                then(ArchiveAnswer(question.client, question.principal, saved))
+            else:
+                then(None)
+
+        if self._work < MAX_WORK:
+            self._work += 1
+            self._run(partial(self._answer, question, self._outlet.now_us()), done)
+
+    def _answer(self, question: AskArchive, now_us: int, store: ResultStore) -> ArchiveAnswer:
+        request = question.request
+        answer = partial(ArchiveAnswer, question.client, question.principal)
+        if isinstance(request, SaveResults):
+            store.prune(now_us - self.retention.max_age_us)
+            self._database.check_room()
+            refused = store.save(question.agent_id, request.pieces, now_us, self.retention.max_bytes)
+            return answer(ResultsSaved(request.operation_id, tuple(refused.items())))
+
+        found = store.find(request)
+        if found is not None:
+            return answer(*found)
+        if isinstance(request, ReadFile):
+            return answer(FileData(request.operation_id, 0, 0, error=NOT_SAVED))
+        return answer(FileList(request.operation_id, error=NOT_SAVED))
+
+    def _prune(self) -> None:
+        self._pruning = self._outlet.call_later(PRUNE_US, self._prune)
+        before_us = self._outlet.now_us() - self.retention.max_age_us
+        self._run(lambda store: store.prune(before_us), lambda _result: None)
+
+    def _run(
+        self, use: Callable[[ResultStore], ArchiveAnswer | None], then: Callable[[ArchiveAnswer | str | None], None]
+    ) -> None:
+        """Use the store on its thread. `then` gets the result, or the text of an error, which is also logged."""
+
+        def work() -> ArchiveAnswer | str | None:
+            try:
+                self._store = self._store or ResultStore(self._database.connect(reading=False))
+                return use(self._store)
+            except (OSError, sqlite3.Error, DecodeError) as error:
+                self._store = None
+                return str(error)
+
+        def done(result: ArchiveAnswer | str | None) -> None:
+            if isinstance(result, str):
+                self._outlet.log("results_store_failed", "warning", text=result)
+            then(result)
+
+        self._database.run(reading=False, work=work, then=done)

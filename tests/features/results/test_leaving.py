@@ -1,0 +1,256 @@
+"""Hosts leave a simulated cluster: their results stay, and nothing else does."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.features.results.shell import port
+from mesos_actor.features.results.upload import LOG_END_BYTES
+from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal, Role
+from mesos_actor.protocol.keys import key_id, principal_of
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess, Invite, Join
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import MarkAgentGone
+from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, ReadFile
+from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+from tests.features.jobs.job_cluster import answer_to, ask, data_of, outcome, rows, submit
+from tests.simulation.cluster.drain_scene import drain, fail_over, load
+
+CONTENT = bytes(range(251)) * 3_000
+ID = OperationId("id")
+
+
+def order(sim: SimCluster, message: Message) -> None:
+    data_of(ask(sim, message, "cluster"))
+
+
+def batch(sim: SimCluster, command: list[str], **fields: Any) -> FrameworkId:
+    return submit(
+        sim, "batch", {"name": "etl", "output_marker": ".m", "task": [{"name": "t", "command": command, **fields}]}
+    )
+
+
+def leave_results(sim: SimCluster) -> list[Any]:
+    """Run two tasks that declare a file each, and return their rows."""
+    job = batch(sim, ["sleep", "2"], instances=2, output_files=["r%2a=/out/%a"])
+    sim.until(lambda: sum(load(sim)) == 2)
+    for files in sim.agents[0].survivors.files.values():
+        files.update(r00=CONTENT, r01=CONTENT, stdout=CONTENT)
+    assert outcome(sim, job) == "finished"
+    return rows(sim, "tasks")
+
+
+def read(sim: SimCluster, task: Any, path: str, principal: str = "ann") -> bytes | str:
+    """Return the file as the leader has it, or the error."""
+    data = b""
+    offset_bytes = 0
+    while True:
+        request = ReadFile(
+            task["container_id"], task["framework_id"], path, offset_bytes, 200_000, ID, agent_id=task["agent_id"]
+        )
+        answer = answer_to(sim, request, principal)
+        if isinstance(answer, Refused):
+            return answer.reason
+        assert isinstance(answer, FileData)
+        if not answer.data:
+            return answer.error or data
+        data += answer.data
+        offset_bytes = answer.offset_bytes + len(answer.data)
+
+
+def until_gone(sim: SimCluster) -> None:
+    sim.until(lambda: sim.leading() is not None and not sim.leader.cluster.agents, 120)
+    assert all(map(sim.leader.cluster.is_gone, sim.leader.cluster.inactive_agents))
+
+
+def problems(sim: SimCluster) -> dict[str, Any]:
+    return {row["kind"]: row for row in rows(sim, "problems", "cluster")}
+
+
+@pytest.mark.parametrize("fault", ["agent restarts", "leader dies meanwhile", "a master misses it, and a holder dies"])
+def test_declared_files_and_the_ends_of_logs_outlive_their_host(fault: str) -> None:
+    sim = cluster(1, masters=3)
+    first, second = leave_results(sim)
+    leader = sim.leading_host()
+    assert leader is not None
+    follower = next(master for master in sim.masters if master is not leader)
+    if fault.startswith("a master"):
+        follower.crash()
+
+    drain(sim, mark_gone=True)
+    sim.until(lambda: leader.results.connection.total_changes > 0)
+    if fault == "agent restarts":
+        sim.agents[0].crash()
+        sim.agents[0].start()
+    elif fault == "leader dies meanwhile":
+        leader.crash()
+    until_gone(sim)
+    if fault.startswith("a master"):
+        follower.start()
+        sim.run(2)
+        leader.crash()
+
+    assert read(sim, first, "r00") == read(sim, second, "./r01") == CONTENT
+    assert read(sim, first, "stdout") == CONTENT[-LOG_END_BYTES:]
+    assert read(sim, first, "stderr") == b""
+    assert read(sim, first, "r01") == NOT_SAVED
+
+
+def test_a_leader_that_confirms_by_itself_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(port._Poll, "majority", 1)
+    sim = cluster(1, masters=3)
+    leave_results(sim)
+    drain(sim, mark_gone=True)
+
+    with pytest.raises(InvariantViolation, match="results-outlive-hosts"):
+        until_gone(sim)
+
+
+def test_an_ephemeral_host_saves_without_a_drain() -> None:
+    sim = cluster(0)
+    agent = sim.add_agent(settings={"ephemeral": True})
+    first, _ = leave_results(sim)
+    sim.run(1)
+    agent.crash(machine=True)
+
+    assert read(sim, first, "r00") == CONTENT
+
+
+def test_only_the_team_reads_saved_results() -> None:
+    sim = cluster(1)
+    ads = AccessRule("@ads", (Principal("ann"), Principal("amy")), (":agent",), (Role("ads"),))
+    order(sim, ChangeAccess(ID, (ads, AccessRule("bob", roles=(Role("ml"),)))))
+    first, _ = leave_results(sim)
+    drain(sim, mark_gone=True)
+    until_gone(sim)
+
+    assert read(sim, first, "r00", "amy") == CONTENT
+    assert read(sim, first, "r00", "bob") == read(sim, first, "r00", "agent:h9") == "unauthorized"
+
+
+@pytest.mark.parametrize("dies", [False, True])
+def test_results_without_room_hold_the_host_until_their_loss_is_named(dies: bool) -> None:
+    sim = cluster(1, master={"results_max_bytes": 1 << 20})
+    first, _ = leave_results(sim)
+    assert "a drain would save" in ask(sim, MarkAgentGone(ID, first["agent_id"], ()), "cluster").text
+
+    drain(sim, mark_gone=True)
+    sim.run(5)
+    fail_over(sim)
+    assert "1 of the tasks of job" in problems(sim)["removal-held"]["text"]
+
+    if dies:
+        sim.agents[0].crash()
+        sim.run(40)
+        assert [row["state"] for row in rows(sim, "agents")] == ["unreachable"]
+    else:
+        drain(sim, mark_gone=True, lose=("results",))
+        until_gone(sim)
+
+
+@pytest.mark.parametrize("dies", [False, True])
+def test_a_volume_holds_the_host_until_its_loss_is_named(dies: bool) -> None:
+    sim = cluster(0)
+    agent = sim.add_agent("cpus:4;mem:1024;disk:1000")
+    submit(sim, "service", {"name": "db", "command": ["sleep", "9999"], "volume": {"name": "data", "size": "10M"}})
+    sim.until(lambda: load(sim) == [1])
+    agent_id = agent.agent_id
+    drain(sim, mark_gone=True, force=True, lose=("results", "another"))
+    if dies:
+        agent.crash()
+    sim.run(40)
+
+    (volume,) = rows(sim, "volumes", "cluster")
+    assert problems(sim)["removal-held"]["command"].endswith(f"--lose {volume['volume_id']}")
+    assert volume["volume_id"] in ask(sim, MarkAgentGone(ID, agent_id, ()), "cluster").text
+    order(sim, MarkAgentGone(ID, agent_id, (volume["volume_id"],)))
+    assert "removal-held" not in problems(sim)
+
+
+@pytest.mark.parametrize("mark_gone", [False, True])
+def test_announced_losses_blame_neither_batch_nor_service(mark_gone: bool) -> None:
+    sim = cluster(1)
+    batch(sim, ["sleep", "9999"], max_agent_losses=1)
+    submit(sim, "service", {"name": "web", "command": ["sleep", "9999"], "max_agent_losses": 1})
+    sim.until(lambda: load(sim) == [2])
+    drain(sim, deadline_ms=120_000, mark_gone=mark_gone)
+    sim.run(1)
+    sim.agents[0].crash(machine=True)
+    sim.run(40)
+
+    assert [row["state"] for row in rows(sim, "agents")] == ["gone" if mark_gone else "unreachable"]
+    sim.add_agent()
+    sim.until(lambda: load(sim) == [0, 2])
+
+
+def test_replaced_copies_of_lost_hosts_leave_the_endpoints() -> None:
+    sim = cluster(4)
+    sim.run(3)
+    submit(sim, "service", {"name": "web", "command": ["sleep", "9999"], "instances": 4})
+    sim.until(lambda: load(sim) == [1] * 4)
+    sim.run(2)
+    for agent in sim.agents[1:]:
+        agent.crash(machine=True)
+    sim.run(50)
+
+    assert [row["hostname"] for row in rows(sim, "endpoints", service="web")[1:]] == ["host0"] * 4
+
+
+def test_a_host_that_returns_long_after_its_removal_ends_its_tasks() -> None:
+    sim = cluster(1)
+    batch(sim, ["sleep", "9999"])
+    sim.until(lambda: load(sim) == [1])
+    agent_id = sim.agents[0].agent_id
+    sim.agents[0].crash()
+    order(sim, MarkAgentGone(ID, agent_id))
+    fail_over(sim)
+    sim.run(60)
+    fail_over(sim)
+    assert not rows(sim, "agents") and sim.leader.cluster.is_gone(agent_id)
+
+    sim.agents[0].start()
+    sim.until(lambda: load(sim) == [0])
+
+
+def join(sim: SimCluster) -> SimAgent:
+    """Add an agent with a key from an invitation of its own."""
+    number = len(sim.agents)
+    invitation = f"{number:i>40}"
+    public = f"{number:k>40}"
+    order(sim, Invite(OperationId(invitation), invitation, "", 1, 60_000))
+    ask(sim, Join(ID, public, "host"), f"invited:{key_id(invitation)}")
+
+    agent = sim.add_agent()
+    agent.crash()
+    agent.host.principal = principal_of(sim.leader.cluster.keys.keys[key_id(public)])
+    agent.start()
+    return agent
+
+
+@pytest.mark.parametrize("hosts", [20, pytest.param(1_000, marks=pytest.mark.thorough)])
+def test_hosts_that_came_and_went_leave_no_rows_keys_or_records(hosts: int) -> None:
+    sim = cluster(0, invariants=False)
+    for _ in range(3):
+        join(sim)
+    sim.run(3)
+    registry = sim.masters[0].replica.machine.state
+    before_bytes = registry.size_bytes
+
+    for _ in range(hosts // 20):
+        wave = [join(sim) for _ in range(20)]
+        sim.run(3)
+        for number, agent in enumerate(wave):
+            drain(sim, sim.agents.index(agent), mark_gone=True)
+            if number % 5 == 0:
+                agent.crash(machine=True)
+        sim.until(lambda: len(sim.leader.cluster.agents) == 3)
+    sim.run(65)
+
+    assert len(rows(sim, "agents")) == len(registry.keys) == len(registry.invitations) == 3
+    assert registry.size_bytes <= 1.1 * before_bytes
+    assert not problems(sim)
+    print(f"{before_bytes} -> {registry.size_bytes} bytes")

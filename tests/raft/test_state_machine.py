@@ -46,6 +46,7 @@ COMMANDS = (
     "UpdateAgent",
     "MarkUnreachable",
     "MarkGone",
+    "ForgetAgents",
     "AdmitFramework",
     "UpdateFramework",
     "CreateJob",

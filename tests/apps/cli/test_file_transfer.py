@@ -38,8 +38,8 @@ def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SandboxClient:
             return FileData(request.operation_id, 0, 0, b"", error=str(error))
         return FileData(request.operation_id, *piece)
 
-    client: Any = SimpleNamespace(ask=ask, timeout_s=1)
-    task: Any = dict.fromkeys(("task_id", "framework_id", "container_id", "agent_address", "state"), "x")
+    client: Any = SimpleNamespace(ask=ask, timeout_s=1, silent_agents=set())
+    task: Any = dict.fromkeys(("task_id", "framework_id", "container_id", "agent_id", "agent_address", "state"), "x")
     return SandboxClient(client, task)
 
 

@@ -211,7 +211,7 @@ class RegistryStateMachine:
         if outcome.reason:
             return NotApplied(outcome.reason, outcome.text)
         found = tuple(record for key in outcome.keys if (record := self.record(key)) is not None)
-        return Applied(found, outcome.removed)
+        return Applied(found, tuple(key for key in outcome.removed if self.record(key) is None))
 
     def record(self, key: str) -> AnyClusterRecord | None:
         """The record kept under `key`."""

@@ -47,6 +47,7 @@ from .agent_parts.arrays import delete_ended
 from .agent_parts.checks import Checks
 from .agent_parts.client_requests import SANDBOX, ClientRequests
 from .agent_parts.configuration import Configuration
+from .agent_parts.departure import Departure
 from .agent_parts.disk_pressure import DiskPressure
 from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
@@ -85,6 +86,7 @@ PARTS = (
     TaskKills,
     TaskQueues,
     ClientRequests,
+    Departure,
     DiskPressure,
     ExecSessions,
     ExecAudit,
@@ -125,6 +127,7 @@ class Agent(Actor):
 
         self.requests = ClientRequests(self.workload)
         self.image_lookups = ImageLookups(self.workload)
+        self.departure = Departure(settings, self.registration, self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
 
@@ -196,6 +199,7 @@ class Agent(Actor):
         self.keys.restore(ctx, records.get(CLIENTS_KEY))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
         self.oversubscription.begin(ctx)
+        self.departure.begin(ctx)
         if records:
             self.resources.load(ctx, records.get(RESOURCES_KEY))
             self.recovery.load(ctx, records, self.registration.agent_id)
@@ -262,7 +266,7 @@ class Agent(Actor):
                 settings.http_port,
                 unenforced=settings.unenforced,
                 ephemeral=settings.ephemeral,
-                ends_us=settings.ends_us,
+                ends_us=self.departure.ends_us,
             ),
             identity.registration,
             identity.agent_id,
@@ -313,12 +317,16 @@ class Agent(Actor):
     @handles(ShutdownAgent, sender=Sender.MASTER)
     def on_shutdown_agent(self, ctx: Context, _sender: Address, message: ShutdownAgent) -> None:
         """The master rejects this agent: report why and exit. With `end_tasks`, terminate all tasks first."""
+        self.departure.is_released = self.settings.ephemeral and message.end_tasks
         if message.end_tasks and self.workload.containers:
             self.registration.disconnect(ctx)
             self.tasks.kills.end_all(ctx)
             self._shutdown_text = message.text
             self._polls_left = END_POLLS
             ctx.set_timer(END_TIMER, END_POLL_US)
+        elif self.departure.is_released:
+            self.registration.disconnect(ctx)
+            ctx.stop("this host has left the cluster")
         else:
             self.registration.exit(ctx, message.text)
 
@@ -404,6 +412,7 @@ class Agent(Actor):
             self.tasks.refuse(ctx, sender, message, Reason.CONTAINER_LAUNCH_FAILED, text)
         else:
             self.tasks.run(ctx, message)
+            self.departure.note_work(ctx, message.framework)
             if message.resource_version != self.resources.record.version:
                 self.registration.find_leader(ctx, at_once=True)  # an operation was lost
 

@@ -30,6 +30,7 @@ from .master_parts.kills import Kills
 from .master_parts.launches import Launches
 from .master_parts.membership.agent_failures import AgentFailures
 from .master_parts.membership.agents import Agents, RegistrationParts
+from .master_parts.membership.ephemeral import EphemeralAgents
 from .master_parts.membership.history import History
 from .master_parts.membership.maintenance import Drains, Hosts
 from .master_parts.membership.removals import Removals
@@ -128,6 +129,7 @@ class LeaderTerm:
         self.hosts = Hosts(tables, self.registry, self.offers, self.quarantine)
         self.drains = Drains(tables, self.registry, self.kills, self.failures)
         self.removals = Removals(tables, self.registry)
+        self.ephemeral_agents = EphemeralAgents(tables, self.registry, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)
         self.progress_reports = ProgressReports(tables)
 

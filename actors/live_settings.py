@@ -17,6 +17,7 @@ LIVE = {
     "master": (
         "agent_removal_interval_ms",
         "allocation_interval_ms",
+        "ephemeral_timeout_ms",
         "event_write_delay_ms",
         "fair_share_half_life_ms",
         "first_offer_patience_ms",

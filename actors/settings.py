@@ -31,6 +31,8 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     reregister_window_ms: int = 600_000
     """Time for an agent to register again after a master's start or a broken link, before it is marked unreachable
     (Mesos: --agent_reregister_timeout, 10 min)."""
+    ephemeral_timeout_ms: int = 60_000
+    """The same for an ephemeral agent, if it is shorter. One that has been unreachable for this long is removed."""
     recovery_removal_limit_permille: int = 1_000
     """If more than this share of the agents known at a leader's start miss their re-registration window, none of them
     is removed, because a network fault is more likely. The master reports this and waits until enough have returned
@@ -126,9 +128,6 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     isolation: str = ""
     """How its tasks are isolated (AgentInfo.isolation)."""
     isolation_warning: str = ""
-    ephemeral: bool = False
-    ends_us: int = 0
-    """Both as in AgentInfo."""
     has_keys: bool = False
     """Whether its process has the port `keys`, which admits users."""
     unenforced: tuple[str, ...] = ()
@@ -141,6 +140,12 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """The GPUs that the agent's own environment names, which the daemon fills in; empty: those from 0 on."""
     image_types: tuple[str, ...] = ()
     """The built-in containerizers that it has for images, which the daemon fills in."""
+    ephemeral: bool = False
+    """As in AgentInfo."""
+    ends_us: int = 0
+    """When an ephemeral agent must have left; 0: no end."""
+    idle_exit_ms: int = 0
+    """An ephemeral agent leaves after this long without a task; 0: never."""
     moved: bool = False
     """The work directory was moved here from another machine or disk, and is no longer used there."""
     docker_volumes: tuple[str, ...] = ()
@@ -150,6 +155,10 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     registration_backoff_ms: int = 1_000
     """First retry after a random time up to this, then doubled (Mesos: --registration_backoff_factor, 1 s)."""
     registration_backoff_max_ms: int = 60_000
+    leave_timeout_ms: int = 25_000
+    """How long an ephemeral agent takes at most to leave after SIGTERM. Slurm and Kubernetes allow 30 s by default."""
+    orphan_timeout_ms: int = 600_000
+    """An ephemeral agent that has had no master for this long ends its tasks and exits."""
     executor_registration_timeout_ms: int = 60_000
     executor_reregistration_timeout_ms: int = 2_000
     update_retry_ms: int = 10_000

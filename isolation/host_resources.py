@@ -6,7 +6,8 @@ GB, or half if below 10 GB; ports 31000 to 32000. A failed measurement gives a w
 memory, 10 GB of disk. A GB is 1024 MB, a MB is 1024 * 1024 bytes. GPUs must always be declared.
 
 As in Mesos, all host cores count, regardless of this process's CPU affinity or cgroup. The agent may then offer more
-than it can use, and `detect` warns about that. Declare `cpus` to override.
+than it can use, and `detect` warns about that. Declare `cpus` to override. An agent that is ephemeral, or runs in a
+Slurm job, is a guest on its host, and offers only its allotment.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ import msgspec
 from ..protocol.environment import VISIBLE_GPUS
 from ..protocol.errors import ConfigError
 from ..protocol.resources.bundle import MIB, MILLI, Resource, Resources
+from .allotment import SLURM_JOB, Allotment, find_allotment
 
 DEFAULT_CPUS = 1
 DEFAULT_MEM_MB = 1_024
@@ -29,6 +31,8 @@ DEFAULT_DISK_MB = 10_240
 DEFAULT_PORTS = ((31_000, 32_000),)
 _KEPT_MEM_MB = 1_024
 _KEPT_DISK_MB = 5_120
+_AGENT_MEM_MB = 128
+"""Of an allotment, only the agent's own processes need a part."""
 
 
 class Measured(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,6 +46,7 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
     """Physical memory."""
     disk_bytes: int | None
     """Size of the work directory's file system."""
+    allotment: Allotment = Allotment()
 
 
 class Detected(msgspec.Struct, frozen=True):
@@ -60,9 +65,11 @@ def detect(declared: Resources, measured: Measured, *, without: Sequence[str] = 
     found: list[Resource] = []
     warnings: list[str] = []
     if "cpus" not in named:
-        found.append(Resource("cpus", _cpus(measured, warnings) * MILLI))
+        found.append(Resource("cpus", measured.allotment.millicpus or _cpus(measured, warnings) * MILLI))
     if "mem" not in named:
         kept = _kept_mb(measured.mem_bytes, _KEPT_MEM_MB, DEFAULT_MEM_MB, "mem", warnings)
+        if measured.allotment.mem_bytes:
+            kept = min(kept, _kept_mb(measured.allotment.mem_bytes, _AGENT_MEM_MB, DEFAULT_MEM_MB, "mem", warnings))
         found.append(Resource("mem", kept * MILLI))
     if "disk" not in named:
         kept = _kept_mb(measured.disk_bytes, _KEPT_DISK_MB, DEFAULT_DISK_MB, "disk", warnings)
@@ -97,7 +104,7 @@ def _not_measured(name: str, default: str) -> str:
     return f"{name}: could not be measured, offering {default}; declare {name} in --resources"
 
 
-def measure(work_dir: Path) -> Measured:
+def measure(work_dir: Path, *, is_ephemeral: bool = False) -> Measured:
     """Measure this host and the file system of `work_dir`, which need not exist yet. Never raises."""
     usable_cpus = mem_bytes = disk_bytes = None
     with suppress(OSError):
@@ -107,7 +114,11 @@ def measure(work_dir: Path) -> Measured:
     with suppress(OSError):
         nearest = next(path for path in (work_dir, *work_dir.absolute().parents) if path.exists())
         disk_bytes = shutil.disk_usage(nearest).total
-    return Measured(cpus=os.cpu_count(), usable_cpus=usable_cpus, mem_bytes=mem_bytes, disk_bytes=disk_bytes)
+
+    allotment = find_allotment(os.environ) if is_ephemeral or SLURM_JOB in os.environ else Allotment()
+    return Measured(
+        cpus=os.cpu_count(), usable_cpus=usable_cpus, mem_bytes=mem_bytes, disk_bytes=disk_bytes, allotment=allotment
+    )
 
 
 def visible_gpus(declared: Resources, environ: Mapping[str, str]) -> tuple[str, ...]:

@@ -25,7 +25,7 @@ from ...protocol.messages.executors import KillExecutorTask
 from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import SetTimeLimits
 from ...protocol.messages.values import NO_LIMITS, Command, Task
-from ...protocol.ownership import TRUSTED
+from ...protocol.ownership import DRAIN, TRUSTED
 from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
@@ -63,6 +63,11 @@ REFUSALS = {
     Reason.AGENT_DISCONNECTED: "The agent has left this master and registers anew",
 }
 
+
+SIGTERM = 15
+TERMINATED_TIMER = "terminated:"
+TERMINATED_US = 1_000_000
+"""How long an ephemeral agent waits for its own SIGTERM before it takes a task's for a failure."""
 
 MAX_TASK_BYTES = 512 << 20
 """Limit on `Workload.task_bytes`. A task is kept until its end is acknowledged, which a framework may never do."""
@@ -104,6 +109,7 @@ class Tasks:
         self._reports = reports
         self._executors = executors
         self._workload = workload
+        self._terminated: dict[ContainerId, ContainerExited] = {}
         self.kills = TaskKills(reports, executors, workload, queues)
         #: Called with every exit of a container, possibly more than once.
         self.exit_listeners: list[Callable[[Context, ContainerExited], None]] = []
@@ -477,6 +483,20 @@ class Tasks:
     @handles(ContainerExited, sender=Sender.PORT)
     def on_exited(self, ctx: Context, _sender: Address, message: ContainerExited) -> None:
         """The container has exited. Its exit status is either known or permanently lost."""
+        # Slurm and systemd signal all processes of a host that ends, and the agent may be the last.
+        is_terminated = message.signal == SIGTERM or message.exit_status == 128 + SIGTERM
+        if is_terminated and self._settings.ephemeral and not (message.killed or self._workload.is_host_ending):
+            if message.container_id not in self._terminated:
+                self._terminated[message.container_id] = message
+                ctx.set_timer(TERMINATED_TIMER + message.container_id, TERMINATED_US)
+        else:
+            self._apply_exit(ctx, message)
+
+    @timer(TERMINATED_TIMER)
+    def on_terminated_timer(self, ctx: Context, container_id: str) -> None:
+        self._apply_exit(ctx, self._terminated.pop(ContainerId(container_id)))
+
+    def _apply_exit(self, ctx: Context, message: ContainerExited) -> None:
         for listener in self.exit_listeners:
             listener(ctx, message)
         if self._resources.volumes:
@@ -494,6 +514,9 @@ class Tasks:
             # `overdue` is lost in a restart. Then a kill that nobody asked for is recognised by its time.
             overdue = entry.overdue or (message.killed and not asked and _is_past_limit(entry, ctx.now_us))
             started = stream.state is not TaskState.STAGING or stream.running_since_us > 0
+            if self._workload.is_host_ending and message.exit_status != 0 and not (killed or message.limitation):
+                killed = True
+                entry.killed_by = DRAIN
             self._end(ctx, entry, exit_outcome(message, killed, started, overdue))
 
     def _end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:

@@ -418,6 +418,8 @@ class Workload:
         self.access = Access()
         self.owners = SandboxOwners(self.access.team_of)
         self.counters = Counters()
+        #: Whether an ephemeral agent has got a notice.
+        self.is_host_ending = False
         self.run_count = 0
         self.executor_count = 0
         self._executor_pids: dict[ContainerId, int] | None = None

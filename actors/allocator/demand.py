@@ -83,6 +83,7 @@ class Wanted:
         limits_ms = [_longest_stay_ms(demand) for demand in self.demands]
         self.time_limit_us = max(limits_ms, default=0) * 1_000 if all(limits_ms) else 0
         """The longest, because the framework may use an offer for any of its tasks. 0: one has no limit."""
+        self.shortest_limit_us = min((demand.time_limit_ms for demand in self.demands), default=0) * 1_000
         self.signature = _signature(self.demands)
         """Equal for demands that fit in the same places."""
         self.answered_with_filter: dict[AgentId, None] = {}
@@ -94,7 +95,7 @@ class Wanted:
         """The cost of all constraints for one agent."""
         self.check_work = 0
         """The cost of checking one agent against all constraints (`Suitability`); 0 if a demand has none."""
-        if all(demand.constraints for demand in self.demands):
+        if all(demand.constraints or demand.needs_lasting_host for demand in self.demands):
             self.check_work = WORK_PER_DEMAND * len(self.demands) + self.constraint_work
         self._missing = [demand.count for demand in self.demands]
         """Tasks of each shape that no offer covers yet; negative if more were launched than an offer was made for."""

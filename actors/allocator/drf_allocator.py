@@ -87,6 +87,14 @@ def _why(
     return _why_not_offered(state, client, pool, now_us)
 
 
+_OBSTACLE_TEXTS = {
+    "too-small": "an exclusive task needs the whole host",
+    "maintenance": "it could still run when the host's maintenance begins; a shorter time limit may help",
+    "outlasts": "the host ends before the task's time limit; a shorter time limit may help",
+    "hoarding": "with this agent its unanswered offers would hold more of the cluster than they may",
+}
+
+
 def _why_not_offered(state: AllocatorState, client: RoleMember, pool: AgentPool, now_us: int) -> tuple[str, str]:
     """Return (reason, text) for a host that has room for the client."""
     bundle = pool.offerable(client)
@@ -104,12 +112,8 @@ def _why_not_offered(state: AllocatorState, client: RoleMember, pool: AgentPool,
         return "every-host", "the host has just opened, and the services with every_host start first"
     if obstacle == "claimed":
         return "claimed", f"what is free is kept for a waiting task in role '{state.claims[pool].client.role}'"
-    if obstacle == "too-small":
-        return "too-small", "an exclusive task needs the whole host"
-    if obstacle == "maintenance":
-        return "maintenance", "it could still run when the host's maintenance begins; a shorter time limit may help"
-    if obstacle == "hoarding":
-        return "hoarding", "with this agent its unanswered offers would hold more of the cluster than they may"
+    if isinstance(obstacle, str) and obstacle in _OBSTACLE_TEXTS:
+        return obstacle, _OBSTACLE_TEXTS[obstacle]
     if pool.agent_id in client.filters and (obstacle == "filtered" or (client.wanted and client.wanted.is_exact)):
         filters = client.filters[pool.agent_id]
         until_us = max(

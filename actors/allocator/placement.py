@@ -21,6 +21,8 @@ from .nodes import RoleMember
 from .state import AllocatorState
 from .vectors import Vector, contains
 
+LASTING_PATIENCE_US = 500_000
+
 
 class Part(msgspec.Struct, gc=False):
     """What a client gets on one agent."""
@@ -38,6 +40,7 @@ class Placer:
         self._state = state
         self._candidates = candidates
         self._backfill = backfill
+        self._ephemeral = state.hosts.ephemeral_hosts()
         self._untried: dict[str, deque[AgentPool]] = {}
         """Free resources only shrink during a run, so a search continues where the last equal one has stopped."""
         self.work = 0
@@ -59,6 +62,8 @@ class Placer:
         while untried:
             part = self._part_on(client, wanted, untried[0], wanted.missing_counts, self._state.kinds.zero)
             if part is not None:
+                if self._ephemeral and not wanted.is_exact and part.pool.agent_id not in self._ephemeral:
+                    self._lasting_on_offer.append(part.bundle[1])
                 return [part]
             untried.popleft()
         return []
@@ -82,10 +87,15 @@ class Placer:
         shape = wanted.size_of(wanted.missing_counts)
         if wanted.is_packed:
             ordered.sort(key=lambda pool: pool.fit_key(shape))
-            # A host that fails every task would always have room, and best fit would feed it the whole queue.
-            ordered.sort(key=lambda pool: state.hosts.is_suspect(client, pool.agent_id))
         elif "gpus" in state.kinds.index:
             ordered.sort(key=lambda pool: pool.has_unneeded_gpus(shape))
+
+        # Ephemeral hosts come last, and the fullest of them first, so that the others become idle and can leave.
+        if self._ephemeral:
+            ordered.sort(key=lambda pool: pool.fit_key(shape) if pool.agent_id in self._ephemeral else ())
+        # A host that fails every task would always have room, and best fit would feed it the whole queue.
+        if wanted.is_packed:
+            ordered.sort(key=lambda pool: state.hosts.is_suspect(client, pool.agent_id))
 
         claimed = {pool for pool, claim in state.claims.items() if claim.client is client}
         if claimed:
@@ -141,6 +151,8 @@ class Placer:
         if isinstance(offer, str):  # the reason why there is none
             return None
 
+        if pool.agent_id in self._ephemeral:
+            missing = self._missing_for_ephemeral(client, wanted, pool, missing)
         limits = self._limits_on(wanted, pool, missing)
         if not any(limits):
             return None
@@ -158,6 +170,27 @@ class Placer:
         if bundle is not offer and client.has_declined(pool.agent_id, bundle[0]):
             return None
         return Part(pool, bundle, counts)
+
+    def _missing_for_ephemeral(
+        self, client: RoleMember, wanted: Wanted, pool: AgentPool, missing: list[int]
+    ) -> list[int]:
+        """The tasks that may go to an ephemeral host now. They wait a moment for a lasting one that is on offer."""
+        state = self._state
+        until_us = client.waits_since_us + LASTING_PATIENCE_US
+        if state.now_us < until_us and any(map(wanted.fits, self._lasting_on_offer)):
+            state.dirty[pool] = None
+            state.wake_at(until_us)
+            return [0] * len(missing)
+
+        return [
+            count if state.hosts.lasts_for(demand, pool.agent_id) else 0
+            for demand, count in zip(wanted.demands, missing, strict=True)
+        ]
+
+    @cached_property
+    def _lasting_on_offer(self) -> list[Vector]:
+        """The unanswered offers of lasting hosts of which a part may come back."""
+        return [self._state.kinds.vector(offered) for offered in self._state.hosts.uncut_lasting_offers()]
 
     def _limits_on(self, wanted: Wanted, pool: AgentPool, missing: list[int]) -> list[int]:
         """How many tasks of each shape the constraints allow on the agent."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from operator import sub
 
 import msgspec
@@ -32,14 +32,17 @@ class Occupant(msgspec.Struct, gc=False):
 
 
 class Window(msgspec.Struct, frozen=True):
-    """The time of a host's maintenance."""
+    """The time of a host's maintenance, or that after the end of an ephemeral host."""
 
     start_us: int
     end_us: int
+    is_host_end: bool = False
 
     def closes_us(self, client: RoleMember) -> int:
         """From when a task of the client would run into the window. Services move when the host is drained, and other
         frameworks find the window in their offers, so neither is kept away without a time limit."""
+        if self.is_host_end:  # its offers say which tasks are too long
+            return self.start_us - (0 if client.wanted is None else client.wanted.shortest_limit_us)
         if client.wanted is not None and client.wanted.time_limit_us:
             return self.start_us - client.wanted.time_limit_us
         if client.preferences.always_declares:
@@ -55,8 +58,20 @@ class HostFacts:
         return ()
 
     def window(self, agent_id: AgentId) -> Window | None:
-        """The agent's scheduled maintenance."""
+        """The agent's scheduled maintenance or its end, whichever comes next."""
         return None
+
+    def ephemeral_hosts(self) -> Collection[AgentId]:
+        """The hosts that will go away."""
+        return ()
+
+    def uncut_lasting_offers(self) -> Iterable[Resources]:
+        """What services and declared demands have on offer of lasting hosts, unless it is cut to their tasks."""
+        return ()
+
+    def lasts_for(self, demand: Demand, agent_id: AgentId) -> bool:
+        """Whether an ephemeral host will do for a task of the demand that starts now."""
+        return True
 
     def is_suspect(self, client: RoleMember, agent_id: AgentId) -> bool:
         """Whether the agent's last tasks have failed, so that the client should prefer any other."""

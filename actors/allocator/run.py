@@ -68,6 +68,7 @@ def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random, 
     move = state.tree.move
     still_open = state.open
     has_rules = bool(state.offer_limit.is_set or state.waiting or state.claims or state.borrowers or state.kept_for)
+    has_rules |= bool(state.hosts.ephemeral_hosts())
     for pool in candidates:
         client = owed.first() if owed is not None and owed.order else first()
         if client is None:
@@ -249,6 +250,9 @@ class _Run:
     def _all_of(self, client: RoleMember, pool: AgentPool) -> list[Part]:
         """The offer for a client without declared demand."""
         state = self.state
+        if client.preferences.is_service and pool.agent_id in state.hosts.ephemeral_hosts():
+            return []  # its demand follows at once, and lasting hosts may meet it
+
         ahead = self._blocked_ahead.setdefault(client, len(self._backfill.blocked))
         offer = state.offer_for(client, pool)
         if isinstance(offer, str):

@@ -308,7 +308,7 @@ class AllocatorState:
         window = self.hosts.window(pool.agent_id)
         if window is not None and self.meets_maintenance(client, pool, self.now_us):
             self.wake_at(min(window.end_us, self.now_us + UNLIMITED_BATCH_US))
-            return "maintenance"
+            return "outlasts" if window.is_host_end else "maintenance"
         return ""
 
     # -- time

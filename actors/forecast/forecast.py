@@ -337,7 +337,9 @@ class _Forecaster:
             pool: free for pool, free in free_now.items() if not state.meets_maintenance(client, pool, self._now_us)
         }
         if not request.place(lambda pool: outside.get(pool, state.kinds.zero)):
-            return Diagnosis(request, "maintenance", self._longest_gap_us(request))
+            windows = (state.hosts.window(pool.agent_id) for pool in free_now if pool not in outside)
+            only_ends = all(window is not None and window.is_host_end for window in windows)
+            return Diagnosis(request, "outlasts" if only_ends else "maintenance", self._longest_gap_us(request))
         return Diagnosis(request, self._reason_of_turn(request), self._longest_gap_us(request))
 
     def _reason_of_turn(self, request: Request) -> WaitReason:

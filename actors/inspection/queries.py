@@ -229,6 +229,7 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> HostRow:
         "isolation": info.isolation,
         "warning": info.warning,
         "unenforced": list(info.unenforced),
+        "ephemeral": info.ephemeral,
         "mode": agent_mode(view.cluster, agent),
         "cordon": msgspec.to_builtins(agent.cordon),
     }
@@ -238,6 +239,8 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> HostRow:
         row["since_us"] = agent.since_us
         return row
 
+    if agent.ends_us:
+        row["ends_us"] = agent.ends_us
     if agent.revocable:
         row["revocable"] = amounts(agent.revocable)
     if agent.origin:

@@ -39,6 +39,7 @@ _TEXTS: dict[WaitReason, str] = {
     "priority": "jobs ahead of it go first",
     "quota": "a quota leaves no room for it",
     "maintenance": "it would run into a maintenance",
+    "outlasts": "the hosts that have room end before its time limit",
     "unavailable": "hosts that it needs take no tasks now",
     "occupied": "services hold the room that it needs",
     "declined": "it turns down the hosts that could hold it",
@@ -170,7 +171,7 @@ def _timeline_row(
         "maintenance_end_us": None,
     }
     window = state.hosts.window(pool.agent_id)
-    if window is not None and window.end_us > view.now_us:
+    if window is not None and not window.is_host_end and window.end_us > view.now_us:
         row["maintenance_start_us"] = window.start_us
         row["maintenance_end_us"] = _unless_never(window.end_us)
     return row

@@ -51,6 +51,7 @@ TASKS_PER_TURN = 250
 """Tasks of one accept that are validated and launched in one turn."""
 FEW_TASKS = 4
 """The resources of a launch with more tasks are subtracted together."""
+OFFER_AGE_MS = 2_000
 OPERATION_COST = 50
 """The work of one resource operation, in tasks. It grows with the agent's reservations."""
 
@@ -428,7 +429,12 @@ class Launches(TermPart):
     def _launch_within_limit(
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], group_problem: str | None
     ) -> _Outcome:
-        """Like `_launch`, but drop the tasks beyond their owner's limits. A group is dropped whole."""
+        """Like `_launch`, but drop the tasks beyond their owner's limits. A group is dropped whole, and so is a launch
+        that would outlast its host."""
+        if grant.agent.info.ends_us and (text := _outlasting_error(grant.agent, tasks, ctx.now_us)):
+            self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.INVALID_OFFERS, text), tasks)
+            return _Outcome(len(tasks), text)
+
         room = self.limits.task_room(framework.info.principal)
         if room >= len(tasks):
             return self._launch(ctx, framework, grant, tasks, group_problem)
@@ -635,6 +641,14 @@ class Launches(TermPart):
             task.task_id, state, Source.MASTER, reason, text, agent_id, task.executor_id, timestamp_us=ctx.now_us
         )
         ctx.send(framework.address, Update(framework.framework_id, status))
+
+
+def _outlasting_error(agent: AgentEntry, tasks: Sequence[Task], now_us: int) -> str | None:
+    """Why the agent ends too soon for the tasks. It had a little more time when it was offered."""
+    left_ms = agent.time_left_ms(now_us)
+    if all(task.max_completion_ms <= left_ms + OFFER_AGE_MS for task in tasks):
+        return None
+    return f"{agent.info.hostname} ends in {left_ms // 1_000} s, before a task's time limit; launch it on another host"
 
 
 def _is_group(tasks: Sequence[Task]) -> bool:

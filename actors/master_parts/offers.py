@@ -311,6 +311,7 @@ class Offers(TermPart):
             shared_volumes,
             unlisted_ports=ports,
             has_queue_options=agent.has_queue_options,
+            max_time_limit_ms=agent.time_left_ms(ctx.now_us),
         )
 
     def _mark_whole_host(self, offer: Offer) -> Offer:

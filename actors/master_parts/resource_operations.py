@@ -281,6 +281,8 @@ class ResourceOperations(TermPart):
         for operation in operations:
             if problem := operation.error() or principal_error(operation, principal):
                 raise InvalidInput(problem)
+            if operation.kind == "CREATE" and agent.info.ephemeral:
+                raise InvalidInput(f"{agent.info.hostname} is ephemeral, and so takes no volume; choose a lasting host")
         statuses = agent.ledger.statuses() if agent.ledger else ()
         mine = [
             status

@@ -71,7 +71,7 @@ _UNNAMED = {
 """Reason -> its text for a viewer that does not see all teams."""
 _NAMES_NOBODY = frozenset(
     {"constraint", "demand", "filtered", "gang", "hoarding", "inactive-agent", "inactive-framework", "priority"}
-    | {"maintenance", "planned", "share", "suppressed", "too-small"}
+    | {"maintenance", "outlasts", "planned", "share", "suppressed", "too-small"}
 )
 """The reasons whose texts are about the framework itself. The text of any other reason is hidden."""
 _OWN_QUOTA = ("role '", "the cluster has only ")

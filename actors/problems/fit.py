@@ -57,6 +57,14 @@ class Fit:
     def obstacle(self, needs: Needs, of_volume: bool = False) -> Obstacle | None:
         """Return why no host can take the task; None if one can, or there is none. With `of_volume`, the constraints
         name the host of the task's volume. Raises InvalidInput for a malformed constraint."""
+        hosts = self._hosts
+        if needs.needs_lasting_host and hosts:
+            hosts = [host for host in hosts if not host.info.ephemeral]
+            if not hosts:
+                return Obstacle("it has a volume, and all hosts are ephemeral", "add a lasting host", command("hosts"))
+        return self._obstacle_among(hosts, needs, of_volume)
+
+    def _obstacle_among(self, hosts: Sequence[Host], needs: Needs, of_volume: bool) -> Obstacle | None:
         constraints = [parse_constraint(text) for text in needs.constraints]
         work = WORK_PER_HOST + sum(WORK_PER_PATTERN if is_pattern(text) else 1 for text in needs.constraints)
         wanted = needs.resources.scalars() | ({"ports": needs.ports * MILLI} if needs.ports else {})
@@ -65,7 +73,7 @@ class Fit:
         closed: list[Host] = []
         room = 0
         is_unique = any(map(is_one_per_agent, constraints))
-        for host in self._hosts:
+        for host in hosts:
             self._work_left -= work
             if self._work_left < 0:
                 return None

@@ -363,7 +363,8 @@ def _obstacle(fit: Fit, framework: FrameworkEntry) -> Obstacle | None:
     for demand in framework.demands[:MAX_DEMANDS]:
         if demand.count > demand.spare and demand.role not in framework.suppressed and not demand.shape.revocable():
             of_volume = is_service and bool(framework.faults_since_us) and not written.issuperset(demand.constraints)
-            if found := fit.obstacle(Needs(demand.role, demand.shape, demand.constraints), of_volume):
+            needs = Needs(demand.role, demand.shape, demand.constraints, needs_lasting_host=demand.needs_lasting_host)
+            if found := fit.obstacle(needs, of_volume):
                 return found
     return None
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import islice
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from ..tables.entries import TaskEntry
 from ..tables.term_tables import TermTables
 from .victims import is_unique
 
+MAX_EXAMINED_OFFERS = 100
 SUSPECT_STREAK = 3
 """After this many quick failures in a row, every job prefers other hosts. A job's own failure counts at once."""
 
@@ -97,7 +98,30 @@ class MasterFacts(HostFacts):
     def _ending_now(self, occupant: Occupant) -> Occupant:
         return replace(occupant, since_us=self._state.now_us, time_limit_us=1, runs_until_stopped=False)
 
+    def ephemeral_hosts(self) -> Collection[AgentId]:
+        return self._cluster.ephemeral
+
+    def uncut_lasting_offers(self) -> Iterator[Resources]:
+        for held in islice(self._tables.outstanding.all(), MAX_EXAMINED_OFFERS):
+            client = self._state.frameworks[held.framework_id].clients[held.offer.role]
+            is_uncut = client.preferences.is_service if client.wanted is None else not client.wanted.is_exact
+            if is_uncut and held.offer.agent_id not in self._cluster.ephemeral:
+                yield held.offer.resources
+
+    def lasts_for(self, demand: Demand, agent_id: AgentId) -> bool:
+        left_ms = self._cluster.agents[agent_id].time_left_ms(self._state.now_us)
+        return not (demand.needs_lasting_host or 0 < left_ms < demand.time_limit_ms)
+
     def window(self, agent_id: AgentId) -> Window | None:
+        maintenance = self._maintenance(agent_id)
+        agent = self._cluster.ephemeral.get(agent_id)
+        if agent is None or not agent.ends_us:
+            return maintenance
+        if maintenance and maintenance.start_us < agent.ends_us and self._state.now_us < maintenance.end_us:
+            return maintenance
+        return Window(agent.ends_us, NEVER_US, is_host_end=True)
+
+    def _maintenance(self, agent_id: AgentId) -> Window | None:
         agent = self._cluster.vacating.get(agent_id)
         if agent is None or agent.unavailability is None:
             return None

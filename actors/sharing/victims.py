@@ -369,6 +369,8 @@ class Sites:
 
     def unmet(self, demand: Demand, agent_id: AgentId) -> str | None:
         """The first of the demand's constraints that the agent does not meet, apart from where other tasks run."""
+        if demand.needs_lasting_host and agent_id in self._cluster.ephemeral:
+            return "the host is ephemeral, and so takes no volume"
         if not demand.constraints or (agent := self._cluster.agents.get(agent_id)) is None:
             return None
         info = agent.info
@@ -379,7 +381,10 @@ class Sites:
 
     def room_on(self, client: RoleMember, demand: Demand, site: Site) -> int:
         """How many tasks of the demand the agent may get."""
-        if self.unmet(demand, site.pool.agent_id):
+        agent_id = site.pool.agent_id
+        if self.unmet(demand, agent_id):
+            return 0
+        if agent_id in self._cluster.ephemeral and not self._state.hosts.lasts_for(demand, agent_id):
             return 0
         if demand.gang:
             return 1 if demand.spread else demand.count

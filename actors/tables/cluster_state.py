@@ -183,6 +183,8 @@ class ClusterState:
         self._down: set[MachineId] = set()
         #: agents that are draining or in the maintenance schedule
         self.vacating: dict[AgentId, AgentEntry] = {}
+        #: those of `agents` that are ephemeral
+        self.ephemeral: dict[AgentId, AgentEntry] = {}
         #: agents whose latest tasks failed quickly, and the frameworks to which each is not offered for that reason
         self.suspects: dict[AgentId, Suspect] = {}
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
@@ -205,6 +207,8 @@ class ClusterState:
 
         entry.info = record.info
         entry.key_id = record.key_id
+        if entry.info.ephemeral:
+            self.ephemeral[entry.agent_id] = entry
         self.apply_schedule(entry)
         self.changes.note(("agent", record.agent_id))
         return entry
@@ -288,6 +292,7 @@ class ClusterState:
         del self.agents[entry.agent_id]
         self.take_stopping(entry.agent_id)
         self.vacating.pop(entry.agent_id, None)
+        self.ephemeral.pop(entry.agent_id, None)
         self.not_reregistered.pop(entry.agent_id, None)
         if self.agent_with.get(entry.registration) is entry:
             del self.agent_with[entry.registration]

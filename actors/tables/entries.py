@@ -345,6 +345,15 @@ class AgentEntry(msgspec.Struct, eq=False):
         return self.cordon.since_us + self.cordon.drain.deadline_ms * 1_000
 
     @property
+    def ends_us(self) -> int:
+        """`AgentInfo.ends_us` by our clock."""
+        return self.info.ends_us and self.info.ends_us + self.shift_us
+
+    def time_left_ms(self, now_us: int) -> int:
+        """The longest time limit of a task that starts here now; 0: any."""
+        return self.ends_us and max(1, (self.ends_us - now_us) // 1_000)
+
+    @property
     def ready(self) -> bool:
         """Whether the agent may get new tasks."""
         return self.cordon is None and not self.down and self.quarantine is None and self.healthy

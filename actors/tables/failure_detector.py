@@ -6,7 +6,7 @@ The agents are divided into slices and each tick pings one slice, which spreads 
 
 from __future__ import annotations
 
-from itertools import islice, takewhile
+from itertools import islice
 
 from ...protocol.ids import AgentId
 
@@ -24,7 +24,7 @@ class FailureDetector:
         self._slice_of: dict[AgentId, int] = {}
         self._next_slice = 0
         self._dealt = 0
-        #: agent -> re-registration deadline, earliest first (all windows are equally long)
+        #: agent -> re-registration deadline
         self._windows: dict[AgentId, int] = {}
 
     def watch(self, agent: AgentId) -> None:
@@ -67,4 +67,4 @@ class FailureDetector:
 
     def overdue(self, now_us: int, at_most: int) -> list[AgentId]:
         """Up to `at_most` agents past their re-registration deadline. They recur until forgotten or watched."""
-        return list(islice(takewhile(lambda agent: self._windows[agent] <= now_us, self._windows), at_most))
+        return list(islice((agent for agent, deadline_us in self._windows.items() if deadline_us <= now_us), at_most))

@@ -73,6 +73,7 @@ class OfferTable:
         is_accepted: bool = False,
         unlisted_ports: tuple[tuple[int, int], ...] = (),
         has_queue_options: bool = False,
+        max_time_limit_ms: int = 0,
     ) -> Offer:
         """Create an offer from an allocation."""
         number = self._number
@@ -93,6 +94,7 @@ class OfferTable:
             max_queued=MAX_QUEUED,
             unlisted_ports=unlisted_ports,
             has_queue_options=has_queue_options,
+            max_time_limit_ms=max_time_limit_ms,
         )
         self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us, is_accepted)
         self._of_framework.setdefault(allocation.framework_id, {})[new.offer_id] = None

@@ -236,8 +236,12 @@ class TimeLimitTable:
         if limits is None:
             return offer
 
-        max_ms = limits.strictest.max_ms
-        too_long = tuple(size for size, limit_ms in limits.declared_defaults_ms.items() if exceeds(limit_ms, max_ms))
+        max_ms = shortest((limits.strictest.max_ms, offer.max_time_limit_ms))
+        too_long = tuple(
+            size
+            for size, limit_ms in limits.declared_defaults_ms.items()
+            if exceeds(limit_ms, max_ms if limit_ms else limits.strictest.max_ms)  # a host's end bars only limits
+        )
         return replace(offer, max_time_limit_ms=max_ms, too_long_by_default=too_long)
 
 

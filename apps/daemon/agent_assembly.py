@@ -140,7 +140,7 @@ class AgentAssembly:
         config = self.config
         check_disks(config.resources)
         self._executor_keys = ExecutorKeys(work_dir, self._transport, self._log)
-        measured = measure(work_dir)
+        measured = measure(work_dir, is_ephemeral=config.lifetime is not None)
         detected = detect(config.resources, measured, without=sorted(config.without))
         for warning in detected.warnings:
             self._log.event("warning", "resources", {"text": warning})

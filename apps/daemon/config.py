@@ -266,7 +266,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
 """Setting name, as written in the file -> its parser."""
 
 _AGENTS_OWN = (
-    *("isolation", "isolation_warning", "unenforced", "location"),
+    *("isolation", "isolation_warning", "unenforced", "location", "ephemeral", "ends_us", "idle_exit_ms"),
     *("boot_id", "visible_gpus", "image_types", "has_keys", "moved", "http_endpoint", "docker_volumes"),
 )
 """Fields of AgentSettings that the daemon fills in itself."""

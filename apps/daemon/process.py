@@ -54,6 +54,7 @@ from .start_config import KINDS, ProcessRole, StartConfig, own_hosts, role_of
 if TYPE_CHECKING:
     from .agent_assembly import AgentAssembly
     from .master_assembly import MasterAssembly
+    from .notices import NoticePort
 
 NOTIFY_TIMEOUT_S = 5.0
 
@@ -99,6 +100,7 @@ class Daemon:
         self.listener = Listener(config, self.part, self.keys, self.log, self.reserve)
         self.settings = SettingsPort(config, self.part.role, load or (lambda: config), self._on_reload)
         self.disk: DiskSpacePort | None = None
+        self._notices: NoticePort | None = None
         self.stop_requested = self._was_interrupted = False
         self._notify_socket = take_notify_socket()
         self._had_terminal = os.isatty(2)
@@ -222,6 +224,12 @@ class Daemon:
         bind = "" if host in ("0.0.0.0", "[::]") else host
         runtime.add_port(tunnels.MAILBOX, tunnels.TunnelPort(lambda: self._transport().routes, bind))
 
+        if self.config.lifetime is not None:
+            from .notices import NoticePort, find_metadata_url
+
+            self._notices = NoticePort(find_metadata_url(os.environ))
+            runtime.add_port("notices", self._notices)
+
         def move(host: str) -> None:
             self._transport().announce(host)
             runtime.follow_node()
@@ -255,7 +263,7 @@ class Daemon:
             self.log.close()
             if self.ready_file is not None:
                 self.ready_file.unlink(missing_ok=True)
-        if self._was_interrupted:
+        if self._was_interrupted and self.config.lifetime is None:
             self._say_farewell()
         return 0 if self.stop_requested else 1
 
@@ -310,13 +318,20 @@ class Daemon:
                 await runtime.stop()
 
     def _on_signal(self, runtime: Runtime, number: int) -> None:
-        """SIGHUP reloads, unless it means that the process's terminal has closed. Other signals stop the process."""
+        """SIGHUP reloads, unless it means that the process's terminal has closed. Other signals stop the process.
+        An ephemeral agent drains itself first, unless Ctrl-C is pressed twice."""
         if number == signal.SIGHUP and (os.isatty(2) or not self._had_terminal):
             self.settings.reload("SIGHUP")
             return
+
+        is_urgent = self._was_interrupted and number == signal.SIGINT
         self.stop_requested = True
         self._was_interrupted = number == signal.SIGINT
-        runtime.request_stop()
+        if self._notices is None or is_urgent:
+            runtime.request_stop()
+        else:
+            timeout_ms = self.config.agent_settings().leave_timeout_ms
+            self._notices.announce(f"it got {signal.Signals(number).name}", timeout_ms)
 
     def _announce_ready(self) -> None:
         """Announce that connections are accepted: print a line and write the ready file."""
@@ -341,7 +356,8 @@ class Daemon:
         if self.keys is None or self.keys.is_master:  # an agent's key gives no commands
             say(f"next, in another terminal: {self._next_command(where)}")
         what = "it" if self.agent is None else "it with its tasks"
-        say(f"to end {what}: {self.config.stop_command()}")
+        how = self.config.stop_command() if self.config.lifetime is None else f"kill {os.getpid()}"
+        say(f"to end {what}: {how}")
 
     def _next_command(self, where: str) -> str:
         config = self.config

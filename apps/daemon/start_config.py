@@ -34,7 +34,7 @@ RoleAs = Literal["auto", "master", "agent", "both"]
 
 RETIRED = dict.fromkeys(("master.demand_patience_ms", "master.hold_timeout_ms"), "planned starts have replaced holds")
 """Settings of earlier releases, each with why it has no effect. They are accepted, so that files stay valid."""
-_DERIVED = ("role_as", "without", "master", "agent", "sources", "overridden")
+_DERIVED = ("role_as", "without", "master", "agent", "sources", "overridden", "lifetime")
 """Fields of StartConfig that are not the name of a setting."""
 _AGENTS_ONLY = (
     *("resources", "attributes", "isolation", "cgroup_root", "containerizers"),
@@ -46,6 +46,13 @@ _AGENTS_ONLY = (
 def resources_text(resources: Resources, without: frozenset[str]) -> str:
     """Return declared resources as text, including those declared as zero."""
     return ";".join(filter(None, (str(resources), *(f"{name}:0" for name in sorted(without)))))
+
+
+class Lifetime(NamedTuple):
+    """When an ephemeral agent leaves by itself; as in AgentSettings."""
+
+    ends_us: int
+    idle_exit_ms: int
 
 
 class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -116,6 +123,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The subnet for containers on the `bridge` network."""
     disk_image: int = 0
     """Bytes of the file system image with project quotas that is created for the agent's directory; 0: none."""
+    lifetime: Lifetime | None = None
+    """None: the agent is not ephemeral."""
     log_json: bool = False
     log_level: Level = "info"
     master: MasterSettings = MasterSettings()
@@ -165,7 +174,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         for table, settings in (("master", self.master), ("agent", agent)):
             if role in (table, "both"):
                 fields = msgspec.structs.asdict(settings)
-                found |= {f"{table}.{name}": value for name, value in fields.items() if type(value) is int}
+                numbers = (name for name in fields if type(fields[name]) is int and name not in Lifetime._fields)
+                found |= {f"{table}.{name}": fields[name] for name in numbers}
         return found
 
     def retirement_warnings(self) -> list[str]:
@@ -187,6 +197,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
             moved=self.moved,
             docker_volumes=self.docker_volumes,
         )
+        if self.lifetime is not None:
+            settings = msgspec.structs.replace(settings, ephemeral=True, **self.lifetime._asdict())
         return msgspec.structs.replace(settings, **self.agent)
 
 

@@ -52,12 +52,13 @@ def end_daemon(directory: Path) -> int:
     if stat is None or daemon_in(directory) != pid:
         return 0
     for number in (signal.SIGTERM, signal.SIGKILL):
-        if not signal_if_same(pid, stat, number) or _has_exited(pid):
+        if not signal_if_same(pid, stat, number) or has_exited(pid):
             return pid
     raise MesosActorError(f"process {pid} does not end even by SIGKILL; check the disk of {directory}")
 
 
-def _has_exited(pid: int) -> bool:
+def has_exited(pid: int) -> bool:
+    """Wait for the end of a process, for up to PATIENCE_S."""
     deadline_s = time.monotonic() + PATIENCE_S
     first = stat_of(pid)
     while first and (now := stat_of(pid)) and now.alive and now.start_ticks == first.start_ticks:
@@ -89,7 +90,7 @@ def end_tasks(directory: Path) -> list[str]:
         listed = directory / CONTAINERIZERS_FILE
         kinds = ("process", *(listed.read_text().split() if listed.exists() else ()))
         ended = [name for kind in kinds for name in asyncio.run(_end_containers(kind, directory, known))]
-        if (pid := lock_holder(directory / LAUNCHER_DIRECTORY / LOCK_NAME)) and not _has_exited(pid):
+        if (pid := lock_holder(directory / LAUNCHER_DIRECTORY / LOCK_NAME)) and not has_exited(pid):
             raise MesosActorError(f"the launcher (process {pid}) does not end; see its log in {directory}/launcher")
     return ended
 

@@ -21,6 +21,9 @@ JUST_JOINED_US = 35 * SECOND_US
 """Longer than a host is kept for the services with `every_host`."""
 USUAL_PORTS = Resources.parse("ports:[31000-32000]")
 
+MAX_OVERHEAD_MS = 120_000
+"""A host spends a part of its lifetime on joining and leaving. A task that needs that too would start hosts in vain."""
+
 
 def describe_host(pool: Pool) -> AgentInfo:
     """Return what a host of the pool will say of itself."""
@@ -60,7 +63,7 @@ def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> Room:
         "new",
         free,
         pool.name,
-        left_ms=pool.lifetime_ms or None,
+        left_ms=pool.lifetime_ms - min(MAX_OVERHEAD_MS, pool.lifetime_ms // 4) or None,
         start_after_ms=pool.start_after_ms,
     )
     for copy in host_services:
@@ -88,5 +91,5 @@ def measure_agent(view: View, agent: AgentEntry, pool: str) -> Room | None:
 
     room = Room(agent.info, "open" if is_open else "busy", free, pool, agent.agent_id, tasks=work)
     if agent.info.ends_us:
-        room.left_ms = (agent.info.ends_us + agent.shift_us - view.now_us) // 1_000
+        room.left_ms = agent.time_left_ms(view.now_us)
     return room

@@ -61,6 +61,7 @@ _WAIT_REASONS = {
     "priority": "Priority",
     "quota": "AssociationResourceLimit",
     "maintenance": "ReqNodeNotAvail",
+    "outlasts": "ReqNodeNotAvail",
     "unavailable": "ReqNodeNotAvail",
     "time-limit": "PartitionTimeLimit",
     "unfit": "BadConstraints",

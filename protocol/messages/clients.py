@@ -37,6 +37,8 @@ class Needs(msgspec.Struct, frozen=True):
     secrets: Few[Id[str]] = ()
     together: int = 1
     """How many such tasks must run at once, as a gang."""
+    needs_lasting_host: bool = False
+    """As in Demand."""
 
     def match(self) -> dict[str, str]:
         """Return the `match` of the query `fit`."""

@@ -89,6 +89,22 @@ class CordonAgent(Message, frozen=True):
     drain: Drain | None = None
 
 
+class HostEnding(Message, frozen=True):
+    """The port `notices` to its ephemeral agent: the host ends within this time."""
+
+    reason: Id[str]
+    left_ms: int
+
+
+class DrainSelf(Message, frozen=True):
+    """Ephemeral agent: drain the sender by force, and remove it. It is repeated until ShutdownAgent arrives."""
+
+    reason: Id[str]
+    deadline_ms: int
+    max_grace_ms: int = -1
+    """Both as in Drain."""
+
+
 class UncordonAgent(Message, frozen=True):
     """Operator: end an agent's cordon or drain; refused if it has none. Answer: OperationResult."""
 

@@ -633,7 +633,7 @@ class Offer(Value, frozen=True):
     is_whole_host: bool = False
     """For a framework whose demands are exclusive: the offer has all of the agent's cpus and memory."""
     max_time_limit_ms: int = 0
-    """The largest `Task.max_completion_ms` that the operator allows here; 0: any."""
+    """The largest `Task.max_completion_ms` that the operator and the host's end allow here; 0: any."""
     too_long_by_default: Many[tuple[int, int, int]] = ()
     """The thousandths of cpus, mem and gpus of the declared tasks whose default time limit is above that."""
     has_queue_options: bool = False
@@ -812,7 +812,7 @@ class AgentInfo(Value, frozen=True):
     ephemeral: bool = False
     """Whether the host will go away, and so must keep nothing."""
     ends_us: int = 0
-    """When an ephemeral host ends, by its own clock; 0: not known."""
+    """When an ephemeral host stops its tasks, by its own clock; 0: not known."""
 
 
 class EndCause(Value, frozen=True):

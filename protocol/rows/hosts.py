@@ -59,6 +59,10 @@ class HostRow(TypedDict):
     """What its agent cannot enforce."""
     at_stake: NotRequired[dict[str, str]]
     """During a drain, for operators: what its removal would destroy, by the names that `--lose` takes."""
+    ephemeral: NotRequired[bool]
+    """True if it has joined with `--ephemeral`."""
+    ends_us: NotRequired[int]
+    """When it stops its tasks, if it has an end time."""
     since_us: NotRequired[int]
     """When it became unreachable or gone."""
     used: NotRequired[Amounts]

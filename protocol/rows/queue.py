@@ -6,7 +6,16 @@ from ..ids import FrameworkId
 from . import Amounts
 
 WaitReason = Literal[
-    "resources", "priority", "quota", "maintenance", "unavailable", "occupied", "declined", "unfit", "starting"
+    "resources",
+    "priority",
+    "quota",
+    "maintenance",
+    "outlasts",
+    "unavailable",
+    "occupied",
+    "declined",
+    "unfit",
+    "starting",
 ]
 
 

@@ -111,6 +111,32 @@ class OnlyOnesOwnTasks(ClusterInvariant):
                 self.fail(f"{host} says that {status.task_id} is {status.state}, which another machine was told to run")
 
 
+class EphemeralHostsTakeWhatFits(ClusterInvariant):
+    """An ephemeral host has no volume, and gets no task whose time limit reaches beyond its end."""
+
+    name = "ephemeral-hosts-take-what-fits"
+    SLACK_MS = 2_000
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        sim.world.listen(RunTasks, self._sent)
+
+    def _sent(self, host: str, message: Message) -> None:
+        assert isinstance(message, RunTasks)
+        leader = next((master for master in self.sim.masters if master.name == host and master.leads), None)
+        for agent in leader.actor.cluster.ephemeral.values() if leader else ():
+            launched = {(task.framework_id, task.task_id): task.launched_us for task in agent.tasks}
+            for task in message.tasks if agent.ends_us else ():
+                start_us = launched.get((message.framework_id, task.task_id))
+                if start_us and task.max_completion_ms > max(0, agent.ends_us - start_us) / 1_000 + self.SLACK_MS:
+                    self.fail_later(f"{host} launches {task.task_id}, whose time limit outlasts {agent.agent_id}")
+
+    def finish(self) -> None:
+        for agent in self.sim.agents:
+            if agent.settings.ephemeral and agent.volumes:
+                self.fail(f"{agent.name} is ephemeral, and has a volume")
+
+
 class CordonsAreRespected(ClusterInvariant):
     """A master launches no task on a cordoned agent, and evicts a service's copy only in a forced drain."""
 

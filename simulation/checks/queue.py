@@ -67,6 +67,8 @@ class AJobThatFitsStarts(ClusterInvariant):
         room = 0
         for pool in state.open:
             is_barred = pool.agent_id in master.cluster.vacating or state.suitability.unmet(demand, pool.agent_id)
+            if pool.agent_id in master.cluster.ephemeral and not state.hosts.lasts_for(demand, pool.agent_id):
+                continue
             if pool.is_plain and pool not in kept and not is_barred and not state.is_kept_from(client, pool):
                 room += count_fitting(pool.free_vector, shape, most_on_one_agent(demand, needed, pool.free))
         return count_fitting(tuple(state.room(client)), shape, room) >= needed
@@ -110,6 +112,10 @@ class DemandIsServed(OffersInvariant):
         if offer.agent_id in client.filters or offer.unavailability or state.claims or state.firm:
             return False
         if any(quota.guarantees for role, quota in state.quotas.items() if role in lineage(offer.role)):
+            return False
+
+        is_ephemeral = offer.agent_id in state.hosts.ephemeral_hosts()
+        if is_ephemeral and not all(state.hosts.lasts_for(demand, offer.agent_id) for demand in wanted.demands):
             return False
 
         offered = state.kinds.vector(offer.resources.for_role(client.role))

@@ -54,6 +54,7 @@ TASK_RECOVERY_US = 15
 """A new leader's CPU time to register an agent, and each of its tasks (benchmarks/simulated/failover.py)."""
 MIN_RECOVERY_MS = 1_000
 """A shorter recovery is not announced, because the agents' default back-off covers it."""
+LOST_EPHEMERAL_TIMER = "lost-ephemeral"
 GONE = (
     "Agent has been marked gone, which cannot be taken back; to use its host again, start it with an empty work"
     " directory (--work-dir): it joins as a new agent. A host that was invited needs a new invitation"
@@ -271,8 +272,20 @@ class AgentFailures(TermPart):
         self.cluster.changes.note(("agent", entry.agent_id))
         self.allocator.set_agent_active(entry.agent_id, active=False)
         self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "disconnected")
-        self.liveness.open_window(entry.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
+        self.await_registration(ctx, entry)
         ctx.log("agent_disconnected", agent=entry.agent_id)
+
+    def await_registration(self, ctx: Context, agent: AgentEntry | AgentRecord) -> None:
+        """Start the time within which the agent must register."""
+        window_ms = self.settings.reregister_window_ms
+        if agent.info.ephemeral:
+            window_ms = min(window_ms, self.settings.ephemeral_timeout_ms)
+        self.liveness.open_window(agent.agent_id, ctx.now_us + window_ms * 1_000)
+
+    def await_return(self, ctx: Context, record: AgentRecord) -> None:
+        """An unreachable agent is awaited only for a short time if it is ephemeral."""
+        if record.info.ephemeral:
+            self.timers.arm(ctx, LOST_EPHEMERAL_TIMER, self.settings.ephemeral_timeout_ms * 1_000)
 
     def is_busy(self, agent_id: AgentId) -> bool:
         """Whether the agent has a pending registry operation or is being removed."""
@@ -318,6 +331,7 @@ class AgentFailures(TermPart):
         self.journal.add(ctx, "agent-unreachable", self._causes.pop(record.agent_id, ""), record.agent_id)
         work = self._remove_agent(ctx, record.agent_id, record, TaskState.UNREACHABLE, Reason.AGENT_REMOVED, text)
         self.portions.do(ctx, ("lose", record.agent_id), work)
+        self.await_return(ctx, record)
 
     @handles(MarkAgentGone, sender=Sender.OPERATOR)
     def on_mark_agent_gone(self, ctx: Context, sender: Address, message: MarkAgentGone) -> None:

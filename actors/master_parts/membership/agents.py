@@ -284,11 +284,13 @@ class Agents(TermPart):
         if record.state == "admitted":
             self.failures.recovered_agents += 1
             self.cluster.admit_agent(record)
-            self.liveness.open_window(record.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
+            self.failures.await_registration(ctx, record)
         else:
             self.cluster.inactive_agents[record.agent_id] = record
         if record.state == "gone":
             self.timers.arm(ctx, removals.TIMER, 0)
+        elif record.state == "unreachable":
+            self.failures.await_return(ctx, record)
 
     @handles(RegisterAgent, sender=Sender.HOST)
     def on_register_agent(self, ctx: Context, sender: Address, message: RegisterAgent) -> None:
@@ -444,7 +446,7 @@ class Agents(TermPart):
         if before is None and not returning:
             self.journal.add(ctx, "agent-added", f"it registered with {record.info.resources}", record.agent_id)
         if not entry.registered:
-            self.liveness.open_window(record.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
+            self.failures.await_registration(ctx, record)
         for request in operation.requests[-1:]:
             message = request.message
             if not isinstance(message, RegisterAgent) or self._is_duplicate(ctx, entry, request.sender):
@@ -488,7 +490,7 @@ class Agents(TermPart):
         if max(len(tasks), len(entry.tasks)) > size:
             if entry.connected:
                 self.failures.disconnect_agent(ctx, entry)  # nothing is launched there between the portions
-            self.liveness.open_window(entry.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
+            self.failures.await_registration(ctx, entry)
         for at in range(0, len(tasks), size):
             if at:
                 ctx = yield

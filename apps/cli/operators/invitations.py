@@ -32,6 +32,9 @@ from . import serve
 
 Uses = Annotated[int, number_option("How many hosts may join with it.", 1, MAX_USES)]
 Expires = Annotated[float, seconds_option("How long it is valid.", 1)]
+Ephemeral = Annotated[bool, Option("--ephemeral", help="This host will go away: it keeps nothing, and drains itself.")]
+EndsIn = Annotated[float | None, seconds_option("With --ephemeral: have left after this time.", 1)]
+IdleExit = Annotated[float | None, seconds_option("With --ephemeral: leave after this long without a task.", 1)]
 
 UNIT = "mesos-actor-agent.service"
 UNIT_FILES = (Path("/etc/systemd/system", UNIT), Path("/lib/systemd/system", UNIT))
@@ -92,11 +95,14 @@ def join(token: str, context: str, no_start: bool, timeout_s: float, **options: 
     """
     parsed = Token.parse(token)
     masters = options.pop("masters") or os.environ.get("MESOS_ACTOR_MASTERS") or parsed.masters
-    given = {name: value for name, value in options.items() if value is not None}
+    given = {name: value for name, value in options.items() if value is not None and value is not False}
     if not parsed.user:
         if context:
             fail("--context is for users, and this token invites an agent; leave it out")
-        _join_as_agent(parsed, masters, given, timeout_s, no_start)
+        if given.pop("ephemeral", False):
+            _join_as_ephemeral(parsed, masters, given, timeout_s, no_start)
+        else:
+            _join_as_agent(parsed, masters, given, timeout_s, no_start)
     elif extra := [name for name in given if name != "key_dir"]:
         fail(f"--{extra[0].replace('_', '-')} is for agents, and this token invites a user; leave it out")
     elif no_start:
@@ -113,6 +119,9 @@ declare(
         Parameter("token", Annotated[str, Argument(metavar="TOKEN")]),
         Parameter("context", Annotated[str, Option(metavar="NAME", help="Without it: USER@MASTER.")], ""),
         Parameter("no_start", Annotated[bool, Option("--no-start", help="Leave the agent to `start`.")], default=False),
+        Parameter("ephemeral", Ephemeral, default=False),
+        Parameter("ends_in", EndsIn, None),
+        Parameter("idle_exit", IdleExit, None),
         serve.parameter("masters", "HOST:PORT[,…]", "Where this host reaches the masters, if not as in the token."),
         serve.parameter("key-dir", "DIR", "Keep the key here, not in a context or in the agent's work directory."),
         Parameter("timeout_s", Timeout, 10.0),
@@ -137,6 +146,9 @@ def _join_as_user(token: Token, masters: str, key_dir: str | None, context: str,
 
 
 def _join_as_agent(token: Token, masters: str, given: dict[str, Any], timeout_s: float, no_start: bool) -> None:
+    if times := sorted(given.keys() & {"ends_in", "idle_exit"}):
+        fail(f"--{times[0].replace('_', '-')} is for hosts that go away; add --ephemeral")
+
     is_service = not no_start and "config" not in given and _has_unit()
     has_file = is_service and UNIT_CONFIG.exists()
     config = load_config({**given, "as": "agent"}, file=UNIT_CONFIG if has_file else None)
@@ -153,6 +165,27 @@ def _join_as_agent(token: Token, masters: str, given: dict[str, Any], timeout_s:
         _start_service(None if has_file else given)
     elif not no_start:
         serve.start(**given, role_as="agent", check=False, ready_file=None)
+
+
+def _join_as_ephemeral(token: Token, masters: str, given: dict[str, Any], timeout_s: float, no_start: bool) -> None:
+    from ...daemon.agent_assembly import isolation_of
+    from ...daemon.ephemeral import find_end_us, own_work_dir, run_agent
+    from ...daemon.start_config import Lifetime
+
+    if no_start or "key_dir" in given:
+        fail("an ephemeral agent starts at once, and its key ends with it; leave out --no-start and --key-dir")
+
+    ends_us = find_end_us(given.pop("ends_in", None), os.environ)
+    lifetime = Lifetime(ends_us, round(given.pop("idle_exit", 0) * 1_000))
+    options = {**given, "role_as": "agent", "masters": masters}
+    config = load_config(options)
+    isolation_of(config, has_master=False)  # before the invitation is spent
+
+    with own_work_dir(config) as work_dir:
+        _redeem(token, masters, work_dir / AGENT_KEYS, timeout_s)
+        print(f"joined as an ephemeral agent, which works in {work_dir}", flush=True)
+        status = run_agent(options | {"work_dir": str(work_dir), "key_dir": str(work_dir / AGENT_KEYS)}, lifetime)
+    sys.exit(status)
 
 
 def _has_unit() -> bool:

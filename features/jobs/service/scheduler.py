@@ -729,7 +729,15 @@ class Service(Framework):
                 count -= copies
                 yield Demand(role, version.resources, copies), (parse_constraint(f"agent=={home}"),)
         if count:
-            yield Demand(role, version.resources, count, spread=True, spare=count - anywhere), version.constraints
+            demand = Demand(
+                role,
+                version.resources,
+                count,
+                spread=True,
+                spare=count - anywhere,
+                needs_lasting_host=bool(spec.volumes),
+            )
+            yield demand, version.constraints
 
     def _wake_by(self, at_us: int) -> None:
         if not self.wake_us or at_us < self.wake_us:

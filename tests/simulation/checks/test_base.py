@@ -183,6 +183,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
     in_other_files = {
         "copies-keep-their-distance",
         "at-most-one-copy",
+        "ephemeral-hosts-take-what-fits",
         "cordons-are-respected",
         "demand-is-served",
         "every-job-ends",

@@ -1,0 +1,130 @@
+"""When an ephemeral agent leaves the cluster.
+
+A notice, its end time or idleness makes it ask the leader for a drain with removal. It repeats that until the leader
+shuts it down, so a lost message or a new leader needs nothing else. It exits unasked only when its time is up, or when
+it has had no master for long: once it is gone its key is refused, and nobody could tell it.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ...protocol.ids import Address
+from ...protocol.messages.hosts import EVERY_HOST, DrainSelf, HostEnding
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from ..settings import AgentSettings
+from .registration import Registration
+from .workload import Workload
+
+TIMER = "departure"
+MAX_NOTICE_US = 60 * SECOND_US
+"""The drain begins this long before the end time, but takes at most a fifth of the agent's life."""
+MAX_CLOSING_US = 30 * SECOND_US
+"""Tasks are stopped this long before the end. Half of it is their grace period, and half is for saving results."""
+IDLE_DEADLINE_MS = 3_600_000
+"""How long a task may run that was launched just as the idle agent asked to leave."""
+
+
+class Ending(NamedTuple):
+    """The times of a departure that cannot be put off."""
+
+    reason: str
+    drain_us: int
+    exit_us: int
+
+    @property
+    def closing_us(self) -> int:
+        """Even a short notice leaves the tasks a fifth of it, to act on their warning signals."""
+        return min(MAX_CLOSING_US, (self.exit_us - self.drain_us) * 4 // 5)
+
+    @property
+    def eviction_us(self) -> int:
+        return self.exit_us - self.closing_us
+
+
+class Departure:
+    """Does nothing on a lasting host."""
+
+    def __init__(self, settings: AgentSettings, registration: Registration, workload: Workload) -> None:
+        self._settings = settings
+        self._registration = registration
+        self._workload = workload
+        self.ends_us = 0
+        """As in AgentInfo."""
+        self.is_released = False
+        """Whether the leader has removed this agent."""
+        self._endings: dict[str, Ending] = {}
+        self._is_idle = False
+        self._busy_us = 0
+        self._connected_us = 0
+
+    def begin(self, ctx: Context) -> None:
+        if not self._settings.ephemeral:
+            return
+
+        self._busy_us = self._connected_us = ctx.now_us
+        exit_us = self._settings.ends_us
+        if exit_us:
+            notice_us = min(MAX_NOTICE_US, max(0, exit_us - ctx.now_us) // 5)
+            ending = Ending("its end time is near", exit_us - notice_us, exit_us)
+            self._endings[ending.reason] = ending
+            self.ends_us = ending.eviction_us
+        ctx.set_timer(TIMER, SECOND_US)
+
+    def note_work(self, ctx: Context, framework: FrameworkInfo) -> None:
+        """Start the idle time again, unless the framework runs on every host anyway."""
+        if EVERY_HOST not in framework.labels:
+            self._busy_us = ctx.now_us
+
+    @handles(HostEnding, sender=Sender.PORT)
+    def on_host_ending(self, ctx: Context, _sender: Address, message: HostEnding) -> None:
+        if self._settings.ephemeral and message.reason not in self._endings:
+            ctx.log("host_ending", text=message.reason, left_ms=message.left_ms)
+            self._endings[message.reason] = Ending(message.reason, ctx.now_us, ctx.now_us + message.left_ms * 1_000)
+            self._workload.is_host_ending = True
+            self.check(ctx)
+
+    @timer(TIMER)
+    def check(self, ctx: Context, _rest: str = "") -> None:
+        """Ask for the drain that is due, or give up."""
+        ctx.set_timer(TIMER, SECOND_US)
+        self._track_idleness(ctx)
+        begun = (ending for ending in self._endings.values() if ending.drain_us <= ctx.now_us)
+        ending = min(begun, key=lambda ending: ending.exit_us, default=None)
+
+        registration = self._registration
+        if ending is not None and ctx.now_us >= ending.exit_us:
+            self._give_up(ctx, f"{ending.reason}, and its drain did not end in time")
+        elif registration.connected:
+            self._connected_us = ctx.now_us
+            self._ask_for_drain(ctx, ending)
+        elif ctx.now_us - self._connected_us >= self._settings.orphan_timeout_ms * 1_000:
+            self._give_up(ctx, f"it has had no master for {self._settings.orphan_timeout_ms / 1_000:g} s")
+
+    def _track_idleness(self, ctx: Context) -> None:
+        idle_us = self._settings.idle_exit_ms * 1_000
+        if not idle_us:
+            return
+
+        for framework in self._workload.frameworks.values():
+            if framework.executors or any(not run.stream.terminal for run in framework.runs.values()):
+                self.note_work(ctx, framework.info)
+        if not self._registration.connected:  # work may be waiting for it
+            self._busy_us = ctx.now_us
+        self._is_idle = ctx.now_us - self._busy_us >= idle_us
+
+    def _ask_for_drain(self, ctx: Context, ending: Ending | None) -> None:
+        leader = self._registration.master
+        if ending is not None:
+            deadline_ms = max(0, ending.eviction_us - ctx.now_us) // 1_000
+            ctx.send(leader, DrainSelf(ending.reason, deadline_ms, max_grace_ms=ending.closing_us // 2_000))
+        elif self._is_idle:
+            ctx.send(leader, DrainSelf("it is idle", IDLE_DEADLINE_MS))
+
+    def _give_up(self, ctx: Context, why: str) -> None:
+        ctx.warn("agent_gives_up", text=why)
+        self._registration.disconnect(ctx)
+        ctx.stop(why)

@@ -1,0 +1,66 @@
+"""What this process was given of its host: by CPU affinity, by its cgroups, and by a Slurm job."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from ..protocol.resources.bundle import MIB, MILLI
+
+SLURM_JOB = "SLURM_JOB_ID"
+
+
+class Allotment(NamedTuple):
+    """The tightest limits that were found; 0: none."""
+
+    millicpus: int = 0
+    mem_bytes: int = 0
+
+
+def find_allotment(environ: Mapping[str, str], root: Path = Path("/")) -> Allotment:
+    """Return the least of all limits. System files are read below `root`."""
+    limits = [Allotment(len(os.sched_getaffinity(0)) * MILLI), _of_slurm(environ), *map(_of_cgroup, _cgroups(root))]
+    return Allotment(
+        min(limit.millicpus for limit in limits if limit.millicpus),
+        min((limit.mem_bytes for limit in limits if limit.mem_bytes), default=0),
+    )
+
+
+def _of_slurm(environ: Mapping[str, str]) -> Allotment:
+    cpus = _number(environ.get("SLURM_CPUS_ON_NODE", ""))
+    mem_mb = _number(environ.get("SLURM_MEM_PER_NODE", "")) or cpus * _number(environ.get("SLURM_MEM_PER_CPU", ""))
+    return Allotment(cpus * MILLI, mem_mb * MIB)
+
+
+def _cgroups(root: Path) -> Iterator[Path]:
+    """Yield the directories of this process's cgroups, of v1 and v2, and of all above them. A container that sees only
+    its own cgroup has that at the top."""
+    for line in _read(root / "proc/self/cgroup").splitlines():
+        _, controllers, path = line.split(":", 2)
+        own = Path(path.lstrip("/"))
+        for cgroup in (own, *own.parents):
+            yield root / "sys/fs/cgroup" / controllers / cgroup
+
+
+def _of_cgroup(directory: Path) -> Allotment:
+    quota, _, period = _read(directory / "cpu.max").partition(" ")
+    quota_us = _number(quota or _read(directory / "cpu.cfs_quota_us"))
+    period_us = _number(period or _read(directory / "cpu.cfs_period_us"))
+    millicpus = quota_us * MILLI // period_us if period_us else 0
+
+    memory = _read(directory / "memory.max") or _read(directory / "memory.limit_in_bytes")
+    return Allotment(millicpus, _number(memory))
+
+
+def _read(file: Path) -> str:
+    with contextlib.suppress(OSError):  # a cgroup has only the files of its controllers
+        return file.read_text(errors="surrogateescape").strip()
+    return ""
+
+
+def _number(text: str) -> int:
+    """0 for what means no limit: nothing, `max` or `-1`."""
+    return int(text) if text.isdecimal() else 0

@@ -1,0 +1,221 @@
+"""Ephemeral hosts in a simulated cluster: what they take, and how they leave."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.agent_parts.departure import Departure
+from mesos_actor.actors.master_parts import launches
+from mesos_actor.features.jobs.batch.group import Group
+from mesos_actor.protocol.messages.hosts import DrainSelf, HostEnding
+from mesos_actor.protocol.messages.registry import Propose, SetCordon
+from mesos_actor.simulation.cluster.agents import SimAgent
+from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+from tests.features.jobs.job_cluster import rows, submit
+from tests.features.pools.pool_cluster import batch, has_finished, problems, wait_text
+from tests.simulation.cluster.drain_scene import drain, fail_over, load
+
+RESOURCES = "cpus:4;mem:1024;disk:1024"
+
+
+def add_ephemeral(sim: SimCluster, ends_in_s: int = 0, **settings: Any) -> SimAgent:
+    if ends_in_s:
+        settings["ends_us"] = sim.world.schedule.now_us + ends_in_s * 1_000_000
+    agent = sim.add_agent(RESOURCES, settings={"ephemeral": True, **settings})
+    sim.run(3)
+    return agent
+
+
+def service(sim: SimCluster, **keys: Any) -> Any:
+    return submit(sim, "service", {"name": "web", "role": "lab", "command": ["sleep", "9999"], "cpus": 1} | keys)
+
+
+def states(sim: SimCluster) -> list[str]:
+    return [row["state"] for row in rows(sim, "agents")]
+
+
+def notify(agent: SimAgent, left_s: int) -> None:
+    agent.host.post("agent", HostEnding(f"it has {left_s} s", left_s * 1_000))
+
+
+# -- what they take
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_lasting_hosts_fill_first_and_ephemeral_ones_are_packed(seed: int) -> None:
+    sim = cluster(1, seed, resources="cpus:6;mem:1024")
+    for _ in range(3):
+        add_ephemeral(sim)
+
+    service(sim, instances=3)
+    batch(sim, 2, 100, placement="spread")
+    batch(sim, 1, 100)
+    sim.run(5)
+    assert load(sim) == [6, 0, 0, 0]
+
+    for _ in range(4):
+        batch(sim, 1, 100)
+    sim.run(5)
+    assert sorted(load(sim)) == [0, 0, 4, 6]
+
+
+def test_copies_that_must_be_apart_reach_ephemeral_hosts() -> None:
+    sim = cluster(1)
+    add_ephemeral(sim)
+    service(sim, instances=2, constraints=["hostname:UNIQUE"])
+    batch(sim, 2, 100, constraints=["hostname:UNIQUE"])
+    sim.run(5)
+    assert load(sim) == [2, 2]
+
+
+def test_a_volume_waits_for_a_lasting_host() -> None:
+    sim = cluster(0)
+    add_ephemeral(sim)
+    service(sim, volume={"name": "data", "size": 10, "path": "data"})
+    sim.run(90)
+    assert load(sim) == [0]
+    assert "ephemeral" in str(problems(sim))
+
+    sim.add_agent(RESOURCES)
+    sim.until(lambda: load(sim) == [0, 1], 20)
+
+
+def submit_three_lengths(sim: SimCluster) -> Any:
+    limits: dict[str, Any] = {"long": {"time_limit": "2h"}, "short": {"time_limit": "30m"}, "open": {}}
+    groups = [{"name": name, "command": ["sleep", "20"], "cpus": 1} | limit for name, limit in limits.items()]
+    return submit(sim, "batch", {"name": "mixed", "role": "lab", "task": groups})
+
+
+@pytest.mark.parametrize("clock_offset_s", [0, 7_200])
+def test_only_the_tasks_that_would_outlast_the_host_wait(clock_offset_s: int) -> None:
+    sim = cluster(0)
+    agent = add_ephemeral(sim, 3_600 + clock_offset_s)
+    agent.host.set_clock(clock_offset_s * 1_000_000)
+    fail_over(sim)
+    job = submit_three_lengths(sim)
+    sim.run(5)
+    assert sorted(row["task_id"] for row in rows(sim, "tasks")) == ["open.0", "short.0"]
+    assert "end before its time limit" in wait_text(sim, job)
+
+    sim.add_agent()
+    sim.until(lambda: has_finished(sim, job), 60)
+
+
+def test_the_master_drops_what_a_scheduler_launches_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Group, "_is_too_long_for", lambda *_: False)
+    sim = cluster(0)
+    add_ephemeral(sim, 3_600)
+    submit_three_lengths(sim)
+    sim.run(2)
+
+    monkeypatch.setattr(launches, "_outlasting_error", lambda *_: None)
+    with pytest.raises(InvariantViolation, match="outlasts"):
+        submit_three_lengths(sim)
+        sim.run(30)
+
+
+# -- how they leave
+
+
+def test_a_notice_moves_the_work_in_time_by_one_write() -> None:
+    sim = cluster(0)
+    agent = add_ephemeral(sim)
+    job = batch(sim, 2, 150)
+    service(sim)
+    sim.run(5)
+    proposals: list[Any] = []
+    sim.world.listen(Propose, lambda _host, message: proposals.append(message))
+
+    notify(agent, 120)
+    sim.run(85)
+    assert load(sim) == [3]
+    sim.run(15)
+    assert (load(sim), states(sim)) == ([0], ["gone"])
+    assert sum(isinstance(proposal.command, SetCordon) for proposal in proposals) == 1
+
+    sim.add_agent()
+    sim.until(lambda: has_finished(sim, job), 200)
+
+
+@pytest.mark.parametrize("obstacle", ["no leader", "a longer notice", "a longer drain"])
+def test_a_short_notice_is_kept_despite(obstacle: str) -> None:
+    sim = cluster(0)
+    agent = add_ephemeral(sim)
+    batch(sim, 1, 999)
+    sim.run(3)
+    if obstacle == "no leader":
+        sim.masters[0].crash()
+        sim.masters[0].start()
+    elif obstacle == "a longer notice":
+        notify(agent, 120)
+        sim.run(3)
+    else:
+        drain(sim, deadline_ms=600_000)
+        sim.run(3)
+
+    notify(agent, 25)
+    sim.run(20)
+    assert (load(sim), states(sim)) == ([0], ["gone"])
+
+
+def test_it_has_left_by_its_end_time() -> None:
+    sim = cluster(0)
+    add_ephemeral(sim, 100)
+    batch(sim, 1, 999)
+    sim.run(70)
+    assert load(sim) == [1]
+    sim.run(20)
+    assert (load(sim), states(sim)) == ([0], ["gone"])
+
+
+def test_any_task_but_the_hosts_own_services_restarts_the_idle_time() -> None:
+    sim = cluster(0)
+    add_ephemeral(sim, idle_exit_ms=20_000)
+    service(sim, every_host=True)
+    for run_s in (30, 0, 0):
+        batch(sim, 1, run_s)
+        sim.run(run_s + 15)
+        assert (load(sim), states(sim)) == ([1], ["active"])
+
+    sim.run(20)
+    assert (load(sim), states(sim)) == ([0], ["gone"])
+
+
+@pytest.mark.parametrize("failover_after_s", [None, 0, 40])
+def test_only_an_ephemeral_host_is_soon_removed_after_it_vanished(failover_after_s: int | None) -> None:
+    sim = cluster(1)
+    ephemeral_id = add_ephemeral(sim).agent_id
+    for agent in sim.agents:
+        agent.host.crash(machine=True)
+    if failover_after_s is not None:
+        sim.run(failover_after_s)
+        fail_over(sim)
+
+    sim.run(130)
+    (remaining,) = (row for row in rows(sim, "agents") if row["state"] != "gone")
+    assert remaining["agent_id"] != ephemeral_id
+
+
+@pytest.mark.parametrize(("settings", "ends_in_s"), [({"orphan_timeout_ms": 60_000}, 0), ({}, 60)])
+def test_it_ends_itself_without_a_master(settings: dict[str, int], ends_in_s: int) -> None:
+    sim = cluster(0)
+    agent = add_ephemeral(sim, ends_in_s, **settings)
+    sim.masters[0].crash()
+    sim.run(50)
+    assert agent.host.up
+    sim.until(lambda: not agent.host.up, 50)
+
+
+def test_a_lasting_agent_cannot_drain_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = cluster(1)
+
+    def ask(_departure: Departure, ctx: Any, _framework: Any) -> None:
+        ctx.send(sim.masters[0].address, DrainSelf("it wants to", 0))
+
+    monkeypatch.setattr(Departure, "note_work", ask)
+    sim.run(3)
+    batch(sim, 1, 999)
+    sim.run(10)
+    assert (load(sim), states(sim)) == ([1], ["active"])

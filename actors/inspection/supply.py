@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.values import AgentInfo
 from ..metrics.series import Metrics
-from ..problems.problem import Problem
 
 
 class PossibleHosts(NamedTuple):
@@ -34,8 +33,8 @@ class HostSupply(Protocol):
     def wait_of(self, framework_id: FrameworkId) -> HostWait | None:
         """None if no new host would help the job."""
 
-    def problems(self, now_us: int) -> Iterable[Problem]:
-        """Return what needs a person."""
+    def problems(self, now_us: int) -> Iterable[Any]:
+        """Return a `Problem` for all that needs a person. That class is in a folder which imports this one."""
 
     def metrics(self, now_us: int) -> Metrics:
         """Return its series."""

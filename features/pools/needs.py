@@ -15,11 +15,11 @@ from ...protocol.messages.hosts import PoolState
 from ...protocol.validation.time_limits import exceeds
 from .lifecycle import Lifecycle
 from .planning import Outcome, Plan, Room, Source
-from .survey import find_host_services, measure_agent, measure_new_host
+from .survey import find_host_services, find_hosts_kept_for_gangs, measure_agent, measure_new_host
 
 UNUSED_US = 60 * SECOND_US
 BARRED_US = 3_600 * SECOND_US
-"""A job that leaves a suitable host idle for the first time starts no hosts of that pool for the second. It has a
+"""A job that leaves a suitable host idle for UNUSED_US starts no hosts of that pool for this long. It has a
 reason that its demand does not show, and would have hosts started and ended for ever."""
 
 
@@ -52,14 +52,19 @@ class Needs:
         self.waiting_since_us = {job: self.waiting_since_us.get(job, now_us) for job in jobs}
         self._barred_until_us = {key: end_us for key, end_us in self._barred_until_us.items() if now_us < end_us}
         self.launches.clear()
-        self.kept.clear()
+        self.kept = find_hosts_kept_for_gangs(view)
         self.waits.clear()
         if not waiting:
             self._unused_since_us.clear()
             return
 
         sources = _make_sources(view, states)
-        plan = Plan(_measure_rooms(view, states, sources, waiting), QuotaRoom(view))
+        rooms = _measure_rooms(view, states, sources, waiting)
+        for room in rooms:
+            if room.info.hostname in self.kept:
+                room.kind = "busy"
+
+        plan = Plan(rooms, QuotaRoom(view))
         obstacles = {life.pool.name: _obstacle_of(life, state) for life, state in states.items()}
         unused: list[tuple[FrameworkId, str]] = []
         for work in waiting:
@@ -67,7 +72,7 @@ class Needs:
             self._take(work, outcome, obstacles, now_us)
             if not any(room.is_coming for room in outcome.rooms):
                 idle = (room for room in outcome.rooms if idle_since_us.get(room.info.hostname, now_us) < now_us)
-                unused += ((work.framework_id, room.pool) for room in idle)
+                unused += ((work.framework_id, room.pool) for room in idle if room.kind == "open")
         self._bar(unused, now_us)
 
     def _may_use(self, view: View, work: Unmet, source: Source) -> bool:

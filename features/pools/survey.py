@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from ...actors.actor import SECOND_US
+from ...actors.allocator.state import state_of
 from ...actors.constraints import parse_constraint
 from ...actors.inspection.queries import View
 from ...actors.problems.fit import Host
@@ -43,6 +44,17 @@ def count_work(cluster: ClusterState, agent: AgentEntry) -> int:
     """How many jobs have tasks or executors there. Services with `every_host` are no reason to keep a host."""
     users = {*(task.framework_id for task in agent.tasks if task.is_live), *agent.executors}
     return sum(not cluster.frameworks[user].is_on_every_host for user in users if user in cluster.frameworks)
+
+
+def find_hosts_kept_for_gangs(view: View) -> set[str]:
+    """Return the hosts on which a gang's start is planned. They may be idle until its other hosts are free."""
+    state = state_of(view.allocator)
+    if state is None:
+        return set()
+
+    plans = (plan for client, plan in state.plans.items() if client.wanted is not None and client.wanted.is_gang)
+    agents = (view.cluster.agents.get(host.agent_id) for plan in plans for host in plan.hosts)
+    return {agent.info.hostname for agent in agents if agent is not None}
 
 
 def find_host_services(cluster: ClusterState) -> list[Demand]:

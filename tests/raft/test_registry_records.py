@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, id_number
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
-from mesos_actor.protocol.messages.hosts import Pool
+from mesos_actor.protocol.messages.hosts import Pool, PoolState
 from mesos_actor.protocol.messages.jobs import Job, JobWait, Progress
 from mesos_actor.protocol.messages.quotas import TimeLimit
 from mesos_actor.protocol.messages.registry import (
@@ -28,6 +28,7 @@ from mesos_actor.protocol.messages.registry import (
     CollectRecords,
     Command,
     CreateJob,
+    DropPool,
     ForgetAgents,
     FoundCluster,
     MarkGone,
@@ -44,6 +45,7 @@ from mesos_actor.protocol.messages.registry import (
     SetJobWait,
     SetMaintenance,
     SetPastUse,
+    SetPoolState,
     SetQuotas,
     SetSecret,
     SetWeight,
@@ -75,6 +77,8 @@ ANY: tuple[Any, ...] = (
     SetPastUse(1, ()),
     SetQuotas(()),
     PutTimeLimit(TimeLimit("role", "eng", max_ms=1_000)),
+    DropPool("spot"),
+    SetPoolState("spot", 1, PoolState(), (), 1),
     PutPool(Pool("spot", Resources.of(cpus=1, mem=64), 1)),
     CollectRecords(1),
     SetCordon(S0, None),

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.pools.spec import read_pool
 from tests.job_files import as_read
 from tests.structure.sources import ROOT
 
@@ -82,5 +83,8 @@ def test_the_job_files_are_valid() -> None:
     files = [tomllib.loads(block) for block in re.findall(r"```toml\n((?:#.*\n)?name = [^`]*)```", texts)]
 
     assert len(files) >= 10
-    for data in files:
-        (cron_spec if "schedule" in data else batch_spec if "task" in data else service_spec)(as_read(data))
+    for data in [*files, tomllib.loads((ROOT / "examples/pools/local.toml").read_text())]:
+        if "resources" in data:
+            read_pool(data)
+        else:
+            (cron_spec if "schedule" in data else batch_spec if "task" in data else service_spec)(as_read(data))

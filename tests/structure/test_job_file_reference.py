@@ -19,7 +19,7 @@ from tests.job_files import KEYS, example, file_with, key_id, parse
 EXAMPLE_FILES = [
     path
     for path in sorted((Path(__file__).resolve().parents[2] / "examples").rglob("*.toml"))
-    if path.parent.name != "config"
+    if path.parent.name not in ("config", "pools")
 ]
 WRITTEN = {
     "size": (1, 512.5, "1G", "512m", "1.5 GiB", "64", "1Gi", -1, "1X", "G", "1 G B", ""),

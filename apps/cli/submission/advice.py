@@ -99,11 +99,19 @@ def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape]
         note(f"mesos-actor: {text}")
 
 
+def _has_pools(cluster: Connection) -> bool:
+    with contextlib.suppress(InvalidInput):  # an older master lacks the query
+        return bool(cluster.query("pools/list"))
+    return False
+
+
 def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> bool:
     """Print each group's first commands, and whether the hosts could run it if they were idle. Returns whether they
     could run all. Raises Unavailable."""
     fits = True
-    no_hosts = "" if cluster.query("agents") else "the cluster has no hosts; see: mesos-actor status"
+    no_hosts = (
+        "" if cluster.query("agents") or _has_pools(cluster) else "the cluster has no hosts; see: mesos-actor status"
+    )
     for group in (group for group in spec.task if group.chosen()):
         text = obstacle(cluster, spec.role, [group]) or no_hosts
         indexes = sorted(group.chosen())

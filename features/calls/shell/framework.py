@@ -15,16 +15,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ....actors.constraints import Constraint, first_unmet
+from ....actors.constraints import Constraint, first_unmet, with_constraints
 from ....actors.file_cursor import PIECE_BYTES
 from ....actors.framework import DEFAULT_REFUSE_S, Framework, executor_task
 from ....protocol.durations import FAILOVER_TIMEOUT_S
-from ....protocol.ids import AgentId, ExecutorId, FrameworkId, id_number
+from ....protocol.ids import AgentId, ExecutorId, FrameworkId, Role, id_number
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.containers import FileData
 from ....protocol.messages.hosts import InverseOffer
-from ....protocol.messages.values import ExecutorInfo, Offer, Status, Task
+from ....protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
 from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
@@ -42,6 +42,8 @@ from .workers import TICK_S, Dialer, Links, Received, Workers
 
 WAITS = "waits"
 """Name of the timer and of the query to the master."""
+POOLS = "pools"
+POOLS_LOOK_S = 1.0
 FIRST_LOOK_S = 4.0
 NEXT_LOOK_S = 30.0
 """Interval between checks after the first. The reason is reported again only if it changes."""
@@ -61,6 +63,7 @@ class CallWaits:
         self._waiting = False
         #: Why the latest agent that could not run our workers was given up.
         self.refusal = ""
+        self._has_demand = False
         self._told = ""
 
     def set_waiting(self, waiting: bool) -> None:
@@ -70,8 +73,28 @@ class CallWaits:
             self._told = ""
             if waiting:
                 self._framework.set_timer(WAITS, FIRST_LOOK_S)
+                self._framework.set_timer(POOLS, POOLS_LOOK_S)
             else:
                 self._framework.cancel_timer(WAITS)
+                self._withdraw_demand()
+
+    def look_for_pools(self) -> None:
+        """Ask whether the cluster starts hosts by demand."""
+        if self._waiting:
+            self._framework.set_timer(POOLS, NEXT_LOOK_S)
+            self._framework.query("pools/list", {}, POOLS)
+
+    def declare_demand(self, count: int) -> None:
+        """Let pools start hosts for so many calls. It lasts only until one runs, since it would limit the offers."""
+        if self._waiting:
+            self._has_demand = True
+            demand = Demand(Role(self._framework.roles[0]), self._wanted, count)
+            self._framework.request_demand(with_constraints([(demand, self.constraints)]))
+
+    def _withdraw_demand(self) -> None:
+        if self._has_demand:
+            self._has_demand = False
+            self._framework.request_demand(())
 
     def on_timer(self) -> None:
         """Look for the reason why calls are still waiting."""
@@ -85,7 +108,9 @@ class CallWaits:
         """Report the reason, given the list of active agents."""
         if not self._waiting:
             return
-        if not result.rows:
+        if self._has_demand and not self.refusal:
+            self._report(f"they wait for a host; see: mesos-actor why {id_number(self._framework.framework_id)}")
+        elif not result.rows:
             self._report("there is no host; add one with: mesos-actor start --masters HOST:PORT --as agent")
         elif not result.next and (error := size_error("a call with its worker", self._wanted, host_sizes(result))):
             self._report(f"{error}; give the executor a smaller share of that")
@@ -582,6 +607,11 @@ class CallableFramework(Framework):
             self._advance()
         elif name == WAITS:
             self.waits.on_timer()
+        elif name == POOLS:
+            self.waits.look_for_pools()
 
     def on_rows(self, result: QueryResult) -> None:
-        self.waits.on_agents(result)
+        if result.operation_id != POOLS:
+            self.waits.on_agents(result)
+        elif result.rows:
+            self.waits.declare_demand(min(len(self.waiting), self.max_workers))

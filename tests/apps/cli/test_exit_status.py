@@ -70,11 +70,15 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "weight": ("role", "2"),
     "why": ("task",),
     "what-if": ("--history",),
+    "pool apply": ("@pool",),
+    "pool show": ("spot",),
+    "pool remove": ("spot",),
     "time-limit set": ("--role", "a", "--max", "1h"),
     "time-limit remove": ("--role", "a"),
 }
 """What a command must be given beside its options; `@` is a file."""
 FILES = {
+    "@pool": '{"name": "p", "resources": "cpus:1;mem:9", "max": 1, "commands": {"launch": ":", "terminate": ":"}}',
     "@service": '{"name": "s", "command": ["true"]}',
     "@cron": '{"name": "c", "schedule": "@daily", "task": [{"name": "t", "command": ["true"]}]}',
     "@batch": '{"name": "b", "task": [{"name": "t", "command": ["true"]}]}',

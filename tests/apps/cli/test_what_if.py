@@ -13,6 +13,7 @@ import pytest
 from mesos_actor.runtime.local_processes import Ended
 from tests.cluster.in_process import run_command
 from tests.cluster.real_cluster import LIMIT_S
+from tests.features.pools.pool_cluster import FILE
 
 LOG = """# hosts: 2x2,1024,0
 0,100,100,4,1,64,0,ada
@@ -88,3 +89,14 @@ def test_what_would_mean_something_else_is_refused(tmp_path: Path, options: str,
     ended = what_if(tmp_path, options)
 
     assert ended.status == 2 and text in ended.err, ended
+
+
+def test_a_pool_is_compared_with_a_fixed_cluster_of_its_max(tmp_path: Path) -> None:
+    (tmp_path / "pool.json").write_text(json.dumps(FILE | {"max": 2, "idle_time": "105s"}))
+    report = json.loads(what_if(tmp_path, "--json --hosts none --pool pool.json --boot-time 20s").out)
+
+    # With 23 s until a host is there, the jobs start at 23, 123 and 300 s. The hosts last from 3 to 330 and 350 s.
+    pools = report["pools"]
+    assert [3 * report["mean_wait_s"], 3 * pools["fixed_mean_wait_s"]] == pytest.approx([23 + 113, 90], abs=3)
+    assert [pools["host_hours"], pools["fixed_host_hours"]] == pytest.approx([674 / 3_600, 700 / 3_600], rel=0.02)
+    assert pools["launches"] == 2

@@ -178,3 +178,13 @@ def test_a_late_repeat_of_an_order_changes_nothing() -> None:
     for order in orders:
         data_of(ask(sim, order, "cluster"))
         assert [row["max"] for row in rows(sim, "pools/list")] == [1]
+
+
+def test_an_idle_host_stays_for_a_gang_that_waits_for_the_others() -> None:
+    sim = with_pool(max=2)
+    batch(sim, 1, run_s=100, cpus=2)
+    batch(sim, 1, run_s=10, cpus=2)
+    sim.run(16)
+    jobs = [batch(sim, 4, gang=True), batch(sim, 6)]
+    sim.until(lambda: all(has_finished(sim, job) for job in jobs), within_s=170)
+    assert len(sim.cloud.instances) == 2

@@ -56,7 +56,7 @@ def test_a_members_batch_goes_from_no_host_to_three_and_back(tmp_path: Path, clu
         instances = apply_pool(cluster, f"mkdir failed-boot 2> /dev/null && exit; {START}")
         become_member(cluster)
 
-        line = 'trap "echo $MESOS_ACTOR_INDEX > out; exit" USR1; echo ready; while :; do sleep 0.2 & wait; done'
+        line = 'trap "echo $MESOS_ACTOR_INDEX > out; exit 0" USR1; echo ready; while :; do sleep 0.2 & wait; done'
         job = cluster.batch("b", shell=line, cpus=1, mem=64, instances=3, output_files=["out=out-%a"])
         until(lambda: "a host is starting" in " ".join(cluster.ok("why", job).split()), "why names the pool")
         until(lambda: "did not join" in pool_row(cluster)["problem"], "the failed boot is noticed")

@@ -11,6 +11,8 @@ from typing import NamedTuple
 from ..protocol.resources.bundle import MIB, MILLI
 
 SLURM_JOB = "SLURM_JOB_ID"
+AGENT_MEM_MB = 128
+"""Of an allotment, only the agent's own processes need a part."""
 
 
 class Allotment(NamedTuple):

@@ -23,7 +23,7 @@ import msgspec
 from ..protocol.environment import VISIBLE_GPUS
 from ..protocol.errors import ConfigError
 from ..protocol.resources.bundle import MIB, MILLI, Resource, Resources
-from .allotment import SLURM_JOB, Allotment, find_allotment
+from .allotment import AGENT_MEM_MB, SLURM_JOB, Allotment, find_allotment
 
 DEFAULT_CPUS = 1
 DEFAULT_MEM_MB = 1_024
@@ -31,8 +31,6 @@ DEFAULT_DISK_MB = 10_240
 DEFAULT_PORTS = ((31_000, 32_000),)
 _KEPT_MEM_MB = 1_024
 _KEPT_DISK_MB = 5_120
-_AGENT_MEM_MB = 128
-"""Of an allotment, only the agent's own processes need a part."""
 
 
 class Measured(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,7 +67,7 @@ def detect(declared: Resources, measured: Measured, *, without: Sequence[str] = 
     if "mem" not in named:
         kept = _kept_mb(measured.mem_bytes, _KEPT_MEM_MB, DEFAULT_MEM_MB, "mem", warnings)
         if measured.allotment.mem_bytes:
-            kept = min(kept, _kept_mb(measured.allotment.mem_bytes, _AGENT_MEM_MB, DEFAULT_MEM_MB, "mem", warnings))
+            kept = min(kept, _kept_mb(measured.allotment.mem_bytes, AGENT_MEM_MB, DEFAULT_MEM_MB, "mem", warnings))
         found.append(Resource("mem", kept * MILLI))
     if "disk" not in named:
         kept = _kept_mb(measured.disk_bytes, _KEPT_DISK_MB, DEFAULT_DISK_MB, "disk", warnings)

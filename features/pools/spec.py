@@ -41,6 +41,57 @@ class CommandTable(ProviderTable, frozen=True):
                 raise InvalidInput(f"commands.{key}: is empty; write a line for /bin/sh")
 
 
+class SlurmTable(ProviderTable, frozen=True):
+    """docs/operate/providers.md describes the keys of this table and the next."""
+
+    RESERVED: ClassVar[str] = "array clusters job-name nodes ntasks requeue test-only time time-min uid wait wrap"
+    """The options of sbatch by which a host would no longer be one job that the pool finds, with its lifetime."""
+
+    options: tuple[str, ...] = ()
+    ssh: str = ""
+
+    def location(self) -> str:
+        return self.ssh
+
+    def has_option(self, *prefixes: str) -> bool:
+        return any(option.startswith(prefixes) for option in self.options)
+
+    def check(self, file: PoolFile) -> None:
+        if not duration_ms(file.lifetime, "lifetime"):
+            raise InvalidInput('lifetime: a Slurm job needs a time limit; write one like lifetime = "4h"')
+
+        for option in self.options:
+            name = option.partition("=")[0]
+            if not name.startswith("--") or " " in name:
+                raise InvalidInput(f"slurm.options: {option!r} is no long option; write one like --partition=main")
+            if any(f"--{reserved}".startswith(name) for reserved in self.RESERVED.split()):  # sbatch takes prefixes
+                raise InvalidInput(f"slurm.options: the pool decides on {name}; leave it out")
+
+
+class Ec2Table(ProviderTable, frozen=True):
+    """A launch template, and where it is."""
+
+    LIST_DELAY: ClassVar[str] = "1m"
+    MAX_SETUP_BYTES: ClassVar[int] = 14 << 10
+    """EC2 takes 16 KiB of user data, and the line that joins needs a part."""
+
+    region: str
+    launch_template: str
+    version: int | Literal["$Default", "$Latest"] = "$Default"
+    profile: str = ""
+    endpoint_url: str = ""
+
+    def location(self) -> str:
+        return " ".join(filter(None, (self.region, self.profile, self.endpoint_url)))
+
+    def check(self, file: PoolFile) -> None:
+        for key in ("region", "launch_template"):
+            if not getattr(self, key).strip():
+                raise InvalidInput(f"ec2.{key}: is empty; name one")
+        if len(file.setup.encode()) > self.MAX_SETUP_BYTES:
+            raise InvalidInput(f"setup: EC2 has room for {self.MAX_SETUP_BYTES >> 10} KiB; put the rest into the image")
+
+
 class PoolFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """docs/operate/pools.md describes the keys."""
 
@@ -61,6 +112,8 @@ class PoolFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     program: str = "mesos-actor"
     masters: str = ""
     commands: CommandTable | None = None
+    slurm: SlurmTable | None = None
+    ec2: Ec2Table | None = None
 
     def provider(self) -> tuple[str, ProviderTable]:
         """Return the key and the table of its provider. Raises InvalidInput unless there is exactly one."""

@@ -8,6 +8,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from mesos_actor.isolation.allotment import find_allotment
 from mesos_actor.isolation.host_resources import Measured, detect, measure
 from mesos_actor.protocol.resources.bundle import MIB, Resources
 
@@ -93,3 +94,43 @@ def test_a_host_that_cannot_be_measured_raises_nothing(monkeypatch: pytest.Monke
 
     assert (found.mem_bytes, found.disk_bytes) == (None, None)
     assert detect(Resources(), found).resources.mem_bytes() == GB
+
+
+@pytest.mark.parametrize(
+    ("environ", "files", "expected"),
+    [
+        ({}, {"job/cpu.max": "max 100000", "job/memory.max": "max"}, (4_000, 0)),
+        ({"SLURM_CPUS_ON_NODE": "2", "SLURM_MEM_PER_CPU": "100"}, {}, (2_000, 200 << 20)),
+        ({"SLURM_CPUS_ON_NODE": "9", "SLURM_MEM_PER_NODE": "0"}, {}, (4_000, 0)),
+        ({"SLURM_MEM_PER_NODE": "500"}, {"job/memory.max": "7", "job/step/memory.max": "9"}, (4_000, 7)),
+        ({}, {"cpu.max": "150000 100000"}, (1_500, 0)),
+        ({}, {"cpu,cpuacct/job/cpu.cfs_quota_us": "50", "cpu,cpuacct/job/cpu.cfs_period_us": "100"}, (500, 0)),
+        ({}, {"memory/job/memory.limit_in_bytes": "7"}, (4_000, 7)),
+    ],
+)
+def test_an_allotment_is_the_least_of_affinity_cgroups_and_slurm(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    environ: dict[str, str],
+    files: dict[str, str],
+    expected: tuple[int, int],
+) -> None:
+    monkeypatch.setattr("os.sched_getaffinity", lambda _: {0, 1, 2, 3})
+    texts = {f"sys/fs/cgroup/{name}": text for name, text in files.items()}
+    texts["proc/self/cgroup"] = "2:memory:/job\n1:cpu,cpuacct:/job\n0::/job/step"
+    for name, text in texts.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+
+    assert find_allotment(environ, tmp_path) == expected
+
+
+def test_a_lasting_agent_keeps_to_an_allotment_only_in_a_slurm_job(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("SLURM_JOB_ID", raising=False)
+    assert not measure(tmp_path).allotment.millicpus
+    assert measure(tmp_path, is_ephemeral=True).allotment.millicpus
+
+    monkeypatch.setenv("SLURM_JOB_ID", "7")
+    assert measure(tmp_path).allotment.millicpus

@@ -73,6 +73,7 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "allotment._cgroups": "the kernel names the agent's own cgroups",
     "launcher/shortcut._open_existing": "the number of a descriptor that `open_inside` has returned",
     "empty_sandboxes._locate": "the names are only hashed, and the file is named by a number",
     "disk/homes.provide": "a `directory_name`, in a directory that only the agent can write",

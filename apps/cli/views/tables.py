@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -89,6 +90,12 @@ def ends_in(framework: JobRow) -> str:
     return "" if left_ms is None else duration(left_ms / 1_000)
 
 
+def _departure(host: HostRow) -> str:
+    if "ends_us" in host:
+        return f"in {duration(max(0, host['ends_us'] / 1e6 - time.time()))}"
+    return "any time" if host.get("ephemeral") and host["state"] != "gone" else ""
+
+
 def _conditions(row: HostRow) -> str:
     return "; ".join(
         f"{condition['kind']} for {age(condition['since_us'])}: {condition['text']}"
@@ -114,6 +121,7 @@ AGENTS: Sequence[Column[HostRow]] = [
     *resource_columns(lambda host: host.get("used"), lambda host: host["resources"]),
     Column("ISOLATION", lambda host: f"{host['isolation']}{' (!)' if host['warning'] else ''}", optional=5),
     Column("ATTRIBUTES", lambda host: amounts(host["attributes"]), optional=3),
+    Column("LEAVES", _departure, optional=2),
     Column("VERSION", lambda host: host["version"], optional=WIDE),
     Column("RESOURCES", lambda host: amounts(host["resources"]), optional=WIDE),
     Column("CONDITIONS", _conditions, prose=True),

@@ -9,17 +9,27 @@ from msgspec.structs import replace
 
 from ....protocol.messages.hosts import CallProvider, Pool, ProviderAnswer
 from ....transport.invitations import Token
-from ..spec import CommandTable, PoolFile
+from ..spec import CommandTable, Ec2Table, PoolFile, SlurmTable
 from ..survey import describe_host
 from .commands import CommandProvider
-from .provider import PoolFacts, Provider
+from .provider import PoolFacts, Provider, ProviderError
+from .slurm import SlurmProvider
 
 
 def make_provider(file: PoolFile, facts: PoolFacts) -> Provider:
     """Return the provider that the file names."""
     _, table = file.provider()
-    assert isinstance(table, CommandTable)
-    return CommandProvider(table, facts)
+    if isinstance(table, CommandTable):
+        return CommandProvider(table, facts)
+    if isinstance(table, SlurmTable):
+        return SlurmProvider(table, facts)
+
+    assert isinstance(table, Ec2Table)
+    try:
+        from .ec2 import Ec2Provider
+    except ImportError as error:
+        raise ProviderError(f"{error}; on every master, in a checkout, run: pip install '.[ec2]'") from None
+    return Ec2Provider(table, facts)
 
 
 def write_script(pool: Pool, file: PoolFile, host: str, token: Token) -> str:

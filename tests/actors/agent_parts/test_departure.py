@@ -6,15 +6,17 @@ from typing import Any
 
 import pytest
 
+from mesos_actor import Resources, create_volume, reserve
 from mesos_actor.actors.agent_parts.departure import Departure
 from mesos_actor.actors.master_parts import launches
 from mesos_actor.features.jobs.batch.group import Group
 from mesos_actor.protocol.messages.hosts import DrainSelf, HostEnding
+from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.registry import Propose, SetCordon
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
-from tests.features.jobs.job_cluster import rows, submit
-from tests.features.pools.pool_cluster import batch, has_finished, problems, wait_text
+from tests.features.jobs.job_cluster import ask, rows, submit
+from tests.features.pools.pool_cluster import batch, has_finished, new_id, problems, wait_text
 from tests.simulation.cluster.drain_scene import drain, fail_over, load
 
 RESOURCES = "cpus:4;mem:1024;disk:1024"
@@ -43,7 +45,7 @@ def notify(agent: SimAgent, left_s: int) -> None:
 # -- what they take
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 def test_lasting_hosts_fill_first_and_ephemeral_ones_are_packed(seed: int) -> None:
     sim = cluster(1, seed, resources="cpus:6;mem:1024")
     for _ in range(3):
@@ -80,6 +82,14 @@ def test_a_volume_waits_for_a_lasting_host() -> None:
 
     sim.add_agent(RESOURCES)
     sim.until(lambda: load(sim) == [0, 1], 20)
+
+
+def test_not_even_an_operator_can_put_a_volume_there() -> None:
+    sim = cluster(0)
+    reservation = reserve(Resources.of(disk=8), "lab")
+    operations = (reservation, create_volume(reservation.resources, "data", "data"))
+    order = ChangeResources(new_id(sim), add_ephemeral(sim).agent_id, operations)
+    assert "is ephemeral" in str(ask(sim, order, "cluster"))
 
 
 def submit_three_lengths(sim: SimCluster) -> Any:

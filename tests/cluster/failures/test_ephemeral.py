@@ -53,6 +53,7 @@ def test_it_offers_its_allocation_and_leaves_nothing_after_sigterm(bare: Cluster
     assert [job["outcome"] for job in bare.rows("frameworks") if job.get("outcome")] == []
 
 
+@pytest.mark.thorough
 def test_its_tasks_and_its_key_end_even_if_it_is_killed(bare: Cluster) -> None:
     agent, children = start_with_task(bare)
 

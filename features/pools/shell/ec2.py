@@ -1,0 +1,104 @@
+"""The provider that starts EC2 instances from a launch template. It needs the extra `ec2`."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import hashlib
+import threading
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import boto3
+from botocore.config import Config
+from botocore.exceptions import BotoCoreError, ClientError
+
+from ..spec import Ec2Table
+from .provider import PoolFacts, ProviderError
+
+CLUSTER_TAG = "mesos-actor:cluster"
+POOL_TAG = "mesos-actor:pool"
+HOST_TAG = "mesos-actor:host"
+LIVE_STATES = ["pending", "running", "stopping", "stopped"]
+CREDENTIAL_ERRORS = ("AuthFailure", "ExpiredToken", "InvalidClientTokenId", "RequestExpired", "SignatureDoesNotMatch")
+ATTEMPTS = 2
+PAGE_SIZE = 100
+"""Parsing a page holds the interpreter's lock, which the master needs too."""
+MAX_CLIENTS = 16
+
+_making_client = threading.Lock()
+
+
+@functools.lru_cache(MAX_CLIENTS)
+def make_client(region: str, profile: str, endpoint_url: str, timeout_s: int) -> Any:
+    """Return a client that the threads share, because making one reads megabytes of API descriptions."""
+    config = Config(
+        connect_timeout=timeout_s,
+        read_timeout=timeout_s,
+        retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
+    )
+    session = boto3.Session(profile_name=profile or None, region_name=region)
+    return session.client("ec2", endpoint_url=endpoint_url or None, config=config)
+
+
+class Ec2Provider:
+    """A `Provider`. The call that creates an instance also tags it, so there is none without its marks."""
+
+    def __init__(self, table: Ec2Table, facts: PoolFacts) -> None:
+        self._table = table
+        self._facts = facts
+        self._marks = {CLUSTER_TAG: facts.cluster_id, POOL_TAG: facts.pool}
+
+    def launch(self, host: str, script: str) -> None:
+        template = self._table.launch_template
+        key = "LaunchTemplateId" if template.startswith("lt-") else "LaunchTemplateName"
+        tags = [{"Key": name, "Value": value} for name, value in (self._marks | {HOST_TAG: host, "Name": host}).items()]
+        with self._client() as client:
+            client.run_instances(
+                LaunchTemplate={key: template, "Version": str(self._table.version)},
+                MinCount=1,
+                MaxCount=1,
+                # EC2 starts one instance for a token, however often the request is repeated.
+                ClientToken=hashlib.sha256(f"{self._facts.cluster_id} {host}".encode()).hexdigest(),
+                UserData=script,
+                TagSpecifications=[{"ResourceType": "instance", "Tags": tags}],
+            )
+
+    def list_hosts(self) -> set[str]:
+        return set(self._find_instances(self._marks).values())
+
+    def terminate(self, host: str) -> None:
+        instance_ids = list(self._find_instances(self._marks | {HOST_TAG: host}))
+        if instance_ids:
+            with self._client() as client:
+                client.terminate_instances(InstanceIds=instance_ids)
+
+    def _find_instances(self, marks: Mapping[str, str]) -> dict[str, str]:
+        """Return the host of each instance with these tags, by the instance's id."""
+        filters = [{"Name": f"tag:{name}", "Values": [value]} for name, value in marks.items()]
+        filters.append({"Name": "instance-state-name", "Values": LIVE_STATES})
+
+        found = {}
+        with self._client() as client:
+            paginator = client.get_paginator("describe_instances")
+            pages = paginator.paginate(Filters=filters, PaginationConfig={"PageSize": PAGE_SIZE})
+            for instance in pages.search("Reservations[].Instances[]"):
+                # An imitation of EC2 that ignores a filter must not make us end the instances of others.
+                tags = {tag["Key"]: tag["Value"] for tag in instance.get("Tags", ())}
+                if HOST_TAG in tags and marks.items() <= tags.items():
+                    found[instance["InstanceId"]] = tags[HOST_TAG]
+        return found
+
+    @contextlib.contextmanager
+    def _client(self) -> Iterator[Any]:
+        """Yield the client. Raises ProviderError; the credentials are then read again if they may be the cause."""
+        table = self._table
+        timeout_s = max(1, round(self._facts.timeout_s / (2 * ATTEMPTS + 1)))  # each attempt connects and reads
+        try:
+            with _making_client:
+                client = make_client(table.region, table.profile, table.endpoint_url, timeout_s)
+            yield client
+        except (BotoCoreError, ClientError) as error:
+            if isinstance(error, BotoCoreError) or error.response["Error"].get("Code") in CREDENTIAL_ERRORS:
+                make_client.cache_clear()
+            raise ProviderError(str(error)) from None

@@ -1,0 +1,66 @@
+"""The provider whose hosts are jobs of a Slurm cluster, each on one node. (HyperQueue: automatic allocation)"""
+
+from __future__ import annotations
+
+import math
+import os
+import shlex
+import time
+
+from ....isolation.allotment import AGENT_MEM_MB
+from ....protocol.resources.bundle import MILLI
+from ..spec import SlurmTable
+from .provider import PoolFacts, run_program
+
+ENDED_STATES = frozenset(("BF", "CA", "CD", "DL", "F", "NF", "OOM", "PR", "TO"))
+"""A job in any other state may run, also in one that a later Slurm adds."""
+OPTION_VARIABLES = ("SBATCH_", "SQUEUE_", "SCANCEL_")
+"""These could multiply a job, or hide it."""
+
+
+class SlurmProvider:
+    """A `Provider`. The marks are in the job's name, since some sites overwrite its comment."""
+
+    def __init__(self, table: SlurmTable, facts: PoolFacts) -> None:
+        self._table = table
+        self._facts = facts
+        self._suffix = f"@{facts.pool}.{facts.cluster_id}"
+        self._deadline_s = time.monotonic() + facts.timeout_s
+
+    def launch(self, host: str, script: str) -> None:
+        amounts = {name: math.ceil(milli / MILLI) for name, milli in self._facts.resources.scalars().items()}
+        defaults = ["--chdir=/", "--output=/dev/null", f"--cpus-per-task={amounts['cpus']}"]
+        if not self._table.has_option("--mem"):
+            defaults.append(f"--mem={amounts['mem'] + AGENT_MEM_MB}M")
+        if amounts.get("gpus") and not self._table.has_option("--gpus", "--gres"):
+            defaults.append(f"--gres=gpu:{amounts['gpus']}")
+
+        # A requeued job could not join, because its invitation is spent.
+        minutes = math.ceil(self._facts.lifetime_s / 60)
+        fixed = [f"--job-name={host}{self._suffix}", "--nodes=1", "--ntasks=1", f"--time={minutes}", "--no-requeue"]
+        self._run("sbatch", *defaults, *self._table.options, *fixed, stdin=script)
+
+    def list_hosts(self) -> set[str]:
+        return set(self._list_jobs().values())
+
+    def terminate(self, host: str) -> None:
+        job_ids = [job_id for job_id, name in self._list_jobs().items() if name == host]
+        if job_ids:
+            self._run("scancel", "--quiet", *job_ids)
+
+    def _list_jobs(self) -> dict[str, str]:
+        """Return the host of each of the pool's jobs, by the job's id."""
+        listing = self._run("squeue", "--me", "--all", "--states=all", "--noheader", "--format=%i %t %j")
+        jobs = {}
+        for line in listing.splitlines():
+            match line.split():
+                case [job_id, state, name] if name.endswith(self._suffix) and state not in ENDED_STATES:
+                    jobs[job_id] = name.removesuffix(self._suffix)
+        return jobs
+
+    def _run(self, *words: str, stdin: str = "") -> str:
+        if self._table.ssh:
+            command = ["ssh", "-oBatchMode=yes", "--", self._table.ssh, shlex.join(words)]
+        else:
+            command = ["env", *(f"-u{name}" for name in os.environ if name.startswith(OPTION_VARIABLES)), *words]
+        return run_program(command, self._deadline_s - time.monotonic(), stdin=stdin)

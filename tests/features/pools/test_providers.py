@@ -1,0 +1,125 @@
+"""What the providers ask of Slurm and EC2. scripts/try-providers runs them against servers."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from mesos_actor.features.pools.shell.calls import make_provider
+from mesos_actor.features.pools.shell.provider import PoolFacts, Provider, ProviderError
+from mesos_actor.features.pools.spec import PoolFile, read_pool
+from mesos_actor.protocol.errors import InvalidInput
+
+FILE = {"name": "spot", "resources": "cpus:1.5;mem:1024;gpus:2", "max": 3, "lifetime": "90s"}
+EC2 = {"region": "eu-west-1", "launch_template": "workers"}
+
+
+def provider(**keys: Any) -> Provider:
+    pool = read_pool(FILE | keys)
+    return make_provider(msgspec.json.decode(pool.file, type=PoolFile), PoolFacts("c1", "spot", pool.resources, 90, 60))
+
+
+@pytest.mark.parametrize(
+    ("keys", "text"),
+    [
+        ({"slurm": {}, "lifetime": "0s"}, "needs a time limit"),
+        ({"slurm": {}, "resources": "cpus:1"}, "mem"),
+        ({"slurm": {"options": ["-a1-9"]}}, "no long option"),
+        ({"slurm": {"options": ["--arr=1-9"]}}, "decides on --arr"),
+        ({"slurm": {}, "ec2": EC2}, "exactly one"),
+        ({"ec2": EC2 | {"region": ""}}, "ec2.region"),
+        ({"ec2": EC2 | {"version": "newest"}}, "ec2.version"),
+        ({"ec2": EC2, "setup": "#" * 15_000}, "14 KiB"),
+    ],
+)
+def test_a_file_that_cannot_work_is_refused(keys: dict[str, Any], text: str) -> None:
+    with pytest.raises(InvalidInput, match=text):
+        provider(**keys)
+
+
+@pytest.mark.parametrize("ssh", ["", "ada@login"])
+def test_slurm_gets_one_job_for_a_host_and_cancels_no_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ssh: str
+) -> None:
+    jobs = ["1 R a@spot.c1", "2 S b@spot.c1", "3 CA c@spot.c1", "4 R a@spot.c2", "5 PD a@gpu.c1", "6 R my a@spot.c1"]
+    programs = {
+        "sbatch": 'echo "$SBATCH_ARRAY_INX$*|$(cat)" > $0.got',
+        "scancel": 'echo "$*" >> $0.got',
+        "squeue": "; ".join(f"echo {job}" for job in jobs),
+        "ssh": '[ $3 = ada@login ] && env -i PATH="$PATH" sh -c "$4"',
+    }
+    for name, line in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("SBATCH_ARRAY_INX", "1-9")
+    slurm = provider(slurm={"ssh": ssh, "options": ["--constraint=a&b"]})
+
+    slurm.launch("a", "script")
+    slurm.terminate("a")
+    slurm.terminate("c")
+
+    assert slurm.list_hosts() == {"a", "b"}
+    assert (tmp_path / "scancel.got").read_text() == "--quiet 1\n"
+    assert (tmp_path / "sbatch.got").read_text() == (
+        "--chdir=/ --output=/dev/null --cpus-per-task=2 --mem=1152M --gres=gpu:2 --constraint=a&b "
+        "--job-name=a@spot.c1 --nodes=1 --ntasks=1 --time=2 --no-requeue|script\n"
+    )
+
+
+def ec2_client() -> Any:
+    from mesos_actor.features.pools.shell.ec2 import make_client  # boto3 would slow every worker's collection
+
+    return make_client(EC2["region"], "", "", 12)
+
+
+@pytest.fixture
+def stubber(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+    from botocore.stub import Stubber
+
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "testing")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "testing")
+    monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:9")
+    with Stubber(ec2_client()) as stubber:
+        yield stubber
+        stubber.assert_no_pending_responses()
+
+
+def test_each_host_has_one_client_token(stubber: Any) -> None:
+    requests = []
+    stubber.client.meta.events.register("before-parameter-build.*.*", lambda params, **_: requests.append(params))
+    for host in ("a", "a", "b"):
+        stubber.add_response("run_instances", {})
+        provider(ec2=EC2).launch(host, "script")
+
+    first, repeated, other = (request["ClientToken"] for request in requests)
+    assert first == repeated != other
+    assert len(first) <= 64
+    assert {request["MaxCount"] for request in requests} == {1}
+
+
+def page(instance_id: str, **marks: str) -> dict[str, Any]:
+    tags = [{"Key": f"mesos-actor:{name}", "Value": value} for name, value in marks.items()]
+    return {"Reservations": [{"Instances": [{"InstanceId": instance_id, "Tags": tags}]}]}
+
+
+def test_only_an_instance_with_all_three_marks_is_terminated(stubber: Any) -> None:
+    own = {"cluster": "c1", "pool": "spot", "host": "a"}
+    for mark in own:
+        stubber.add_response("describe_instances", page(f"i-{mark}", **own | {mark: "other"}) | {"NextToken": mark})
+    stubber.add_response("describe_instances", page("i-own", **own))
+    stubber.add_response("terminate_instances", {}, {"InstanceIds": ["i-own"]})
+    provider(ec2=EC2).terminate("a")
+
+
+@pytest.mark.parametrize("code", ["InsufficientInstanceCapacity", "InvalidLaunchTemplateName.NotFound", "AuthFailure"])
+def test_a_refusal_has_ec2s_words_and_wrong_credentials_are_read_again(stubber: Any, code: str) -> None:
+    stubber.add_client_error("run_instances", code, "in its own words")
+    with pytest.raises(ProviderError, match=f"{code}.*in its own words"):
+        provider(ec2=EC2).launch("a", "script")
+    assert (ec2_client() is not stubber.client) == (code == "AuthFailure")

@@ -78,10 +78,17 @@ class ReportDelay:
         self._batch_since_s: float | None = None
 
     def split(
-        self, events: list[Event], containers: Mapping[str, Container], now_s: float, queued: int
+        self,
+        events: list[Event],
+        containers: Mapping[str, Container],
+        now_s: float,
+        queued: int,
+        *,
+        is_starting: bool = False,
     ) -> tuple[list[Event], list[Event]]:
         """Return the events to report now and those that wait. Each container's events stay in order. While launches
-        are `queued`, exits wait until they are as many as those: the agent can refill the queue while the rest runs."""
+        are `queued`, exits wait until they are as many as those: the agent can refill the queue while the rest runs.
+        `is_starting`: a runner has yet to tell of a start, whose exit is worth waiting for like any other."""
         due = []
         starts = []
         self.until_s = None
@@ -95,7 +102,7 @@ class ReportDelay:
         if queued:
             delay_s = QUEUE_DELAY_S if len(due) < EVENTS_A_CONTAINER * queued else 0
         else:
-            delay_s = 0 if self.until_s is None else BATCH_DELAY_S
+            delay_s = BATCH_DELAY_S if is_starting or self.until_s is not None else 0
         if due and delay_s:
             self._batch_since_s = self._batch_since_s or now_s
             if now_s < (until_s := self._batch_since_s + delay_s):
@@ -318,7 +325,9 @@ class Launcher:
             return
         if self._greeted:
             now_s = time.monotonic()
-            due, watcher.events = self._delay.split(watcher.events, watcher.containers, now_s, len(self._queue))
+            due, watcher.events = self._delay.split(
+                watcher.events, watcher.containers, now_s, len(self._queue), is_starting=watcher.reused.expects_start()
+            )
             self._unsent += b"".join(map(pack, due))
         else:
             watcher.events = []

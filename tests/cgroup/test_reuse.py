@@ -48,7 +48,7 @@ class LimitedJob(Job):
 @pytest.fixture
 def job(monkeypatch: pytest.MonkeyPatch) -> Iterator[Job]:
     control_launcher(monkeypatch, price=0)
-    with tempfile.TemporaryDirectory(dir="/tmp", ignore_cleanup_errors=True) as top:
+    with tempfile.TemporaryDirectory(dir="/run", ignore_cleanup_errors=True) as top:
         Path(top).chmod(0o711)
         made = LimitedJob(Path(top))
         yield made
@@ -57,7 +57,7 @@ def job(monkeypatch: pytest.MonkeyPatch) -> Iterator[Job]:
 
 
 def test_each_task_has_its_own_limits_and_usage(job: Job) -> None:
-    for kind, folder in (("team", "/tmp"), ("team-image", ".")):
+    for kind, folder in (("team", "/tmp"), ("client-image", ".")):
         job.become(kind)
         job.warm_up()
         assert job.run("cat /sys/fs/cgroup$(cut -c4- /proc/self/cgroup)/memory.max") == str(32 << 20)
@@ -83,7 +83,7 @@ def test_each_task_has_its_own_limits_and_usage(job: Job) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("kind", ["team", "team-image"])
+@pytest.mark.parametrize("kind", ["team", "client-image"])
 def test_a_task_is_entered_and_stopped_after_its_launcher_and_agent_have_died(job: Job, kind: str) -> None:
     job.become(kind)
     job.framework = FRAMEWORK

@@ -50,3 +50,10 @@ def test_an_exit_waits_behind_a_longer_queue_until_the_deadline() -> None:
     assert delay.split(EVENTS, containers("a"), NOW_S + START_DELAY_S, 2) == ([], EVENTS)
     assert delay.until_s == NOW_S + QUEUE_DELAY_S
     assert delay.split(EVENTS, containers("a"), NOW_S + QUEUE_DELAY_S, 2) == (EVENTS, [])
+
+
+def test_an_exit_waits_briefly_for_a_start_that_a_runner_has_not_told_yet() -> None:
+    delay = ReportDelay()
+
+    assert delay.split([A_EXITED], containers("a"), NOW_S, 0, is_starting=True) == ([], [A_EXITED])
+    assert delay.split([A_EXITED], containers("a"), NOW_S + BATCH_DELAY_S, 0, is_starting=True) == ([A_EXITED], [])

@@ -315,3 +315,10 @@ def test_each_task_has_a_cgroup_of_its_own(cgroups: Path, job: Job) -> None:
     job.warm_up()
     left = tree.stat_of(int(job.run("setsid sleep 100 & echo $!")))
     assert left is None or not left.alive
+
+
+@of("team-image")
+def test_an_image_sees_its_own_cgroup_as_the_top(cgroups: Path, job: Job) -> None:
+    waiter = job.warm_up()
+    assert job.run("grep -qx $$ /sys/fs/cgroup/cgroup.procs && grep ^0:: /proc/self/cgroup") == "0::/"
+    assert job.parent() == waiter

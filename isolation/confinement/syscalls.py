@@ -97,7 +97,9 @@ _MAX_TRIES = 128
 """Attempts to resolve a path with `..`. The kernel aborts the lookup on any concurrent rename or mount on the host."""
 
 _libc: Any = ctypes.CDLL(None, use_errno=True)
+_NO_ARGUMENTS = (0, 0, 0, 0, 0, 0)
 _libc.syscall.restype = ctypes.c_long
+_libc.syscall.argtypes = [ctypes.c_long, *(ctypes.c_void_p for _ in _NO_ARGUMENTS)]  # converts faster than Python
 
 
 def processor_error() -> str:
@@ -108,17 +110,13 @@ def processor_error() -> str:
 
 
 def syscall(number: int, *arguments: object) -> int:
-    """Make a system call and return its result. Integers are passed as longs, other values as ctypes converts them."""
+    """Make a system call and return its result. Arguments are integers, bytes, None, or arrays and pointers."""
     if number < _FIRST_COMMON_CALL and (problem := processor_error()):
         raise OSError(errno.ENOSYS, problem)
-    result = int(_libc.syscall(ctypes.c_long(number), *map(_argument, arguments)))
+    result: int = _libc.syscall(number, *arguments, *_NO_ARGUMENTS[len(arguments) :])
     if result < 0:
         raise _error()
     return result
-
-
-def _argument(value: object) -> object:
-    return ctypes.c_long(value) if isinstance(value, int) else value
 
 
 def _error() -> OSError:
@@ -147,12 +145,12 @@ def setns(descriptor: int, kind: int) -> None:
 
 def prctl(option: int, second: int, third: int = 0) -> int:
     """prctl with up to two arguments."""
-    return _checked(_libc.prctl(ctypes.c_int(option), *map(_argument, (second, third, 0, 0))))
+    return _checked(_libc.prctl(ctypes.c_int(option), *map(ctypes.c_long, (second, third, 0, 0))))
 
 
 def set_name(name: str) -> None:
     """Set the process name shown by `ps`, truncated to 15 bytes."""
-    _checked(_libc.prctl(ctypes.c_int(PR_SET_NAME), ctypes.c_char_p(name.encode()), *map(_argument, (0, 0, 0))))
+    _checked(_libc.prctl(ctypes.c_int(PR_SET_NAME), ctypes.c_char_p(name.encode()), *map(ctypes.c_long, (0, 0, 0))))
 
 
 def signal_descriptor(signals: bytes) -> int:

@@ -42,13 +42,14 @@ class ExecContext(msgspec.Struct, frozen=True):
 
 
 _EMPTY = ExecContext()
+_REPLACE = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
 
 
 class ExecContexts:
     """The contexts of one agent. Thread-safe. Every method raises OSError."""
 
     def __init__(self, work_dir: Path) -> None:
-        self._directory = work_dir / "exec"
+        self._directory = f"{work_dir}/exec"  # no Path: it would cost each private task more than its file
 
     def write(self, container_id: ContainerId, context: ExecContext) -> None:
         """Store the context, unless it is empty."""
@@ -58,14 +59,20 @@ class ExecContexts:
         path = self._path(container_id)
         content = seal(_CONTEXT_MAGIC, _CONTEXT_VERSION, msgspec.msgpack.encode(context))
         try:
-            path.write_bytes(content)
+            descriptor = os.open(path, _REPLACE, 0o600)
         except FileNotFoundError:
-            self._directory.mkdir(mode=0o700, exist_ok=True)
-            path.write_bytes(content)
+            Path(self._directory).mkdir(mode=0o700, exist_ok=True)
+            descriptor = os.open(path, _REPLACE, 0o600)
+
+        try:
+            while content:
+                content = content[os.write(descriptor, content) :]
+        finally:
+            os.close(descriptor)
 
     def read(self, container_id: ContainerId) -> ExecContext:
         """Return the context; an empty one if none is stored. Raises StorageError if the file is damaged."""
-        path = self._path(container_id)
+        path = Path(self._path(container_id))
         try:
             return msgspec.msgpack.decode(unseal(_CONTEXT_MAGIC, _CONTEXT_VERSION, path.read_bytes()), type=ExecContext)
         except FileNotFoundError:
@@ -75,16 +82,16 @@ class ExecContexts:
 
     def remove(self, container_id: ContainerId) -> None:
         """Remove the context, if one is stored."""
-        with contextlib.suppress(InvalidInput):  # an invalid id has no file
-            self._path(container_id).unlink(missing_ok=True)
+        with contextlib.suppress(InvalidInput, FileNotFoundError):  # an invalid id has no file
+            os.unlink(self._path(container_id))  # noqa: PTH108
 
     def others(self, kept: Collection[ContainerId]) -> list[ContainerId]:
         """Return the containers that have a context and are not in `kept`."""
         names = {directory_name("container_id", container_id) for container_id in kept}
-        return [ContainerId(path.name) for path in self._directory.glob("*") if path.name not in names]
+        return [ContainerId(path.name) for path in Path(self._directory).glob("*") if path.name not in names]
 
-    def _path(self, container_id: ContainerId) -> Path:
-        return self._directory / directory_name("container_id", container_id)
+    def _path(self, container_id: ContainerId) -> str:
+        return f"{self._directory}/{directory_name('container_id', container_id)}"
 
 
 K = TypeVar("K", int, str)

@@ -27,7 +27,7 @@ from ..pipeline import volumes
 from ..pipeline.command import directory_of
 from ..pipeline.fetch import MEMORY_DIRECTORY, Hidden
 from ..pipeline.isolator import Contribution
-from ..pipeline.paths import TEMPORARY, directory_name, sandboxes_of
+from ..pipeline.paths import TEMPORARY, directory_name
 from .secret_files import SecretFiles
 
 _EMPTY_MOUNT_POINTS = ("/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd")
@@ -61,15 +61,20 @@ def _view_of_other_user(
 
 def _with_own_files(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
     if cgroup:  # the others have their tasks' names; runtimes read their limits from their own
-        own = Path(cgroup).parent
-        hidden = [*confine["hidden"], list(_hidden(tree_of(str(own))))]
-        confine = confine | {"hidden": hidden, "kept": [*confine["kept"], str(own)]}
+        own = cgroup.rpartition("/")[0]
+        hidden = [*confine["hidden"], list(_hidden(tree_of(own)))]
+        confine = confine | {"hidden": hidden, "kept": [*confine["kept"], own]}
     targets = [os.path.normpath(volume["target"]) for volume in confine.get("volumes", ())]
-    paths = {form for path in (*kept, *targets) for form in (path, real_path(path))}
-    paths.update(_program())
+    paths = {*kept, *map(_real_path_of_own, kept), *targets, *map(real_path, targets), *_program()}
     names = {directory: name for directory, name in _temporary().items() if directory not in targets}
     below = sorted(path for path in paths if path.startswith(tuple(f"{directory}/" for directory in names)))
     return confine | {"own_temporary": [sandbox, names, below]}
+
+
+def _real_path_of_own(path: str) -> str:
+    """Like `real_path`, for a directory that the agent has made within one of its own."""
+    above, _, name = path.rpartition("/")
+    return f"{_hidden(above).path}/{name}"
 
 
 def _hidden(path: str) -> Hidden:
@@ -78,7 +83,7 @@ def _hidden(path: str) -> Hidden:
     return _cached_hidden(path, found.st_dev, found.st_ino)
 
 
-@functools.lru_cache(maxsize=16)
+@functools.lru_cache(maxsize=256)
 def _cached_hidden(path: str, device: int, inode: int) -> Hidden:
     return Hidden(os.path.realpath(path), device, inode)
 
@@ -114,14 +119,13 @@ def with_privacy(
 ) -> Contribution:
     """Write the launch's secrets, and return the isolators' contribution with what they and `launch.private` need.
     `home` is from disk/homes.py. Raises OSError, InvalidInput."""
-    files = SecretFiles(work_dir)
     user_id = os.stat(sandbox).st_uid  # noqa: PTH116 - once for every task
     confine: dict[str, Any] = dict(added.fields.get("confine", {}))
     env = dict(added.env)
     kept = [sandbox]
     own = ""
     if launch.secrets:
-        own = str(_write_secrets(files, launch, confine, user_id))
+        own = str(_write_secrets(SecretFiles(work_dir), launch, confine, user_id))
         kept.append(own)
         env[environment.SECRETS] = SECRETS_INSIDE if launch.command.image else own
         if launch.command.image:
@@ -137,7 +141,8 @@ def with_privacy(
         kept += (str(volumes.directory_of(work_dir, volume.directory)) for volume in launch.volumes)
         directory = directory_of(launch.command, sandbox) or sandbox
         if user_id in (0, os.geteuid()):
-            everything = (*hidden, _hidden(str(sandboxes_of(work_dir))), _hidden(str(files.directory())))
+            secrets = SecretFiles(work_dir).directory()
+            everything = (*hidden, _hidden(sandbox.rsplit("/", 2)[0]), _hidden(str(secrets)))
             confine = _namespace(confine) | {"hidden": [list(other) for other in everything], "cwd": directory}
             confine["kept"] = list(dict.fromkeys(kept))
             if launch.is_of_a_team:

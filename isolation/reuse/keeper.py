@@ -17,9 +17,9 @@ from ..launcher import cgroup_members
 from ..launcher.process_tree import children_of
 from ..launcher.spawn import OUTPUT_FLAGS, Program, enter_cgroup, identity_of
 from ..spawn_errors import SpawnError
-from .forking import refusing
+from .forking import refusing, unpack_request
 from .task_mounts import ImageMounts, PrivateMounts, TaskMounts
-from .terms import MAX_REQUEST_BYTES, has_mount_namespace, has_pid_namespace, unpack
+from .terms import MAX_REQUEST_BYTES, has_mount_namespace, has_pid_namespace
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
 
@@ -65,7 +65,7 @@ class _Keeper:
         socket.send_fds(runner, [b"."], _open_message_queues(first, self._runner_pid))
 
     def begin_task(self, request: bytes) -> None:
-        program = Program(unpack(request))
+        program = unpack_request(request)
         if self._mounts is not None:
             self._mounts.attach(program)
         streams = self._create_streams(program)

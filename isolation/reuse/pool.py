@@ -15,8 +15,7 @@ from typing import Any, NamedTuple
 from ..launcher.container import Container
 from ..launcher.process_tree import boot_ticks
 from ..launcher.spawn import Program
-from ..launcher.wire import pack
-from .terms import EXITED, MAX_REQUEST_BYTES, REFUSED, has_pid_namespace, key_of, unpack
+from .terms import EXITED, MAX_REQUEST_BYTES, REFUSED, has_pid_namespace, key_of, pack_request, unpack
 
 SHORT_S = 1.0
 """A task is short if it ends within this time. A container waits as long for the next one."""
@@ -102,7 +101,7 @@ class Pool:
         key = container.reuse_key = key_of(program)
         if not key:
             return False
-        request = pack(program.fields)
+        request = pack_request(program)
         if len(request) > MAX_REQUEST_BYTES:
             return False
 

@@ -17,9 +17,16 @@ from ..launcher.output_files import redirect
 from ..launcher.wire import pack
 from ..portable_calls import spawn_in_session
 from . import shared_view
-from .forking import end_with_parent, refusing
+from .forking import end_with_parent, refusing, unpack_request
 from .init import Init
-from .terms import EXITED, MAX_REQUEST_BYTES, RUNNER_NAME, STARTED, has_mount_namespace, has_pid_namespace, unpack
+from .terms import (
+    EXITED,
+    MAX_REQUEST_BYTES,
+    RUNNER_NAME,
+    STARTED,
+    has_mount_namespace,
+    has_pid_namespace,
+)
 from .traces import Traces
 
 _RUSAGE_WORDS = 18
@@ -41,7 +48,7 @@ def serve(first: spawn.Program, parked: str, launcher: socket.socket, keeper: so
             request, streams = _receive(keeper)
             if pid:
                 os.waitpid(pid, 0)
-            program = spawn.Program(unpack(request))
+            program = unpack_request(request)
             pid = _start(program, streams, init)
 
         if init is not None:

@@ -42,6 +42,11 @@ def unpack(data: bytes) -> Any:
     return msgpack.unpackb(data, unicode_errors="surrogateescape")
 
 
+def pack_request(program: Program) -> bytes:
+    """Encode a program so that its keeper and its runner need not check it again. They get no `fields`."""
+    return pack(vars(program) | {"fields": {}})
+
+
 def own_paths(program: Program) -> list[str]:
     """The mounted directories that belong to this task alone: its sandbox, its secrets and its cgroup."""
     ending = "/" + program.cwd.rpartition("/")[2]

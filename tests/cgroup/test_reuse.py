@@ -77,7 +77,7 @@ def test_each_task_has_its_own_limits_and_usage(job: Job) -> None:
         exited = job.expect(ContainerExited, name)
         assert exited.killed and exited.exit_status == 7 and not exited.limitation
 
-    job.become("client")
+    job.become("team")
     job.send(replace(job.next_launch("true"), limits=TaskLimits(pids=1)))  # too few for a runner, or any helper
     assert job.expect(ContainerExited, job.last.container_id).exit_status == 0
 

@@ -39,7 +39,11 @@ pytestmark = pytest.mark.skipif(
 )
 
 
-def of(*kinds: str) -> pytest.MarkDecorator:
+def thorough(*kinds: str) -> list[object]:
+    return [pytest.param(kind, marks=pytest.mark.thorough) for kind in kinds]
+
+
+def of(*kinds: object) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("job", kinds, indirect=True)
 
 
@@ -65,7 +69,7 @@ def job(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, price: 
         made.end()
 
 
-@of("client", "team", "team-confined", "client-image", "team-image")
+@of("client", "team", "team-image", *thorough("team-confined", "client-image"))
 def test_a_task_sees_and_may_do_the_same_as_in_a_new_container(job: Job) -> None:
     script = f"""exec 2>&1; pwd; umask; id; env | sort; ulimit -a; ls /proc/self/fd; stat -c '%U %a' . .. stdout
         grep -E '^(Uid|Gid|Cap|NoNew|Seccomp|SigBlk)' /proc/self/status
@@ -159,7 +163,7 @@ def test_the_hosts_tmp_shows_neither_between_tasks_nor_afterwards(job: Job) -> N
         assert not os.access(f".{job.keys}", os.F_OK, dir_fd=root)
 
 
-@of("operator", "team", "team-image")
+@of("team", "team-image", *thorough("operator"))
 def test_tasks_end_as_in_a_new_container(job: Job) -> None:
     runner = job.warm_up()
     assert job.expect(ContainerExited, job.begin("exit 3")).exit_status == 3

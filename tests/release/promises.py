@@ -117,6 +117,8 @@ def encoded(*classes: type) -> Iterator[Member]:
         yield _name(kind.cls), "-", ["array" if is_array else "map", *tag]
         for at, field in enumerate(kind.fields):
             default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+            if default is msgspec.NODEFAULT:
+                default = "(unset)"
             need = ["required"] if field.required else [OPTIONAL, f"= {msgspec.json.encode(default).decode()}"]
             yield _name(kind.cls), field.encode_name, [*_shapes(field.type, found), *need, *[f"#{at}"] * is_array]
 

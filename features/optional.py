@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal
 if TYPE_CHECKING:
     from ..actors.framework import Framework
     from ..isolation.containerizer import FindShortcut
+    from ..isolation.exec_sessions.stand_in import FindStandIn
 
 OptionalFeature = Literal["slurm", "user_actors"]
 """The features whose folder can be deleted without any other change."""
@@ -45,3 +46,13 @@ def load_shortcuts() -> FindShortcut | None:
     from .slurm.shell.plain import plan_shortcut
 
     return plan_shortcut
+
+
+def load_stand_ins() -> FindStandIn | None:
+    """Return what an agent's `ExecPort` needs for the tasks that have taken those shortcuts."""
+    if not has_feature("slurm"):
+        return None
+
+    from .slurm.shell.plain import plan_stand_in
+
+    return plan_stand_in

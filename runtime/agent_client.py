@@ -154,14 +154,14 @@ class SandboxClient:
                 await self.client.sleep(0 if is_last_round else cursor.next_pause_s())
 
 
-async def send_signal(client: Client, task: TaskRow, number: int, *, to_session: bool = False) -> None:
-    """Signal the command of `task`, a row of the query `tasks`, at most once. `to_session`: see SignalContainer.
+async def send_signal(client: Client, task: TaskRow, number: int) -> None:
+    """Signal the command of `task`, a row of the query `tasks`, at most once.
 
     Raises NotFound if the task does not run, Unavailable if its agent does not answer, InvalidInput for an executor's
     task, and MesosActorError for a refusal.
     """
     agent = agent_of(task)
-    request = SignalContainer(new_id(), task["container_id"], number, to_session)
+    request = SignalContainer(new_id(), task["container_id"], number)
     if executor := task["executor_id"]:
         raise InvalidInput(f"task {task['task_id']!r} has no process of its own: executor {executor!r} runs it")
     if result_of(await client.ask(agent, request, request.operation_id, client.timeout_s)) is None:

@@ -252,23 +252,17 @@ class ExecSessions:
             raise ExecRefused("full", f"{len(self.signals)} signals are being sent already; try again")
         self.audit.note(ctx, principal, source, request)
         ctx.log("signal", principal=principal, container=request.container_id, signal=request.signal)
-        self.send_signal(ctx, entry, request.signal, then, principal, to_session=request.to_session)
+        self.send_signal(ctx, entry, request.signal, then, principal)
 
     def send_signal(
-        self,
-        ctx: Context,
-        entry: TaskRun | Executor,
-        number: int,
-        then: OnResult,
-        principal: Principal = LOCAL,
-        *,
-        to_session: bool = False,
+        self, ctx: Context, entry: TaskRun | Executor, number: int, then: OnResult, principal: Principal = LOCAL
     ) -> None:
         """Like `signal`, without checks. The agent's own signals are news for the program, and spare its shell."""
         operation_id = self._next_id()
         self.signals[operation_id] = (principal, then)
-        to_programs = principal == LOCAL
-        ctx.send(EXEC, SendSignal(operation_id, self.launch_of(entry), entry.pid, number, to_programs, to_session))
+        ctx.send(
+            EXEC, SendSignal(operation_id, self.launch_of(entry), entry.pid, number, to_programs=principal == LOCAL)
+        )
 
     def warn(self, ctx: Context, run: TaskRun) -> None:
         """Send a task the signal that announces its time limit."""

@@ -16,7 +16,7 @@ from mesos_actor._version import __version__
 
 from ...actors.agent import Agent
 from ...features.history.accountant import Accountant
-from ...features.optional import load_shortcuts
+from ...features.optional import load_shortcuts, load_stand_ins
 from ...isolation.checks.factory import checks_port
 from ...isolation.composing import ComposingContainerizer, find
 from ...isolation.containerizer import Containerizer, ContainerizerConfig
@@ -145,7 +145,7 @@ class AgentAssembly:
             self._log.event("warning", "resources", {"text": warning})
         choice = self._isolation()
         containers = self._containerizer(choice.name, work_dir, detected.resources)
-        sessions = ExecPort(work_dir, has_cgroups=choice.name == "cgroups")
+        sessions = ExecPort(work_dir, has_cgroups=choice.name == "cgroups", find_stand_in=load_stand_ins())
         if config.http:
             from .agent_http import AgentHttp
 

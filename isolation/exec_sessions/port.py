@@ -34,7 +34,6 @@ from ...protocol.messages.exec_sessions import (
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from ..confinement.wait_loops import INPUT, TERMINAL
-from ..launcher.process_tree import signal_session
 from ..launcher.stopping import programs
 from ..output.files import STREAMS
 from ..pipeline.command import CommandError
@@ -42,7 +41,8 @@ from ..portable_calls import pidfd_send_signal
 from ..sandbox import ReadError, read_piece
 from .forwarding import Forwarding
 from .session import SessionProcess, Streams
-from .target import Target, Targets
+from .stand_in import FindStandIn, start_stand_in
+from .target import Targets
 
 POLL_LEAST_S = 0.002
 POLL_MOST_S = 0.1
@@ -121,7 +121,8 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
 class ExecPort:
     """`has_cgroups`: every container has a cgroup, so a session that cannot enter it is refused."""
 
-    def __init__(self, work_dir: Path, has_cgroups: bool) -> None:
+    def __init__(self, work_dir: Path, has_cgroups: bool, find_stand_in: FindStandIn | None = None) -> None:
+        self._find_stand_in = find_stand_in
         self._work_dir = work_dir.absolute()
         self._has_cgroups = has_cgroups
         self._sessions: dict[str, Streams] = {}
@@ -149,41 +150,38 @@ class ExecPort:
         )
         try:
             if isinstance(request, SpawnExec):
-                self._sessions[name] = SessionProcess(request, targets, send)
+                self._sessions[name] = self._spawn(request, targets, send)
             elif isinstance(request, OpenAttachment):
                 self._sessions[name] = Attachment(request, targets, send)
             elif isinstance(request, OpenForward):
                 self._sessions[name] = Forwarding(request, targets, send, self._sessions.values())
             elif container := targets.engine_name(request.launch):
-                if request.to_session:
-                    raise CommandError("Docker Engine signals only a container's command, not its session")
                 sent = asyncio.get_running_loop().run_in_executor(
                     _engine_threads(), _signal_in_engine, container, request
                 )
                 sent.add_done_callback(lambda done: send(done.result()))
             else:
                 with targets.open(request.launch, request.pid) as target:
-                    _signal_target(target, request)
+                    for pid in programs(target.pid, request.signal) if request.to_programs else (target.pid,):
+                        if pid == target.pid:
+                            pidfd_send_signal(target.pidfd, request.signal)
+                        else:
+                            os.kill(pid, request.signal)
                 send(ExecResult(request.operation_id, name))
         except (MesosActorError, OSError) as error:
             send(ExecResult(request.operation_id, name, error=f"cannot {action}: {error!s:.1000}"))
+
+    def _spawn(self, request: SpawnExec, targets: Targets, send: Callable[[ExecResult], None]) -> SessionProcess:
+        if self._find_stand_in is not None and not targets.engine_name(request.launch):
+            stand_in = self._find_stand_in(request.launch.command)
+            if stand_in is not None:
+                return start_stand_in(stand_in, request, targets, send)
+        return SessionProcess(request, targets, send)
 
     def close(self) -> None:
         """Kill all sessions. The port stays usable."""
         while self._sessions:
             self._sessions.popitem()[1].close()
-
-
-def _signal_target(target: Target, request: SendSignal) -> None:
-    if request.to_session:
-        signal_session(target.pid, request.signal)
-        return
-
-    for pid in programs(target.pid, request.signal) if request.to_programs else (target.pid,):
-        if pid == target.pid:
-            pidfd_send_signal(target.pidfd, request.signal)
-        else:
-            os.kill(pid, request.signal)
 
 
 @functools.cache

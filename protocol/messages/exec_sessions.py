@@ -67,8 +67,6 @@ class SignalContainer(Message, frozen=True):
     operation_id: Id[OperationId]
     container_id: Id[ContainerId]
     signal: int
-    to_session: bool = False
-    """The other processes in the command's Unix session get it too. Not in Docker Engine."""
 
 
 class ReadExec(Message, frozen=True):
@@ -168,7 +166,6 @@ class SendSignal(Message, frozen=True):
     signal: int
     to_programs: bool = False
     """If the command is a shell without a trap for the signal, the programs that it runs get it instead."""
-    to_session: bool = False
 
 
 class CloseExec(Message, frozen=True):

@@ -3,7 +3,7 @@
     what `node` does                  who does it for a plain job
     variables, directory, streams     the launcher, by the `Shortcut` from here
     the CANCELLED line                the shortcut's stop hook. Then the launcher sends SIGTERM to all processes
-    signals                           `scancel`, through the steps' FIFOs and the agent
+    signals                           a `StandIn` for the command that `scancel` runs in the task
 
 This runs in the agent, on what a user has written. So it touches no file, and leaves whatever is large or malformed
 to `node`, which runs within the task's limits.
@@ -20,6 +20,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from ....isolation.exec_sessions.stand_in import ASKS_FOR_SIGNAL, StandIn
 from ....isolation.launcher.shortcut import Shortcut
 from ....protocol.environment import SANDBOX
 from ....protocol.errors import MesosActorError
@@ -42,6 +43,19 @@ late_s=$((${{now% *}} - $3))
 """
 """Takes the order for the steps, the file of errors, the start of the line, and the Unix time of the limit. If there is
 a FIFO, `node` runs after all."""
+_ORDER_SCRIPT = f"""folder="${SANDBOX}/{sandbox.FOLDER}"
+for _ in $(seq 100); do
+    [ -p "$folder/control" ] && exec printf "$0" >"$folder/control"
+    if [ -e "$folder/{sandbox.PLAIN_WRAPPER}" ]; then
+        [ $(($1 & {sandbox.STEPS})) = 0 ] || {sandbox.ORDER_STEPS}
+        [ $(($1 & {sandbox.SHELL})) = 0 ] || exit {ASKS_FOR_SIGNAL}
+        exit 0
+    fi
+    sleep 0.1
+done
+exit 1"""
+"""Takes the order as a byte and as a number."""
+_ORDERS = {sandbox.order_command(order): order for order in range(sandbox.STEPS, 256)}
 
 
 class _Passed(msgspec.Struct):
@@ -51,6 +65,16 @@ class _Passed(msgspec.Struct):
     arguments: list[str]
     umask: int
     directory: str
+
+
+def plan_stand_in(command: Command) -> StandIn | None:
+    """Return what carries out an order of `scancel`, with or without `node`; None for any other command."""
+    order = _ORDERS.get(command.argv)
+    if order is None:
+        return None
+
+    argv = ("/bin/sh", "-c", _ORDER_SCRIPT, sandbox.escape_order(order), str(order))
+    return StandIn(argv, order % sandbox.STEPS, to_session=bool(order & sandbox.STEPS))
 
 
 def plan_shortcut(command: Command, env: Mapping[str, str]) -> Shortcut | None:

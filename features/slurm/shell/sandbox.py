@@ -27,6 +27,9 @@ STOPPING = SHELL + signal.SIGTERM
 """Tells a step that the script and all its descendants are about to get SIGTERM."""
 ORDER_STEPS = f'for step in "${SANDBOX}/{FOLDER}"/step-*; do [ ! -p "$step" ] || printf "$0" 1<>"$step"; done'
 """Shell code that writes the byte `$0` to all steps. It opens their FIFOs for reading too, so that it never waits."""
+_WRITE_SCRIPT = f"""fifo="${SANDBOX}/{FOLDER}/control"
+for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; done; exit 1"""
+"""A job that has just started has no FIFO yet."""
 FORWARDED = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGTERM)
 
 
@@ -95,6 +98,11 @@ def open_output(path: str, appends: bool) -> int:
 def escape_order(order: int) -> str:
     """Return a byte for a FIFO as the shell's printf takes it."""
     return f"\\{order:o}"
+
+
+def order_command(order: int) -> tuple[str, ...]:
+    """Return the command by which `scancel` gives a job an order. Agents recognise it, so it must stay as in 0.2.0."""
+    return ("/bin/sh", "-c", _WRITE_SCRIPT, escape_order(order))
 
 
 def pack(value: Any) -> str:

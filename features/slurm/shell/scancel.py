@@ -10,19 +10,18 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from ....protocol.environment import SANDBOX
 from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ....protocol.messages.exec_sessions import ReadExec, StartExec
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.messages.values import Command
-from ....runtime.agent_client import AgentFull, agent_of, result_of, send_signal
+from ....runtime.agent_client import agent_of, result_of
 from ....runtime.client import Client, new_id
 from ...jobs.summary import CANCELLED
 from ..listing import LIVE, PENDING, RUNNING, Entry, Job, JobId, parse_ids
 from ..options import Options
 from ..request import array_text, runs_of
 from . import cluster, formats
-from .sandbox import FOLDER, ORDER_STEPS, PLAIN_WRAPPER, SHELL, STEPS, escape_order
+from .sandbox import SHELL, STEPS, order_command
 
 if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
@@ -33,19 +32,6 @@ OPTIONS = """account|A= batch|b clusters|M= full|f jobname= me name|n= nodelist|
 FILTERS = ("account", "name", "nodelist", "partition", "state", "user")
 CANCELS_AT_ONCE = 64
 """Signals go one at a time, because each takes one of a host's few exec sessions."""
-_NO_NODE_STATUS = 3
-_WRITE_SCRIPT = f"""folder="${SANDBOX}/{FOLDER}"
-for _ in $(seq 100); do
-    [ -p "$folder/control" ] && exec printf "$0" >"$folder/control"
-    if [ -e "$folder/{PLAIN_WRAPPER}" ]; then
-        [ "$1" -lt {SHELL} ] || exit {_NO_NODE_STATUS}
-        {ORDER_STEPS}
-        exit
-    fi
-    sleep 0.1
-done
-exit 1"""
-"""Takes the order as a byte and as a number. A job that has just started has no FIFO yet."""
 
 
 async def _cancel(client: Client, job: Job, entries: Sequence[Entry]) -> None:
@@ -59,12 +45,11 @@ async def _cancel(client: Client, job: Job, entries: Sequence[Entry]) -> None:
             await cluster.instruct(client, job, {"do": "cancel", "array": array_text(runs_of(sorted(indexes)))})
 
 
-async def _write_order(client: Client, task: TaskRow, order: int) -> bool:
-    """Write a byte to the FIFO of a job's process on one node, or to those of a plain job's steps. Returns False,
-    and writes nothing, if it is for a plain job's script."""
+async def _write_order(client: Client, task: TaskRow, order: int) -> None:
+    """Write a byte to the FIFO of a job's process on one node."""
     session = new_id()
     agent = agent_of(task)
-    command = Command(("/bin/sh", "-c", _WRITE_SCRIPT, escape_order(order), str(order)))
+    command = Command(order_command(order))
     start = StartExec(new_id(), session, task["container_id"], command)
 
     for request in (start, ReadExec(new_id(), session, 0)):
@@ -72,26 +57,8 @@ async def _write_order(client: Client, task: TaskRow, order: int) -> bool:
         result = result_of(answer)
         if result is None:
             raise Unavailable(f"{task['hostname']} did not answer; the signal may or may not have been sent")
-        if result.wait_status == _NO_NODE_STATUS << 8:
-            return False
         if result.data or result.wait_status not in (None, 0, signal.SIGKILL):  # the signal may end the job at once
             raise MesosActorError(f"the job's process on {task['hostname']} did not take the signal")
-    return True
-
-
-async def _signal_plain_script(client: Client, task: TaskRow, order: int) -> None:
-    """The script comes before its steps, or it would go on with its next line when they end."""
-    is_full = bool(order & STEPS)
-    await send_signal(client, task, order % STEPS, to_session=is_full)
-    if not is_full:
-        return
-
-    try:
-        await _write_order(client, task, order - SHELL)
-    except (Unavailable, AgentFull):
-        raise
-    except MesosActorError:
-        pass  # the task took a session a moment ago, so the signal has ended it
 
 
 async def _signal(client: Client, job: Job, entries: Sequence[Entry], order: int) -> None:
@@ -99,8 +66,7 @@ async def _signal(client: Client, job: Job, entries: Sequence[Entry], order: int
     if not instances:
         return
     for task in await cluster.running_tasks(client, job.framework_id, instances):
-        if not await _write_order(client, task, order):
-            await _signal_plain_script(client, task, order)
+        await _write_order(client, task, order)
 
 
 def _signal_order(options: Options) -> int | None:

@@ -258,7 +258,9 @@ class _Tasks:
 
 def _supervise(tasks: _Tasks, control: int, deadline_s: float | None, *, is_below_script: bool) -> None:
     """Pass output and signals on until all tasks have ended. At the deadline they get SIGTERM, and later SIGKILL."""
-    not_forwarded = {signal.SIGCHLD}
+    not_forwarded: set[int] = {signal.SIGCHLD}
+    if is_below_script:  # with `scancel --full`, we get these ourselves, after the script
+        not_forwarded |= {sandbox.SHELL + sandbox.STEPS + number for number in sandbox.FORWARDED}
     if "pty" in tasks.step.flags:
         not_forwarded |= {signal.SIGINT, signal.SIGQUIT}  # the task gets these from its terminal
 

@@ -78,7 +78,7 @@ script <<'END'
 ./listen child &
 . ./listen script
 END
-heard() { eventually $1 sh -c 'sort -u signals | wc -l'; sort -u signals | xargs; : >signals; }
+heard() { eventually $1 sh -c 'sort -u signals | wc -l'; sort signals | xargs; : >signals; }
 install -m 666 /dev/null signals
 id=$(submit -c2 --array=1-$TASKS -o 'out "%a' job)
 await {step,child,script}.begun

@@ -12,7 +12,7 @@ import pytest
 from mesos_actor.features.slurm.allocation import NODES, PACKED, REQUEST
 from mesos_actor.features.slurm.request import PLAIN_COMMAND
 from mesos_actor.features.slurm.shell import sandbox
-from mesos_actor.features.slurm.shell.plain import MAX_UNPACKED_BYTES, plan_shortcut
+from mesos_actor.features.slurm.shell.plain import MAX_UNPACKED_BYTES, plan_shortcut, plan_stand_in
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.messages.values import Command, Uri
 from tests.features.slurm.jobs import planned
@@ -36,6 +36,16 @@ def variables_of(line: str) -> dict[str, str]:
 @pytest.mark.parametrize("line", ["-N2", "-t5 --signal=B:USR1"])
 def test_a_job_that_needs_the_node_has_no_shortcut(line: str) -> None:
     assert plan_shortcut(COMMAND, variables_of(line)) is None
+
+
+def test_the_order_of_a_client_of_0_2_0_has_a_stand_in() -> None:
+    script = """fifo="$MESOS_SANDBOX/.slurm/control"
+for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; done; exit 1"""
+
+    stand_in = plan_stand_in(Command(("/bin/sh", "-c", script, "\\312")))
+
+    assert stand_in is not None
+    assert (stand_in.signal, stand_in.to_session) == (10, True)
 
 
 def test_nothing_malformed_or_large_has_a_shortcut() -> None:

@@ -6,6 +6,7 @@ Apart from `extensions`, because a scheduler process must not load the master, n
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -38,14 +39,14 @@ def load_schedulers() -> dict[str, Callable[[Any], Framework]]:
     return schedulers
 
 
-def load_shortcuts() -> FindShortcut | None:
+def load_shortcuts(hostname: str) -> FindShortcut | None:
     """Return an agent's `ContainerizerConfig.find_shortcut`."""
     if not has_feature("slurm"):
         return None
 
     from .slurm.shell.plain import plan_shortcut
 
-    return plan_shortcut
+    return partial(plan_shortcut, hostname=hostname)
 
 
 def load_stand_ins() -> FindStandIn | None:

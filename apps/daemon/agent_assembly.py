@@ -233,7 +233,7 @@ class AgentAssembly:
             insecure_registries=self.config.insecure_registries,
             settings=settings,
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
-            find_shortcut=load_shortcuts(),
+            find_shortcut=load_shortcuts(settings.hostname),
         )
         names = self._containerizer_names(isolation)
         try:

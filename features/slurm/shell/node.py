@@ -41,10 +41,10 @@ def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
     os.umask(passed["umask"])
 
     # Lightning and JAX connect to the first node's name, so addresses replace names that do not resolve.
-    if len(job.nodes) > 1 and not all(script.resolves(node.name) for node in job.nodes):
+    if sum(job.request.layout) > 1 and not all(script.resolves(node.name) for node in job.nodes):
         addresses = task_env.get(environment.GANG_HOSTS, task_env[environment.HOST_IP]).split(",")
         task_env["MASTER_ADDR"] = addresses[0]
-        if len(set(addresses)) == len(job.nodes):
+        if len(set(addresses)) == len(job.nodes) > 1:
             nodes = [node._replace(name=address) for node, address in zip(job.nodes, addresses, strict=True)]
             job = job._replace(nodes=nodes)
 

@@ -12,8 +12,10 @@ to `node`, which runs within the task's limits.
 from __future__ import annotations
 
 import binascii
+import functools
 import json
 import posixpath
+import threading
 import time
 import zlib
 from collections.abc import Mapping
@@ -77,16 +79,32 @@ def plan_stand_in(command: Command) -> StandIn | None:
     return StandIn(argv, order % sandbox.STEPS, to_session=bool(order & sandbox.STEPS))
 
 
-def plan_shortcut(command: Command, env: Mapping[str, str]) -> Shortcut | None:
+def plan_shortcut(command: Command, env: Mapping[str, str], hostname: str) -> Shortcut | None:
     """Return how to start the script of a task with these variables; None if its own command must run."""
     if command.argv != PLAIN_COMMAND:
         return None
 
     try:
         (carried,) = command.uris
-        return _plan(_read_job(env), _read_passed(env[PACKED]), env, carried.data or b"")
+        job = _read_job(env)
+        if sum(job.request.layout) > 1 and not _look_up(hostname).is_set():
+            return None  # `node.enter_job` may have to give the tasks an address by which they find each other
+        return _plan(job, _read_passed(env[PACKED]), env, carried.data or b"")
     except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError, MesosActorError):
         return None
+
+
+@functools.lru_cache(maxsize=1)
+def _look_up(hostname: str) -> threading.Event:
+    """Return an event that is set once the agent's name has proved to resolve, which can take any time."""
+    has_resolved = threading.Event()
+
+    def resolve() -> None:
+        if script.resolves(hostname):
+            has_resolved.set()
+
+    threading.Thread(target=resolve, name="own-name", daemon=True).start()
+    return has_resolved
 
 
 def _read_job(env: Mapping[str, str]) -> Allocation:

@@ -10,12 +10,11 @@ import fcntl
 import os
 import time
 
-from ....protocol.environment import HOST_IP
 from ....protocol.errors import InvalidInput
 from ..allocation import REQUEST, Allocation
 from ..options import SRUN, BadOption, Options, parse_time_limit, read_choice
 from ..steps import StepShape, step_shape
-from . import inherited, sandbox, script
+from . import inherited, sandbox
 from . import step as local
 from .step import PLAN, Step
 
@@ -149,10 +148,6 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
         if job.node not in shape.candidates:
             raise InvalidInput("--pty works on this node only; use: mesos-actor exec -it TASK -- bash")
         shape = shape._replace(candidates=[job.node])
-
-    # Lightning's tasks connect to the node's name. On several nodes, `node.enter_job` has seen to that.
-    if len(job.nodes) == 1 and sum(shape.tasks) > 1 and not script.resolves(job.nodes[0].name):
-        env.setdefault("MASTER_ADDR", env[HOST_IP])
 
     is_nested = "SLURM_STEP_ID" in env  # then its parent holds the CPUs
     number, nodes = _begin_step(job, shape, overlaps="overlap" in options or is_nested)

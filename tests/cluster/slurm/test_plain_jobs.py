@@ -101,8 +101,8 @@ def test_each_signal_reaches_whom_it_is_for(run: Run, tasks: int) -> None:
     assert sorted(terminated) == ["child TERM", "script TERM", "step TERM"]
 
 
-def test_the_tasks_of_a_step_get_the_address_of_a_node_whose_name_does_not_resolve(run: Run) -> None:
-    assert run("run -n2 --wrap 'srun printenv MASTER_ADDR'") == ["127.0.0.1", "127.0.0.1"]
+def test_script_and_steps_get_the_address_of_a_node_whose_name_does_not_resolve(run: Run) -> None:
+    assert run("run -n2 --wrap 'printenv MASTER_ADDR; srun printenv MASTER_ADDR'") == ["127.0.0.1"] * 3
 
 
 UNUSUAL = """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import threading
 import time
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import pytest
 
 from mesos_actor.features.slurm.allocation import NODES, PACKED, REQUEST
 from mesos_actor.features.slurm.request import PLAIN_COMMAND
-from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.features.slurm.shell import sandbox, script
 from mesos_actor.features.slurm.shell.plain import MAX_UNPACKED_BYTES, plan_shortcut, plan_stand_in
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.messages.values import Command, Uri
@@ -35,14 +36,28 @@ def variables_of(line: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("line", ["-N2", "-t5 --signal=B:USR1"])
 def test_a_job_that_needs_the_node_has_no_shortcut(line: str) -> None:
-    assert plan_shortcut(COMMAND, variables_of(line)) is None
+    assert plan_shortcut(COMMAND, variables_of(line), "n1") is None
+
+
+@pytest.mark.parametrize("hostname", ["known", "unknown"])
+def test_several_tasks_have_a_shortcut_once_the_name_resolves(monkeypatch: pytest.MonkeyPatch, hostname: str) -> None:
+    may_answer = threading.Event()
+    monkeypatch.setattr(script, "resolves", lambda name: may_answer.wait(10) and name == "known")
+    env = variables_of("-N1 -n2")
+    assert plan_shortcut(COMMAND, env, hostname) is None
+
+    (thread,) = (thread for thread in threading.enumerate() if thread.name == "own-name")
+    may_answer.set()
+    thread.join()
+
+    assert (plan_shortcut(COMMAND, env, hostname) is not None) == (hostname == "known")
 
 
 def test_the_order_of_a_client_of_0_2_0_has_a_stand_in() -> None:
-    script = """fifo="$MESOS_SANDBOX/.slurm/control"
+    code = """fifo="$MESOS_SANDBOX/.slurm/control"
 for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; done; exit 1"""
 
-    stand_in = plan_stand_in(Command(("/bin/sh", "-c", script, "\\312")))
+    stand_in = plan_stand_in(Command(("/bin/sh", "-c", code, "\\312")))
 
     assert stand_in is not None
     assert (stand_in.signal, stand_in.to_session) == (10, True)
@@ -50,7 +65,7 @@ for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; 
 
 def test_nothing_malformed_or_large_has_a_shortcut() -> None:
     env = variables_of("")
-    assert plan_shortcut(COMMAND, env) is not None
+    assert plan_shortcut(COMMAND, env, "n1") is not None
 
     request = json.loads(env[REQUEST])
     changes = [{name: text} for name in (REQUEST, PACKED, NODES) for text in ("", "[]", "{}", "AAAA", "[" * 1_000)]
@@ -59,7 +74,7 @@ def test_nothing_malformed_or_large_has_a_shortcut() -> None:
         changes += [{PACKED: sandbox.pack(PASSED | {name: value})} for name in PASSED]
         changes += [{REQUEST: json.dumps(request | {name: value})} for name in request if request[name] != value]
 
-    assert [change for change in changes if plan_shortcut(COMMAND, env | change)] == []
+    assert [change for change in changes if plan_shortcut(COMMAND, env | change, "n1")] == []
 
 
 @pytest.mark.parametrize(("elapsed_s", "is_due"), [(0, False), (300, True), (600, False)])
@@ -71,7 +86,7 @@ def test_the_line_names_the_time_limit_when_that_is_due(
     (tmp_path / "date").write_text(f"#!/bin/sh\necho {1_000 + elapsed_s} NOW")
     (tmp_path / "date").chmod(0o755)
     monkeypatch.setattr(time, "time", lambda: 1_000)
-    shortcut = plan_shortcut(COMMAND, variables_of(f"-t5 -e {errors}"))
+    shortcut = plan_shortcut(COMMAND, variables_of(f"-t5 -e {errors}"), "n1")
     assert shortcut is not None
 
     subprocess.run(shortcut.stop_hook, env={"PATH": str(tmp_path)}, check=True)

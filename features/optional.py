@@ -1,4 +1,4 @@
-"""The features that can be deleted, and the schedulers and shortcuts that they add.
+"""The features that can be deleted, and the schedulers that they add.
 
 Apart from `extensions`, because a scheduler process must not load the master, nor a master the schedulers.
 """
@@ -6,14 +6,11 @@ Apart from `extensions`, because a scheduler process must not load the master, n
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
     from ..actors.framework import Framework
-    from ..isolation.containerizer import FindShortcut
-    from ..isolation.exec_sessions.stand_in import FindStandIn
 
 OptionalFeature = Literal["slurm", "user_actors"]
 """The features whose folder can be deleted without any other change."""
@@ -37,23 +34,3 @@ def load_schedulers() -> dict[str, Callable[[Any], Framework]]:
 
         schedulers["slurm"] = SlurmJob
     return schedulers
-
-
-def load_shortcuts(hostname: str) -> FindShortcut | None:
-    """Return an agent's `ContainerizerConfig.find_shortcut`."""
-    if not has_feature("slurm"):
-        return None
-
-    from .slurm.shell.plain import plan_shortcut
-
-    return partial(plan_shortcut, hostname=hostname)
-
-
-def load_stand_ins() -> FindStandIn | None:
-    """Return what an agent's `ExecPort` needs for the tasks that have taken those shortcuts."""
-    if not has_feature("slurm"):
-        return None
-
-    from .slurm.shell.plain import plan_stand_in
-
-    return plan_stand_in

@@ -7,6 +7,7 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,12 +17,13 @@ from mesos_actor._version import __version__
 
 from ...actors.agent import Agent
 from ...features.history.accountant import Accountant
-from ...features.optional import load_shortcuts, load_stand_ins
+from ...features.optional import has_feature
 from ...isolation.checks.factory import checks_port
 from ...isolation.composing import ComposingContainerizer, find
-from ...isolation.containerizer import Containerizer, ContainerizerConfig
+from ...isolation.containerizer import Containerizer, ContainerizerConfig, FindShortcut
 from ...isolation.disk.volumes import VolumesPort, check_disks
 from ...isolation.exec_sessions.port import ExecPort
+from ...isolation.exec_sessions.stand_in import FindStandIn
 from ...isolation.host_resources import detect, measure, visible_gpus
 from ...isolation.launcher.container import running_in
 from ...isolation.launcher.process_tree import boot_id
@@ -145,7 +147,7 @@ class AgentAssembly:
             self._log.event("warning", "resources", {"text": warning})
         choice = self._isolation()
         containers = self._containerizer(choice.name, work_dir, detected.resources)
-        sessions = ExecPort(work_dir, has_cgroups=choice.name == "cgroups", find_stand_in=load_stand_ins())
+        sessions = ExecPort(work_dir, has_cgroups=choice.name == "cgroups", find_stand_in=_load_stand_ins())
         if config.http:
             from .agent_http import AgentHttp
 
@@ -233,7 +235,7 @@ class AgentAssembly:
             insecure_registries=self.config.insecure_registries,
             settings=settings,
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
-            find_shortcut=load_shortcuts(settings.hostname),
+            find_shortcut=_load_shortcuts(settings.hostname),
         )
         names = self._containerizer_names(isolation)
         try:
@@ -275,3 +277,23 @@ class AgentAssembly:
             environment.EXECUTOR_KEY: keys.secret.decode(),
             environment.CLUSTER_PUBLIC_KEY: keys.server_public.decode(),
         }
+
+
+def _load_shortcuts(hostname: str) -> FindShortcut | None:
+    """Return the agent's `ContainerizerConfig.find_shortcut`."""
+    if not has_feature("slurm"):
+        return None
+
+    from ...features.slurm.shell.plain import plan_shortcut
+
+    return partial(plan_shortcut, hostname=hostname)
+
+
+def _load_stand_ins() -> FindStandIn | None:
+    """Return what the agent's `ExecPort` needs for the tasks that have taken those shortcuts."""
+    if not has_feature("slurm"):
+        return None
+
+    from ...features.slurm.shell.plain import plan_stand_in
+
+    return plan_stand_in

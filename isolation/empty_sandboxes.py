@@ -8,6 +8,7 @@ sandbox only counts as removed.
 from __future__ import annotations
 
 import contextlib
+import errno
 import hashlib
 import os
 import stat
@@ -23,6 +24,9 @@ from .pipeline.paths import TEMPORARY
 BUCKETS = 64
 MAX_BUCKET_BYTES = 512 << 10
 """A full file replaces its predecessor. So the last one to two million tombstones are kept, in at most 64 MiB."""
+MAX_TEMPORARY_FOLDERS = 64
+"""An empty /tmp may have so many empty directories: the mount points of a work directory or program in the host's."""
+_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _KEY_BYTES = 16
 _FIELDS = struct.Struct("<HHIII")
 
@@ -64,7 +68,7 @@ def find_tombstone(sandbox: str) -> Tombstone | None:
 def remove_if_empty(sandbox: str) -> None:
     """Remove an ended container's sandbox if it holds at most empty streams and an empty /tmp. Use one thread.
     Raises OSError."""
-    with closed_after(os.open(sandbox, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)) as directory:
+    with closed_after(os.open(sandbox, _DIRECTORY)) as directory:
         tombstone = _describe_if_empty(directory)
         if tombstone is None:
             return
@@ -84,7 +88,7 @@ def _describe_if_empty(directory: int) -> Tombstone | None:
     for name in names:
         if name in TEMPORARY.values():
             with contextlib.suppress(OSError):  # it holds files, or is one
-                os.rmdir(name, dir_fd=directory)
+                _remove_folders(directory, name, MAX_TEMPORARY_FOLDERS)
                 continue
 
         found = os.lstat(name, dir_fd=directory)
@@ -94,6 +98,28 @@ def _describe_if_empty(directory: int) -> Tombstone | None:
         changed_s = int(max(0, min(found.st_mtime, found.st_ctime)))  # a task can set the first to anything
         tombstone = Tombstone(modes["stdout"], modes["stderr"], found.st_uid, found.st_gid, changed_s)
     return tombstone
+
+
+def _remove_folders(parent: int, name: str, allowed: int) -> int:
+    """Remove a directory with at most `allowed` others below it, and return how many more are allowed. Raises OSError
+    at anything else."""
+    try:
+        os.rmdir(name, dir_fd=parent)
+    except OSError as error:
+        if error.errno != errno.ENOTEMPTY:
+            raise
+    else:
+        return allowed
+
+    with closed_after(os.open(name, _DIRECTORY, dir_fd=parent)) as directory:
+        with os.scandir(directory) as entries:
+            children = [entry.name for entry in islice(entries, allowed)]
+        allowed -= len(children)
+        for child in children:
+            allowed = _remove_folders(directory, child, allowed)
+
+    os.rmdir(name, dir_fd=parent)
+    return allowed
 
 
 def _write_tombstone(sandbox: str, tombstone: Tombstone) -> None:

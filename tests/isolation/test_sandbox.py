@@ -295,6 +295,27 @@ def test_no_reader_can_tell_that_an_empty_sandbox_has_gone(files: Files, streams
     assert files.read("stdout", container=B).error == REMOVED
 
 
+@pytest.mark.parametrize("left", ["nothing", "file", "link", "many"])
+def test_mount_points_in_its_tmp_do_not_keep_a_sandbox(files: Files, left: str) -> None:
+    sandbox = Path(sandbox_of(files.work_dir, FRAMEWORK, A))
+    point = sandbox / ".var-tmp/work/agent/sandboxes"
+    outside = files.work_dir / "outside/empty"
+    for directory in (point, point.with_name("secrets"), outside):
+        directory.mkdir(parents=True)
+    if left == "file":
+        (point / "file").touch()
+    elif left == "link":
+        (point / "link").symlink_to(outside.parent)
+    elif left == "many":
+        for number in range(empty_sandboxes.MAX_TEMPORARY_FOLDERS):
+            (point / str(number)).mkdir()
+
+    empty_sandboxes.remove_if_empty(str(sandbox))
+
+    assert sandbox.exists() == (left != "nothing")
+    assert outside.exists()
+
+
 def test_the_oldest_tombstones_make_room(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(empty_sandboxes, "BUCKETS", 1)
     monkeypatch.setattr(empty_sandboxes, "MAX_BUCKET_BYTES", 64)

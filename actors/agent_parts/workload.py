@@ -9,6 +9,7 @@ written before the end is reported, and remains after the task's own record is d
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
 
@@ -584,8 +585,12 @@ def with_size(launch: LaunchContainer, size: UpdateContainer) -> LaunchContainer
 def _closed_ports(settings: AgentSettings, node: Node) -> Ranges:
     """The ports that a team's container may not take from others: those that the agent offers, and those on which it
     and the masters listen."""
-    numbers = (
-        endpoint.rpartition(":")[2] for endpoint in (node, settings.http_endpoint, *map(node_of, settings.masters))
-    )
+    endpoints = (node, settings.http_endpoint, *map(node_of, settings.masters))
+    return _with_ports_of(endpoints, settings.resources.ranges("ports"))
+
+
+@functools.lru_cache(maxsize=4)
+def _with_ports_of(endpoints: tuple[str, ...], ports: Ranges) -> Ranges:
+    numbers = (endpoint.rpartition(":")[2] for endpoint in endpoints)
     listening = ((int(number), int(number)) for number in numbers if number.isdecimal() and int(number) < 1 << 16)
-    return canonical((*settings.resources.ranges("ports"), *listening))
+    return canonical((*ports, *listening))

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import io
 import os
 import shutil
 import stat
@@ -49,7 +50,7 @@ User = tuple[int, int, list[int]] | None
 """User id, group id and groups; None for the agent's own."""
 
 
-def verify(source: Opened, sha256: str) -> None:
+def verify(source: Opened | io.BytesIO, sha256: str) -> None:
     """Raise FetchError if `sha256` is given and is not the file's digest. Rewinds the file."""
     if sha256 and (digest := hashlib.file_digest(source, "sha256").hexdigest()) != sha256:
         raise FetchError(f"its content is another one: its sha256 is {digest}, not {sha256}")
@@ -367,7 +368,7 @@ def fetch(
         target.give_top()
         for uri in uris:
             check()
-            try:
+            with _naming(uri):
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
                     source = sources.downloads.open(
@@ -379,14 +380,35 @@ def fetch(
                     if uri.data is None and not uri.is_download:
                         sources.check_readable(source.fileno(), reader)
                     _store(uri, name, source, sandbox, target, user, cancelled)
-            except FetchError as error:
-                text = str(error)
-                text = text if text.startswith("uri ") else f"uri {public_name(uri)!r}: {text}"
-                raise FetchError(text, error.full) from None
-            except OSError as error:
-                full = error.errno in FULL_ERRNOS
-                where = " on the agent's host" if uri.data is None and isinstance(error, FileNotFoundError) else ""
-                raise FetchError(f"uri {public_name(uri)!r}: {error.strerror or error}{where}", full) from None
+
+
+def write_carried(uris: Iterable[Uri], sandbox: str, owner: tuple[int, int] | None, disk_bytes: int) -> None:
+    """Like `fetch` for files that came with the launch, and need no unpacking. Only the files are
+    given to `owner`, a uid and gid."""
+    with Target(sandbox, disk_bytes or MAX_BYTES, lambda: None, owner) as target:
+        for uri in uris:
+            assert uri.data is not None
+            with _naming(uri):
+                source = io.BytesIO(uri.data)
+                verify(source, uri.sha256)
+                parts = relative_parts(uri.output_file, "output_file")
+                parts = parts or relative_parts(Path(uri.path).name, "the file's name")
+                target.write(parts, source, 0o755 if uri.executable else 0o644)
+
+
+@contextlib.contextmanager
+def _naming(uri: Uri) -> Iterator[None]:
+    """Turn errors into a FetchError that names `uri`."""
+    try:
+        yield
+    except FetchError as error:
+        text = str(error)
+        text = text if text.startswith("uri ") else f"uri {public_name(uri)!r}: {text}"
+        raise FetchError(text, error.full) from None
+    except OSError as error:
+        full = error.errno in FULL_ERRNOS
+        where = " on the agent's host" if uri.data is None and isinstance(error, FileNotFoundError) else ""
+        raise FetchError(f"uri {public_name(uri)!r}: {error.strerror or error}{where}", full) from None
 
 
 def read_if_regular(handle: int) -> Opened | None:

@@ -176,8 +176,6 @@ class ProcessContainerizer:
             sandbox = self._preparation.make_sandbox(message)
             if self._preparation.is_slow(message):
                 self._prepare_slowly(message, sandbox)
-            elif message.command.uris:
-                self._launch(message, sandbox, self._preparation.fetch_and_prepare(message, sandbox, threading.Event()))
             else:
                 self._launch(message, sandbox, self._preparation.contribution(message, sandbox))
         except IsolatorError as error:

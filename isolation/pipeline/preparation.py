@@ -28,7 +28,7 @@ from ..disk.homes import Homes
 from ..images.errors import FULL_ERRNOS
 from ..privacy.plan import with_privacy
 from .command import CommandError, Owner, argv_of, directory_of, environment_of, host_identity, limits_of, owner_of
-from .fetch import Sources, fetch
+from .fetch import Sources, fetch, write_carried
 from .helper_process import FetchError
 from .isolator import Contribution, Isolation, IsolatorError, context_of
 from .paths import make_sandbox, sandbox_of
@@ -41,11 +41,10 @@ MIN_PIDS_FOR_REUSE = 32
 """A runner counts as one of its task's processes for a moment, which a task with a lower limit could notice."""
 
 
-def _may_fetch_block(launch: LaunchContainer) -> bool:
+def _needs_fetcher(launch: LaunchContainer) -> bool:
     """False for a few small files that came with the launch: a thread would cost more than writing them."""
     uris = launch.command.uris
-    # Other tasks of a Unix user can hold the sandbox's locks, and its groups may have to come from a server.
-    if uris and (launch.is_of_a_team or launch.command.user):
+    if uris and launch.command.image:  # it is prepared on a thread anyway
         return True
 
     for uri in uris:
@@ -54,6 +53,10 @@ def _may_fetch_block(launch: LaunchContainer) -> bool:
         if uri.extract or uri.auto_extract or "/" in uri.output_file:
             return True
     return len(uris) > MAX_QUICK_FILES
+
+
+def _explain(error: FetchError) -> IsolatorError:
+    return IsolatorError("fetch-full" if error.full else "fetch", str(error))
 
 
 def may_reuse_container(launch: LaunchContainer) -> bool:
@@ -105,16 +108,23 @@ class Preparation:
 
     def is_slow(self, launch: LaunchContainer) -> bool:
         """Whether the launch must be prepared on a thread. A running task can hold a volume's lock for any time."""
-        return _may_fetch_block(launch) or bool(launch.volumes and launch.team_name) or self._isolation.slow(launch)
+        return _needs_fetcher(launch) or bool(launch.volumes and launch.team_name) or self._isolation.slow(launch)
 
     def make_sandbox(self, launch: LaunchContainer) -> Sandbox:
-        """Create the container's directory with the correct owner. Raises IsolatorError."""
+        """Create the container's directory with the correct owner, and the files that need no fetcher. Raises
+        IsolatorError."""
         try:
             path = sandbox_of(self._work_dir, launch.framework_id, launch.container_id)
             owner = None if launch.command.image else owner_of(launch.command.user)  # an image resolves its own user
             make_sandbox(path)
-            if owner is not None:
-                os.chown(path, owner.user_id, owner.group_id)
+            ids = None if owner is None else (owner.user_id, owner.group_id)
+            # Once the sandbox is the user's, their other tasks could hold its lock, and so stall the agent.
+            if launch.command.uris and not _needs_fetcher(launch):
+                write_carried(launch.command.uris, path, ids, launch.resources.disk_bytes())
+            if ids is not None:
+                os.chown(path, *ids)
+        except FetchError as error:
+            raise _explain(error) from None
         except InvalidInput as error:
             raise IsolatorError("sandbox", str(error)) from None
         except CommandError as error:
@@ -161,13 +171,13 @@ class Preparation:
     def fetch_and_prepare(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> Contribution:
         """Fetch the files, then prepare the isolators. Blocks if the launch `is_slow`. Raises only IsolatorError."""
         try:
-            if launch.command.uris:
+            if _needs_fetcher(launch):
                 self._fetch(launch, sandbox, cancelled)
             if cancelled.is_set():
                 raise IsolatorError("fetch", "cancelled")
             return self.contribution(launch, sandbox, cancelled)
         except FetchError as error:
-            raise IsolatorError("fetch-full" if error.full else "fetch", str(error)) from None
+            raise _explain(error) from None
         except CommandError as error:
             raise IsolatorError("spawn", str(error)) from None
         except IsolatorError:

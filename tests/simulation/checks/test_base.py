@@ -225,6 +225,8 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "volumes-have-one-owner",
         "borrowed-volumes-are-kept",
         "restores-end-no-work",
+        "scaling-follows-samples",
+        "every-host-is-last-out",
     }
     assert {kind.name for kind in INVARIANTS} - in_other_files == {case[2] for case in cases}
 

@@ -298,7 +298,9 @@ class DesiredService(ServiceCopies):
             slots.sort(key=lambda copy: copy.agent_id in self.draining)
             slots.sort(key=lambda copy: first_on_host.get(copy.agent_id) != copy.index)
         elif spec.instances < len(slots) and spec.scale_down == spec.placement == SPREAD and not spec.volumes:
-            slots = [*self._spread(filter(is_ready, slots)), *(copy for copy in slots if not is_ready(copy))]
+            unready = [copy for copy in slots if not is_ready(copy)]
+            unready.sort(key=lambda copy: not copy.task_id)  # a copy that is starting is worth more than an empty slot
+            slots = [*self._spread(filter(is_ready, slots)), *unready]
         return slots[: spec.instances]
 
     def _spread(self, copies: Iterable[Copy]) -> list[Copy]:

@@ -98,6 +98,16 @@ def test_of_fewer_copies_those_stay_that_work_until_the_first_ones_do(order: str
     assert service.advance(13 * S) == [("web.1.1", "a")]
 
 
+@pytest.mark.parametrize("ended", range(3))
+def test_scaling_down_drops_an_empty_slot_before_a_starting_copy(ended: int) -> None:
+    service = ServiceState(spec())
+    service.place(offer(), 0)
+    note(service, f"web.{ended}.1", TaskState.FINISHED, S)
+    service.scale(2)
+
+    assert service.members == {0, 1, 2} - {ended}
+
+
 def test_who_wants_no_copy_gets_none_whatever_works() -> None:
     service = running()
     note(service, "web.0.1", TaskState.FAILED, 10 * S)

@@ -71,11 +71,12 @@ def read(names: Sequence[str]) -> bytes:
 
 def with_secret(batch: dict[str, Any], *secret: str) -> dict[str, Any]:
     """Return the batch with this secret of variables, or with none, in place of an earlier one."""
-    groups = []
-    for group in batch["task"]:
-        kept = [name for name in group.get("secrets", ()) if not name.startswith(passed_variables.PREFIX)]
-        groups.append(group | {"secrets": [*kept, *secret]})
-    return batch | {"task": groups}
+
+    def replace_secret(table: dict[str, Any]) -> dict[str, Any]:
+        kept = [name for name in table.get("secrets", ()) if not name.startswith(passed_variables.PREFIX)]
+        return table | {"secrets": [*kept, *secret]}
+
+    return batch | {key: list(map(replace_secret, batch[key])) for key in ("task", "service") if key in batch}
 
 
 def store(cluster: Connection, batch: dict[str, Any], names: Sequence[str]) -> tuple[dict[str, Any], dict[str, str]]:

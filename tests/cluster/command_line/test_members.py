@@ -89,7 +89,7 @@ shell = "echo workers at {{ service.workers.host }}; sleep 600"
 cpus = 0.1
 [[service]]
 name = "workers"
-shell = "sleep 600"
+shell = "echo token $TOKEN; sleep 600"
 cpus = 0.1
 ports = 1
 """
@@ -100,10 +100,11 @@ def test_what_a_driver_owns_ends_with_it(cluster: Cluster) -> None:
     become_member(cluster)
     path = cluster.directory / "crawl.toml"
     path.write_text(DRIVER)
-    cluster.ok("submit", str(path))
+    assert cluster.cli("submit", "--env", "TOKEN", str(path), env={"TOKEN": "passed"}).status == 0
     options = ("--name", "side", "--parent", "crawl", "--preemptible", "--stop-signal", "USR1", "--cpus", "0.1")
     cluster.ok("submit", *options, "--shell", "--", SAVING)
     until(lambda: "workers at 127." in cluster.cli("logs", "crawl").out, "the driver finds its workers")
+    until(lambda: "token passed" in cluster.cli("logs", "workers-0").out, "the workers have the driver's variables")
     until(lambda: "began" in cluster.cli("logs", "side").out, "the start")
     assert [job["name"] for job in cluster.rows("frameworks") if "mesos-actor/preemptible" in job["labels"]] == ["side"]
 

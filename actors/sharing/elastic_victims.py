@@ -174,15 +174,18 @@ class ElasticPlanner(VictimPlanner):
             room[site] -= 1
             return True
 
-        # First the room that is free, or soon will be: an earlier leader may have made it for this very client.
-        for site in room:
+        def fill_free_room(site: Site) -> None:
             while place_on(site, with_victims=False):
                 pass
+
+        # First the room that is free, or soon will be: an earlier leader may have made it for this very client.
+        for site in room:
+            fill_free_room(site)
         for site in room:
             running = [holding for holding in site.holdings if not holding.is_ending]
             site.holdings = [holding for holding in site.holdings if holding.is_ending]
             while site.holdings and place_on(site, with_victims=True):
-                pass
+                fill_free_room(site)
             site.holdings += running
 
         # Then from whoever holds most, a task at a time. Otherwise the first to yield would take from the next.
@@ -190,7 +193,9 @@ class ElasticPlanner(VictimPlanner):
         while sites_of and placed < need.count:
             richest = max(sites_of, key=self._rank)
             site = sites_of[richest][0]
-            if not (_put_first(site, richest) and place_on(site, with_victims=True)):
+            if _put_first(site, richest) and place_on(site, with_victims=True):
+                fill_free_room(site)  # a large victim makes room for several tasks
+            else:
                 sites_of[richest].popleft()
             if not sites_of[richest]:
                 del sites_of[richest]

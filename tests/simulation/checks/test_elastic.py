@@ -101,6 +101,16 @@ def test_tasks_of_different_ages_do_not_wait_for_each_others_grace() -> None:
     assert scene.launches["ann"] == 6
 
 
+@pytest.mark.parametrize(("cpus", "wanted", "victims"), [(2, 2, 1), (2, 8, 2), (4, 4, 1), (4, 99, 2)])
+def test_a_large_victim_makes_room_for_several_small_tasks(cpus: int, wanted: int, victims: int) -> None:
+    scene = Scene(cpus, cpus, cpus, cpus)
+    scene.job("ann", 4, preemptible=True, cpus=cpus)
+    scene.sim.run(MIN_AGE_S)
+    scene.job("bob", wanted)
+    assert scene.running(GRACE_S + 5) == {"ann": 4 - victims, "bob": victims * cpus}
+    assert scene.launches["ann"] == 4
+
+
 def test_separate_jobs_share_one_grace_period() -> None:
     scene = Scene(8)
     scene.job("ann", 20, preemptible=True)

@@ -1,4 +1,4 @@
-"""Runs each adapter's example on separate hosts, and again behind NAT. Needs root and Open MPI, and installs the rest.
+"""Runs each adapter's example on separate hosts, also behind NAT. Needs root, Open MPI and Java; installs the rest.
 
     python -m tests.cluster.adapters [NAME...]
 
@@ -63,6 +63,7 @@ EXAMPLES = {
         "snakemake -s example.py --executor mesos-actor --jobs 2; echo on $(cat host.txt)",
         "on a",
     ),
+    "spark": (page("spark"), "python example.py", "499500"),
 }
 """Each adapter's example.py, its command, and a part of its output."""
 RELAYED = ("joblib", "snakemake")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import json
 import tomllib
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 from jsonschema import Draft7Validator
 
+from mesos_actor.apps.cli.submission.local_files import with_local_files
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.protocol.errors import InvalidInput
 from scripts.pages.job_files import CHOICES, EXAMPLES, FILES, RANGES, TABLES, Key, schema_text
@@ -58,14 +60,14 @@ def test_nothing_is_said_of_keys_that_do_not_exist() -> None:
 
 def test_the_files_on_the_page_and_in_the_examples_are_valid() -> None:
     assert EXAMPLE_FILES
-    for text in (*FILES.values(), *(path.read_text() for path in EXAMPLE_FILES)):
+    directories = dict.fromkeys(FILES.values(), Path()) | {path.read_text(): path.parent for path in EXAMPLE_FILES}
+    for text, directory in directories.items():
         data = tomllib.loads(text)
         assert _verdicts(data)[1] == ""
-        for one in data.get("service", [data]):
-            assert _verdicts(one)[0] == "" or one.keys() & {
-                "uris",
-                "template",
-            }  # local files are packed before a spec is parsed
+        with contextlib.chdir(directory):
+            packed = with_local_files(data)
+        for job in packed.get("service", [packed]):
+            parse(job)
 
 
 @pytest.mark.parametrize("key", KEYS, ids=key_id)

@@ -53,8 +53,11 @@ class Hosts(Protocol):
 class LocalHosts:
     def __init__(self, cluster: LocalCluster) -> None:
         self._cluster = cluster
-        for agent in AGENTS:
-            cluster.start_agent(agent.name, "--attributes", agent.attributes, resources=agent.resources)
+        for number, agent in enumerate(AGENTS, start=10):
+            # Spark tells hosts apart by their addresses, and distrusts data that was handed over within one.
+            ip = f"127.0.0.{number}"
+            options = ("--bind", ip, "--advertise", ip, "--attributes", agent.attributes)
+            cluster.start_agent(agent.name, *options, resources=agent.resources)
 
     def run(self, *command: str) -> subprocess.CompletedProcess[str]:
         env = self._cluster.environment()

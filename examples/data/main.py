@@ -91,7 +91,8 @@ def main() -> None:
                 compare(teams, options.picture)
             else:
                 Story(teams).play(options.picture)
-        except SystemExit:
+        except SystemExit as failure:
+            say(f"{failure}\nThe cluster's state and the ends of the jobs' output follow.")
             describe_failure(teams)
             raise
     say(f"picture: {options.picture}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -99,7 +100,8 @@ def test_executors_follow_an_application_down_to_zero_and_back(two_agents: Local
     (tmp_path / "go2").touch()
     output, _ = submit.communicate()
     assert submit.returncode == 0
-    assert output.splitlines() == ["first [('sum', 41)] 2", "again [('sum', 41)] 2"]
+    # Spark repeats a map whose output has moved within a host during its stage, but none after the stage.
+    assert re.fullmatch(r"first (\[\('sum', 41\)\] [23])\nagain \1\n", output)
     wait_for_tasks(two_agents, 0)
 
 

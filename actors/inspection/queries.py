@@ -33,10 +33,10 @@ from ..allocator.interface import Allocator
 from ..allocator.offer_backoff import OfferBackoff
 from ..conditions import lasting
 from ..forecast.forecast import ForecastCache
-from ..problems.losses import at_stake
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.event_journal import EventJournal
+from ..tables.losses import at_stake
 from ..tables.offer_table import OfferTable
 from ..task_summary import TaskSummary
 from . import endpoints

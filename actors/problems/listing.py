@@ -23,11 +23,11 @@ from ..conditions import lasting
 from ..inspection.consumption import limit_in_the_way
 from ..inspection.queries import Candidate, Sources, View, may_see_losses, number_place, status_row
 from ..tables.entries import AgentEntry, FrameworkEntry
+from ..tables.losses import at_stake
 from ..tables.suspects import Suspect
 from .addresses import of_addresses
 from .drivers import of_drivers
 from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
-from .losses import at_stake
 from .members import of_lost_role, of_root_users
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 from .restores import of_newer_copies, of_orphan

@@ -23,10 +23,10 @@ from ....protocol.validation.hosts import removal_error
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, timer
 from ...conditions import bounded, obstacles
-from ...problems.losses import at_stake, volumes_at_stake
 from ...registry_client import Operation, RegistryClient, request_of
 from ...tables.entries import AgentEntry, TaskEntry
 from ...tables.failure_detector import SLICES
+from ...tables.losses import at_stake, volumes_at_stake
 from ...tables.term_tables import TermPart, TermTables
 from ..offers import Offers
 from ..portions import PortionedWork, Portions

@@ -35,9 +35,9 @@ from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL
 from ...actor import Context, handles
 from ...composition import after_commit, recovers, timer
-from ...problems.losses import at_stake
 from ...registry_client import Operation, RegistryClient, request_of
 from ...tables.entries import AgentEntry, FrameworkEntry
+from ...tables.losses import at_stake
 from ...tables.term_tables import TermPart, TermTables
 from ..kills import Kills
 from ..offers import Offers

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from ...protocol.messages.hosts import ALL_VOLUMES, RESULTS
 from ...protocol.messages.registry import AgentRecord
-from ..tables.entries import AgentEntry
+from .entries import AgentEntry
 
 
 def volumes_at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str]) -> dict[str, str]:

@@ -374,7 +374,7 @@ class NoCopyEndedTooSoon(ClusterInvariant):
             return  # one of its sidecars is not ready
         if (state.trial.stopped or state.trial.failure) and message.task_id in state.leaving:
             return  # a successor that never became a copy: its update has failed
-        if message.agent_id in state.draining and state.running >= state.spec.minimum:
+        if message.agent_id in state.draining and state.running >= state.spec.drain_minimum:
             return  # a drain may stop copies above the minimum
         ran = self._ran.get((message.framework_id, copy), {})
         this = int(generation)

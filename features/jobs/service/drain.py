@@ -113,7 +113,7 @@ class MovableService(ServiceState):
     def _stop_above_minimum(self, now_us: int) -> None:
         """Stop copies that have no replacement, as far as the minimum allows."""
         slots = self.slots()
-        spare = sum(self._works(copy.predecessor or copy, now_us) for copy in slots) - self.spec.minimum
+        spare = sum(self._works(copy.predecessor or copy, now_us) for copy in slots) - self.spec.drain_minimum
         for copy in slots:
             if spare <= 0:
                 return

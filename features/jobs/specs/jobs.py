@@ -692,7 +692,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
     min_instances: int | None = None
     """The ready copies that a drain or an update must leave. By default all; with `stop-first`, all but
-    `update.parallel`."""
+    `update.parallel`. With `scale`, a drain leaves `scale.min`."""
     volume: VolumeTable | tuple[VolumeTable, ...] | None = None
     """One or several persistent volumes for each copy, which then always runs on the same host. The default of `role`
     is then the service's name if you may use that role, and that of `update.order` is `stop-first`."""
@@ -735,6 +735,13 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.update.order == STOP_FIRST:
             return max(0, self.instances - self.update.parallel)
         return self.instances
+
+    @property
+    def drain_minimum(self) -> int:
+        """The ready copies that a drain must leave. A service that scales may want more than will ever find room."""
+        if self.scaling is None or self.min_instances is not None:
+            return self.minimum
+        return min(self.minimum, self.scaling.min)
 
     def shutdown_delay_ms(self, where: str) -> int:
         """The shutdown delay, or its default. Raises InvalidInput."""

@@ -182,3 +182,18 @@ def test_an_update_succeeds_although_the_service_has_scaled_beyond_the_cluster(o
     shown = instruct(sim, job)
     assert [copy["version"] for copy in shown["copies"] if copy["task_id"]] == [1] * 8
     assert shown["update"]["done"] and not shown["update"]["failure"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "left"),
+    [({}, 0), ({"update": {"order": "stop-first"}}, 0), ({"min_instances": 3}, 1), (web(min=3, **COMMAND), 1)],
+)
+def test_only_its_minimum_lets_a_service_that_fills_the_cluster_delay_a_drain(keys: dict[str, Any], left: int) -> None:
+    sim = cluster(2, resources=HOST)
+    submit(sim, "service", web(**COMMAND) | keys | {"cpus": 2})
+    assert tasks_after(sim, 5, 20) == 4
+
+    drain(sim, deadline_ms=10_000)
+    assert tasks_after(sim, 5, 9) == 4
+    sim.run(15)
+    assert load(sim) == [left, 2]

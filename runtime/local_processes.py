@@ -1,8 +1,8 @@
 """Starts, kills, restarts and reliably cleans up the processes of a cluster on this host, through the command line.
 
 `LocalCluster` and the chaos test are built on it. All processes of one cluster share a unique HOME. It identifies
-launchers and tasks, which outlive their agents, regardless of their parent, and ensures that no other process is
-killed.
+launchers and tasks, which outlive their agents, regardless of their parent, and ensures that only these and their
+descendants are killed.
 """
 
 from __future__ import annotations
@@ -239,19 +239,27 @@ class ClusterProcesses:
         return pids
 
     def _kill(self, pid: int, is_ours: Callable[[int], bool]) -> None:
-        """psutil refuses the signal if the pid was reused since before the check."""
-        with contextlib.suppress(psutil.NoSuchProcess):
+        """Descendants go first: a team's tasks have another HOME, and the helpers of containers show none.
+
+        psutil refuses the signal if the pid was reused since before the check.
+        """
+        with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):  # a task may have used sudo
             process = psutil.Process(pid)
             if is_ours(pid):
-                for child in read_process(pid, f"task/{pid}/children").split():
-                    self._kill(int(child), partial(_is_helper_of, pid))
+                process.suspend()  # it would start others in place of its children
+                for child in _children_of(pid):
+                    self._kill(child, partial(_is_child_of, pid))
                 process.kill()
 
 
-def _is_helper_of(parent: int, pid: int) -> bool:
-    """Whether `pid` is a child that waits beside a container. It shows no HOME, and the container may have another."""
-    name, _, rest = read_process(pid, "stat").rpartition(b")")
-    return name.endswith((b"(mesos-waiter", b"(mesos-terminal")) and int(rest.split()[1]) == parent
+def _children_of(pid: int) -> list[int]:
+    """The kernel lists them under the thread that has started each."""
+    threads = psutil.Process(pid).threads()
+    return [int(child) for thread in threads for child in read_process(pid, f"task/{thread.id}/children").split()]
+
+
+def _is_child_of(parent: int, pid: int) -> bool:
+    return bool(psutil.Process(pid).ppid() == parent)
 
 
 def read_process(pid: int, name: str) -> bytes:

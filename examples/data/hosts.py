@@ -104,11 +104,4 @@ def start_hosts(*, are_separate: bool) -> Iterator[Hosts]:
     with tempfile.TemporaryDirectory(prefix="data-") as directory:
         Path(directory).chmod(0o755)
         with LocalCluster(Path(directory), agents=0, env=MASTER_SETTINGS) as cluster:
-            hosts = LocalHosts(cluster)
-            try:
-                yield hosts
-            finally:
-                # LocalCluster knows its processes by their HOME, but a member's tasks have their own.
-                for agent in AGENTS:
-                    if cluster.all_processes.launcher_pid(agent.name):
-                        hosts.switch_off(agent.name)
+            yield LocalHosts(cluster)

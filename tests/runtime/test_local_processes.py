@@ -70,6 +70,17 @@ def test_the_waiter_of_a_container_is_ended_although_it_shows_no_environment(clu
         parent.stop()
 
 
+def test_descendants_with_another_home_are_ended(cluster: ClusterProcesses) -> None:
+    fifo = cluster.directory / "fifo"
+    os.mkfifo(fifo)
+    parent = started(cluster, f"HOME=/ sh -c 'sleep 60 & echo ready; wait; sleep 60' >{fifo} & wait")
+    with fifo.open() as output:
+        assert output.readline() == "ready\n"
+        assert cluster.end() == []
+        parent.stop()
+        assert select.select([output], [], [], 10)[0], "a descendant still has the pipe"
+
+
 def test_one_that_takes_part_says_where_and_is_started_again(cluster: ClusterProcesses) -> None:
     process = started(cluster, """echo '{"address": "h:1"}' > new && mv new one.ready && exec sleep 60""")
     process.wait_ready()

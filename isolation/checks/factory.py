@@ -12,6 +12,7 @@ from .port import ChecksPort, Prober
 def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
     """Return the port `checks` of the agent in `work_dir`. `has_cgroups`: every container has a cgroup."""
     running: list[str] = []
+    running_http_gauges: list[str] = []
 
     def make_prober(order: StartCheck) -> Prober:
         # Imported here, so that an agent without checks does not load TLS.
@@ -24,7 +25,7 @@ def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
 
             if order.check.kind == COMMAND:
                 return CommandGauge(order, targets, running, order.sample.gauge)
-            return HttpGauge(order, targets, order.sample.gauge)
+            return HttpGauge(order, targets, running_http_gauges, order.sample.gauge)
 
         if order.purpose == LISTENERS:
             return ListenerProber(order, targets)

@@ -23,7 +23,7 @@ from ...protocol.validation.gauges import MAX_SELECTOR_CHARS, MAX_VALUE, METRIC_
 from ..exec_sessions.session import SessionProcess
 from ..exec_sessions.target import Targets
 from .port import Outcome, Probe
-from .probers import MAX_READS, WOULD_BLOCK, CommandProber, NetworkProber, follow_session
+from .probers import MAX_READS, WOULD_BLOCK, CommandProber, NetworkProber, follow_session, take_turn
 
 MAX_ANSWER_BYTES = 1 << 20
 MAX_VALUES = 20_000
@@ -144,11 +144,16 @@ class _Response:
 
 
 class HttpGauge(NetworkProber):
-    """Reads the body of a response with the status 200."""
+    """Reads the body of a response with the status 200. Any number of services may ask one task, so they take turns."""
 
-    def __init__(self, order: StartCheck, targets: Targets, gauge: Gauge) -> None:
+    def __init__(self, order: StartCheck, targets: Targets, running: list[str], gauge: Gauge) -> None:
         super().__init__(order, targets)
+        self._tenant = order.launch.tenant
+        self._running = running
         self._gauge = gauge
+
+    def probe(self) -> Probe:
+        return take_turn(super().probe(), self._tenant, self._running)
 
     def _read_response(self, connection: socket.socket) -> Probe:
         try:

@@ -31,12 +31,24 @@ from ..exec_sessions.target import Targets
 from ..exec_sessions.task_network import LOOPBACK, LOOPBACK_IPV6, TaskNetwork
 from .port import Probe
 
-MAX_COMMANDS = 128
-MAX_COMMANDS_PER_TENANT = 16
-"""Limits on command probes that run at once on an agent. Further probes wait."""
+MAX_RUNNING = 128
+MAX_RUNNING_PER_TENANT = 16
+"""Limits on the command probes that run at once on an agent, and likewise on HTTP gauges. Further probes wait."""
 MAX_OUTPUT_BYTES = 200
 """The end of the command's output that is part of the result."""
 _NO_ID = OperationId("")
+
+
+def take_turn(probe: Probe, tenant: str, running: list[str]) -> Probe:
+    """Run the probe once the limits allow it. `running` has the tenant of each running probe of its kind."""
+    while len(running) >= MAX_RUNNING or running.count(tenant) >= MAX_RUNNING_PER_TENANT:
+        yield False
+
+    running.append(tenant)
+    try:
+        return (yield from probe)
+    finally:
+        running.remove(tenant)
 
 
 class CommandProber:
@@ -51,19 +63,15 @@ class CommandProber:
         self._running = running
 
     def probe(self) -> Probe:
-        running = self._running
-        tenant = self._spawn.launch.tenant
-        while len(running) >= MAX_COMMANDS or running.count(tenant) >= MAX_COMMANDS_PER_TENANT:
-            yield False
+        return take_turn(self._run_command(), self._spawn.launch.tenant, self._running)
+
+    def _run_command(self) -> Probe:
         results: deque[ExecResult] = deque()
-        running.append(tenant)
         try:
             with closing(SessionProcess(self._spawn, self._targets, results.append)) as session:
                 return (yield from self._follow(session, results))
         except (MesosActorError, OSError) as error:
             raise Unavailable(f"cannot start the command: {error}") from None
-        finally:
-            running.remove(tenant)
 
     def _follow(self, session: SessionProcess, results: deque[ExecResult]) -> Probe:
         return follow_session(session, results, lambda _data: None)

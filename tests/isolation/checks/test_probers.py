@@ -26,6 +26,7 @@ from mesos_actor.isolation.checks.port import Outcome, Prober
 from mesos_actor.isolation.checks.probers import (
     MAX_READS,
     MAX_RESPONSE_BYTES,
+    MAX_RUNNING_PER_TENANT,
     MAX_STATUS_BYTES,
     ListenerProber,
     NetworkProber,
@@ -246,5 +247,19 @@ def test_only_a_whole_and_successful_response_gives_a_number(response: bytes, va
     with serving(response) as port:
         check = Check("http", port=port, path="/up")
         order = StartCheck(LaunchContainer(ContainerId("c"), FRAMEWORK, Command(("x",)), Resources()), 0, "", check)
-        found, _ = outcome_of(HttpGauge(order, Targets(Path("/nonexistent"), has_cgroups=False), Gauge(check)))
+        found, _ = outcome_of(HttpGauge(order, Targets(Path("/nonexistent"), has_cgroups=False), [], Gauge(check)))
     assert found == value_milli
+
+
+def test_a_gauge_waits_only_for_those_of_its_own_tenant() -> None:
+    launch = LaunchContainer(ContainerId("c"), FRAMEWORK, Command(("x",)), Resources())
+    running = ["other", launch.tenant] * MAX_RUNNING_PER_TENANT
+    with serving(b"HTTP/1.0 200 OK\r\n\r\n1") as port:
+        check = Check("http", port=port, path="/up")
+        targets = Targets(Path("/nonexistent"), has_cgroups=False)
+        gauge = HttpGauge(StartCheck(launch, 0, "", check), targets, running, Gauge(check))
+        assert list(itertools.islice(gauge.probe(), 50)) == [False] * 50
+
+        running.pop()
+        assert outcome_of(gauge) == (1_000, "")
+    assert running.count(launch.tenant) == MAX_RUNNING_PER_TENANT - 1

@@ -435,6 +435,8 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
         case "starved":
             title = f"{name} has no running task"
             text = f"It waits in the queue with {counted(fault.count, 'task')} of {_needs(progress)}."
+            if fault.text:
+                text += f" It starts only together with the minimum of its services: {quoted(fault.text)}."
             remedy = "See its place, the reason and the expected start."
             line = why
         case "not-scaling":

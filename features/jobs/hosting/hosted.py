@@ -147,7 +147,8 @@ def _batch_progress(batch: Batch) -> Progress:
     running = state.started().total()
     faults = []
     if waiting and not running:
-        faults.append(Fault("starved", sum(queue.count for queue in waiting)))
+        services = ", ".join(table["name"] for table in batch.spec.service)
+        faults.append(Fault("starved", sum(queue.count for queue in waiting), text=_cut(services)))
 
     return Progress(
         wanted=state.size,

@@ -40,6 +40,14 @@ def test_drivers_take_turns_with_their_workers() -> None:
     assert scene.running(1) == {}
 
 
+def test_status_names_the_workers_of_a_driver_that_would_fit_alone() -> None:
+    scene = Scene(2)
+    driver(scene)
+    assert scene.running(70) == {}
+    (problem,) = rows(scene.sim, "problems")
+    assert "the minimum of its services: workers" in problem["text"]
+
+
 def test_a_driver_gets_a_planned_start_among_short_tasks() -> None:
     scene = Scene(2, 2)
     scene.job("bob", 99, run_s=4)

@@ -18,7 +18,10 @@ def definition_text(kind: str, spec: Any) -> str:
     """Return the spec of a `batch`, a `service` or a `cron` job as TOML, without defaults and the contents of files.
     Raises InvalidInput."""
     parsed = {"batch": batch_spec, "service": service_spec, "cron": cron_spec}[kind](spec)
-    return msgspec.toml.encode(_written(parsed)).decode()
+    written = _written(parsed)
+    if "scale" in written or "every_host" in written:  # the service has set it, and `apply` would refuse it
+        written.pop("instances", None)
+    return msgspec.toml.encode(written).decode()
 
 
 def secrets_of(kind: str, spec: Any) -> set[str]:

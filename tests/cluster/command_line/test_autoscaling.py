@@ -35,7 +35,7 @@ def test_services_rise_from_zero_stay_without_a_number_and_fall(bare: Cluster) -
     bare.start_master()
     bare.start_agent(resources=f"cpus:2;mem:2048;ports:[{port}-{port}]")
     become_member(bare)
-    bare.ok("service", "apply", bare.write_file("services.toml", SERVICES))
+    bare.ok("service", "apply", "--wait", bare.write_file("services.toml", SERVICES))
 
     def await_copies(name: str, count: int) -> None:
         until(lambda: bare.rows("frameworks", name=name)[0].get("progress", {}).get("ready") == count, f"{name} scales")
@@ -48,6 +48,7 @@ def test_services_rise_from_zero_stay_without_a_number_and_fall(bare: Cluster) -
     until(lambda: "'-1' is not a number" in bare.ok("show", "by-http"), "show gives the cause")
     shown = bare.ok("show", "by-http")
     assert "25, read" in shown and "from 0 to 3," in shown
+    assert "[scale]" in shown and "instances =" not in shown
     assert "2 wanted" in bare.ok("service", "retire", "by-http.1")
 
     bare.ok("exec", "queue", "--", "sh", "-c", "echo '[0]' >length")

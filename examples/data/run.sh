@@ -34,6 +34,7 @@ if [ ! -d "$FLINK_VENV" ]; then
   echo "setting up $FLINK_VENV ..." >&2
   uv venv --quiet --python "$bin/python" "$FLINK_VENV"
 fi
-uv pip install --quiet --python "$FLINK_VENV" apache-flink==2.3.0
+uv pip install --quiet --python "$FLINK_VENV" apache-flink==2.3.0 ||
+  missing "cannot install Flink for $("$FLINK_VENV/bin/python" -V); it supports Python up to 3.12"
 
 PYTHONPATH=$root exec python "$root/examples/data/main.py" "$@"

@@ -144,7 +144,9 @@ def test_a_notebook(two_agents: LocalCluster, caplog: pytest.LogCaptureFixture) 
         print(f"with a full heap, the executor uses {used_mb} MiB")
         assert 1024 < used_mb < live_tasks()[0]["resources"]["mem"]
         assert not command_lines(executor.environ()[on_host.SECRET_VARIABLE])
-        assert "SaslException" in join_with_wrong_secret(executor)
+        # With encryption the driver just hangs up, so only the place of the exception shows why.
+        errors = join_with_wrong_secret(executor)
+        assert re.search(r'(?s)Exception in thread "main".*AuthClientBootstrap\.doBootstrap', errors), errors
         wait_for_tasks(two_agents, 0)
 
     conf["spark.executorEnv.JAVA_HOME"] = "/absent"

@@ -85,6 +85,7 @@ class Departure:
             ctx.log("host_ending", text=message.reason, left_ms=message.left_ms)
             self._endings[message.reason] = Ending(message.reason, ctx.now_us, ctx.now_us + message.left_ms * 1_000)
             self._workload.is_host_ending = True
+            self._workload.has_got_sigterm |= message.is_sigterm
             self.check(ctx)
 
     @timer(TIMER)

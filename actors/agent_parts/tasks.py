@@ -514,7 +514,10 @@ class Tasks:
             # `overdue` is lost in a restart. Then a kill that nobody asked for is recognised by its time.
             overdue = entry.overdue or (message.killed and not asked and _is_past_limit(entry, ctx.now_us))
             started = stream.state is not TaskState.STAGING or stream.running_since_us > 0
-            if self._workload.is_host_ending and message.exit_status != 0 and not (killed or message.limitation):
+            # A task that exits with 0 on its host's SIGTERM has not done its work, and looks like one that has.
+            may_be_cut_short = message.exit_status != 0 or self._workload.has_got_sigterm
+            if self._workload.is_host_ending and may_be_cut_short and not (killed or message.limitation):
+                message = replace(message, killed=True)
                 killed = True
                 entry.killed_by = DRAIN
             self._end(ctx, entry, exit_outcome(message, killed, started, overdue))

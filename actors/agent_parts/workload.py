@@ -421,6 +421,7 @@ class Workload:
         self.counters = Counters()
         #: Whether an ephemeral agent has got a notice.
         self.is_host_ending = False
+        self.has_got_sigterm = False
         self.run_count = 0
         self.executor_count = 0
         self._executor_pids: dict[ContainerId, int] | None = None

@@ -73,8 +73,8 @@ class NoticePort:
         if self._url:
             self._polling = asyncio.create_task(self._poll())
 
-    def announce(self, reason: str, left_ms: int) -> None:
-        self._outlet.send(local("agent"), HostEnding(reason, left_ms))
+    def announce(self, reason: str, left_ms: int, *, is_sigterm: bool = False) -> None:
+        self._outlet.send(local("agent"), HostEnding(reason, left_ms, is_sigterm))
 
     async def _poll(self) -> None:
         last_problem = ""

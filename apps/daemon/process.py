@@ -331,7 +331,8 @@ class Daemon:
             runtime.request_stop()
         else:
             timeout_ms = self.config.agent_settings().leave_timeout_ms
-            self._notices.announce(f"it got {signal.Signals(number).name}", timeout_ms)
+            reason = f"it got {signal.Signals(number).name}"
+            self._notices.announce(reason, timeout_ms, is_sigterm=number == signal.SIGTERM)
 
     def _announce_ready(self) -> None:
         """Announce that connections are accepted: print a line and write the ready file."""

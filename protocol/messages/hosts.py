@@ -94,6 +94,8 @@ class HostEnding(Message, frozen=True):
 
     reason: Id[str]
     left_ms: int
+    is_sigterm: bool = False
+    """Slurm and systemd send that to the tasks too."""
 
 
 class DrainSelf(Message, frozen=True):

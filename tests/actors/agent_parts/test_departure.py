@@ -170,6 +170,20 @@ def test_a_short_notice_is_kept_despite(obstacle: str) -> None:
     assert (load(sim), states(sim)) == ([0], ["gone"])
 
 
+@pytest.mark.parametrize(("is_sigterm", "state"), [(False, "FINISHED"), (True, "KILLED")])
+def test_status_0_is_not_believed_after_the_hosts_sigterm(is_sigterm: bool, state: str) -> None:
+    sim = cluster(0)
+    agent = add_ephemeral(sim)
+    job = batch(sim, 1, 2)
+    sim.until(lambda: load(sim) == [1])
+    agent.host.post("agent", HostEnding("it ends", 25_000, is_sigterm))
+    sim.run(4)
+    assert [row["state"] for row in rows(sim, "tasks")] == [state]
+
+    sim.add_agent()
+    sim.until(lambda: has_finished(sim, job), 20)
+
+
 def test_it_has_left_by_its_end_time() -> None:
     sim = cluster(0)
     add_ephemeral(sim, 100)

@@ -213,7 +213,11 @@ class TimeLimitTable:
 
     def default_on(self, agent: AgentEntry, role: str) -> int:
         """The limit of an undeclared task on this host. It is 0 only if there is no maximum either."""
-        return self._default_ms(role, _partitions_in([_membership_of(agent.info)])[0])
+        return self.default_for(agent.info, role)
+
+    def default_for(self, info: AgentInfo, role: str) -> int:
+        """The same for a host that need not exist yet."""
+        return self._default_ms(role, _partitions_in([_membership_of(info)])[0])
 
     def on_host(self, framework: FrameworkEntry, role: Role, agent: AgentEntry) -> HostLimits | None:
         """None if no limits bind the framework."""

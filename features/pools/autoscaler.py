@@ -53,8 +53,9 @@ PAUSE_PER_JOB_US = 300
 ANSWER_PASS_US = 100_000
 RECOVERY_US = 10 * SECOND_US
 """How long a new leader waits for missing agents, before it starts hosts for the work that they could take."""
-DRAIN = Drain(deadline_ms=3_600_000, mark_gone=True)
-"""The deadline is for the tasks of a surplus host, and for one that reaches an idle host at the last moment."""
+DRAIN = Drain(deadline_ms=3_600_000, mark_gone=True, force=True)
+"""The deadline is for the tasks of a surplus host, and for one that reaches an idle host at the last moment.
+Without force, a service's `min_instances` could keep a rented host for ever."""
 
 
 class Autoscaler:
@@ -104,6 +105,8 @@ class Autoscaler:
         command = operation.command
         if isinstance(command, SetPoolState) and command.name in self.pools:
             self._launch(ctx, self.pools[command.name], command)
+        if isinstance(command, PutPool):
+            self._needs.lift_bars(command.pool.name)
         if not self.pools:
             self._needs = Needs()
         self._term.registry.answer_done(ctx, operation)

@@ -68,12 +68,23 @@ class Needs:
         obstacles = {life.pool.name: _obstacle_of(life, state) for life, state in states.items()}
         unused: list[tuple[FrameworkId, str]] = []
         for work in waiting:
-            outcome = plan.place(work, [source for source in sources if self._may_use(view, work, source)])
+            usable = [source for source in sources if self._may_use(view, work, source)]
+            too_brief = [source for source in usable if _ends_before_default_limit(view, work, source)]
+            outcome = plan.place(work, [source for source in usable if source not in too_brief])
             self._take(work, outcome, obstacles, now_us)
+            if too_brief:
+                text = f"hosts of the pool {too_brief[0].pool.name} end before its default time limit; ask for less"
+                self.waits.setdefault(work.framework_id, HostWait(text, is_starting=False))
+
             if not any(room.is_coming for room in outcome.rooms):
                 idle = (room for room in outcome.rooms if idle_since_us.get(room.info.hostname, now_us) < now_us)
                 unused += ((work.framework_id, room.pool) for room in idle if room.kind == "open")
         self._bar(unused, now_us)
+
+    def lift_bars(self, pool: str) -> None:
+        """Let all jobs try the pool again: its operator may have mended what kept them from its hosts."""
+        self._barred_until_us = {key: end_us for key, end_us in self._barred_until_us.items() if key[1] != pool}
+        self._unused_since_us.clear()
 
     def _may_use(self, view: View, work: Unmet, source: Source) -> bool:
         if (work.framework_id, source.pool.name) in self._barred_until_us:
@@ -114,6 +125,18 @@ class Needs:
         for job, pool in self._barred_until_us:
             text = f"it left a host of the pool {pool} unused, so that starts none for it for an hour"
             self.waits.setdefault(job, HostWait(text, is_starting=False))
+
+
+def _ends_before_default_limit(view: View, work: Unmet, source: Source) -> bool:
+    """A demand gets a partition's default only once that has a host, which would then have been started in vain."""
+    limits = view.cluster.time_limits
+    host = source.empty
+    if host.left_ms is None or not limits.binds(view.cluster.frameworks[work.framework_id]):
+        return False
+
+    unlimited = (demand for demand in work.demands if not demand.time_limit_ms)
+    too_long = (demand for demand in unlimited if limits.default_for(host.info, demand.role) >= host.left_ms)
+    return any(map(source.serves, too_long))
 
 
 def _make_sources(view: View, states: Mapping[Lifecycle, PoolState]) -> list[Source]:

@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.framework import Framework
+from mesos_actor.features.pools import autoscaler
 from mesos_actor.features.pools.spec import read_pool
 from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.clients import Needs
@@ -17,6 +18,7 @@ from mesos_actor.protocol.messages.hosts import ApplyPool, RemovePool
 from mesos_actor.protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import ask, data_of, rows, submit
 from tests.features.pools.pool_cluster import FILE, apply, batch, has_finished, new_id, problems, wait_text, with_pool
 
@@ -148,6 +150,9 @@ def test_a_job_that_turns_its_host_down_gets_no_other() -> None:
     assert (len(sim.cloud.instances), sim.cloud.running) == (1, {})
     assert "unused" in wait_text(sim, choosy.framework_id)
 
+    apply(sim)
+    sim.until(lambda: bool(sim.cloud.running), within_s=5)
+
 
 def test_a_submission_is_compared_with_the_hosts_that_could_start() -> None:
     sim = with_pool()
@@ -188,3 +193,47 @@ def test_an_idle_host_stays_for_a_gang_that_waits_for_the_others() -> None:
     jobs = [batch(sim, 4, gang=True), batch(sim, 6)]
     sim.until(lambda: all(has_finished(sim, job) for job in jobs), within_s=170)
     assert len(sim.cloud.instances) == 2
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_no_service_keeps_a_surplus_host_beyond_the_deadline(monkeypatch: pytest.MonkeyPatch, is_removed: bool) -> None:
+    monkeypatch.setattr(autoscaler, "DRAIN", replace(autoscaler.DRAIN, deadline_ms=20_000))
+    sim = with_pool()
+    submit(sim, "service", {"name": "web", "command": ["sleep", "9999"], "cpus": 2, "instances": 2, "min_instances": 2})
+    sim.run(20)
+    if is_removed:
+        data_of(ask(sim, RemovePool(new_id(sim), "spot"), "cluster"))
+    else:
+        apply(sim, max=1)
+
+    sim.run(15)
+    assert len(sim.cloud.running) == 2
+    sim.run(20)
+    assert len(sim.cloud.running) == (0 if is_removed else 1)
+
+
+@pytest.mark.parametrize("min_hosts", [0, 1])
+def test_a_default_limit_beyond_the_lifetime_neither_starts_nor_uses_a_host(min_hosts: int) -> None:
+    sim = with_pool(lifetime="1h", min=min_hosts)
+    data_of(ask(sim, UpdateTimeLimit(new_id(sim), TimeLimit("partition", "main", max_ms=7_200_000)), "cluster"))
+    job = batch(sim, 1)
+    sim.run(20)
+    assert (len(sim.cloud.instances), rows(sim, "tasks")) == (min_hosts, [])
+    assert "time limit" in wait_text(sim, job)
+
+    short = batch(sim, 1, run_s=1, time_limit="10m")
+    sim.until(lambda: has_finished(sim, short), within_s=30)
+
+
+def test_a_forgotten_pool_ends_no_host_until_it_is_defined_again() -> None:
+    sim = cluster(0, invariants=False)  # they allow no instance to be forgotten
+    sim.cloud.weather.boot_s = 1
+    sim.run(5)
+    apply(sim, min=2)
+    sim.run(10)
+    data_of(ask(sim, RemovePool(new_id(sim), "spot", forget=True), "cluster"))
+    sim.run(30)
+    assert (len(sim.cloud.running), rows(sim, "pools/list")) == (2, [])
+
+    apply(sim)
+    sim.until(lambda: not sim.cloud.running, within_s=30)

@@ -40,7 +40,7 @@ def of_drivers(view: View) -> Iterator[Problem]:
     }
     lasting = services | {driver.framework_id for driver in blocked}
     stuck = []
-    for driver in islice((driver for driver in blocked if view.viewer.sees(driver.framework_id)), MAX_CHECKED):
+    for driver in islice(blocked, MAX_CHECKED):
         demands = _demands_of(blocked[driver])
         if _fits_beside(view, state, demands, services) and not _fits_beside(view, state, demands, lasting):
             stuck.append(driver)
@@ -63,8 +63,8 @@ def of_drivers(view: View) -> Iterator[Problem]:
 
 
 def _blocked_drivers(view: View) -> dict[FrameworkEntry, FrameworkEntry]:
-    """Each running driver of whose jobs none runs, with the oldest that waits."""
-    frameworks = view.cluster.frameworks
+    """Each running driver that the asker sees and of whose jobs none runs, with the oldest that waits."""
+    frameworks = {framework.framework_id: framework for framework in view.viewer.frameworks()}
     waiting: dict[FrameworkEntry, FrameworkEntry] = {}
     served = set()
     for job in frameworks.values():

@@ -28,7 +28,10 @@ _OF_PORTS = {
         *("disk_low_bytes", "history_max_age_ms", "history_max_bytes", "results_max_age_ms", "results_max_bytes"),
         *("election_timeout_ms", "max_registry_version"),
     ),
-    "agent": ("disk_low_bytes", "fetcher_cache_bytes", "fetcher_stall_timeout_ms", "output_file_bytes", "output_files"),
+    "agent": (
+        *("disk_low_bytes", "fetcher_cache_bytes", "fetcher_stall_timeout_ms", "leave_timeout_ms"),
+        *("output_file_bytes", "output_files"),
+    ),
 }
 """The settings that the process passes to its ports in `on_change`."""
 RELOADED = frozenset(
@@ -45,6 +48,7 @@ FIXED = {
     "agent.home_max_bytes": _AT_START,
     "agent.images_max_bytes": _AT_START,
     "agent.max_reused_containers": _AT_START,
+    "agent.orphan_timeout_ms": "an ephemeral agent reads it once, at its start",
 }
 """The other settings of `[master]` and `[agent]`, each with the reason why it needs a restart."""
 FIRST_START = ("initialize", "replace", "join", "moved")

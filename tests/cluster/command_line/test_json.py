@@ -12,6 +12,13 @@ from tests.cluster.real_cluster import Cluster, until
 
 EXPLANATIONS = {get_args(get_type_hints(row)["kind"])[0]: row for row in get_args(Explanation)}
 
+POOL = """
+name = "small"
+resources = "cpus:1;mem:1GiB"
+max = 1
+commands = { launch = "true", terminate = "true" }
+"""
+
 
 def assert_conforms(printed: Any, declared: Any) -> None:
     """The conversion refuses a missing key and a wrong type, and drops a key that is not declared."""
@@ -29,6 +36,11 @@ def test_real_answers_have_the_declared_keys_and_types(bare: Cluster) -> None:
     bare.ok("time-limit", "set", "--role", "eng", "--max", "1h")
     bare.ok("hold", "live")
     bare.ok("drain", host, "--deadline", "1h", "--reason", "a new disk")
+    pool = bare.directory / "pool.toml"
+    pool.write_text(POOL)
+    bare.ok("pool", "apply", str(pool))
+    bare.batch("waiting", shell="true", group="later")
+    until(lambda: bare.json("demand"), "the waiting job's demand is known")
     until(lambda: any(job["finished"] for job in bare.json("history", "jobs")), "the history has the task")
 
     # No offer lasts here. mypy checks the one place that makes their rows.

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 
+@pytest.mark.thorough
 def test_a_short_run_loses_nothing(tmp_path: Path) -> None:
     kept = tmp_path / "kept"
     command = [sys.executable, "-m", "mesos_actor", "chaos", "--kills", "8", "--kill", "masters,agents,frameworks"]

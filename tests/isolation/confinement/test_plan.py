@@ -56,6 +56,7 @@ def test_every_field_is_carried_out_by_somebody() -> None:
 
     of_preparation = {"terminal", "hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"}
     of_preparation |= {"devices", "rlimits", "driver_mounts", "hooks", "warning"}
+    of_preparation |= {"retained", "hidden_temporary", "mount_points"}  # of reused containers
     of_team = Confinement(id_mapping=IdMapping(User(9, 9), User(0, 0), 1 << 31), pipes_output=True, shm_bytes=1)
     assert {
         name for plan in (*plans, of_team) for name in fields_of(plan, "x86_64")

@@ -227,6 +227,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "borrowed-volumes-are-kept",
         "restores-end-no-work",
         "pools-are-safe",
+        "results-outlive-hosts",
         "scaling-follows-samples",
         "every-host-is-last-out",
     }

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +16,8 @@ from mesos_actor.testing import LocalCluster
 HOSTS = ("127.0.0.2", "127.0.0.3")
 """The agents' names. Lightning connects to the first node by its name."""
 SNAKEMAKE = "snakemake --executor slurm --jobs 2 --slurm-init-seconds-before-status-checks 2"
+TORCHX = "uvx torchx@0.7.0"
+"""It needs an older urllib3 than mesos-actor, and so an environment of its own."""
 DRIVERS = {
     "submitit": ("python submitit_jobs.py", ["job: 12", "array: [11, 22, 33]", "(1, 3)]", "training: 2 runs"]),
     "dask_cluster": ("python dask_cluster.py", ["sum: 285"]),
@@ -25,27 +29,84 @@ DRIVERS = {
         "sbatch --wait lightning.sbatch && cat lightning.out",
         ["node 0 of 2: slope 3.00", "node 1 of 2: slope 3.00"],
     ),
+    "batchtools": ("Rscript batchtools.R", ["sum: 13 errors: 1 expired: 0"]),
+    "torchx": (
+        f"{TORCHX} run --wait -s slurm utils.echo --num_replicas 2 --msg 'replica ${{replica_id}}' && grep . *.out",
+        ["SUCCEEDED", "echo-0.out:replica 0", "echo-1.out:replica 1"],
+    ),
+    "reportseff": (
+        "sbatch --wait -t 5 --wrap 'srun timeout 5 yes >/dev/null; true' && reportseff --parsable",
+        ["|COMPLETED|"],
+    ),
+    "reframe": ("reframe -C reframe_settings.json -c reframe_check.py -r", ["Ran 1/1 test case(s)", "(0 failure(s)"]),
 }
 """Each driver's command, and parts of its output."""
 
 
 @pytest.fixture
-def environment(tmp_path: Path) -> Iterator[dict[str, str]]:
-    """The variables for commands against a new cluster, with Slurm's commands on the PATH."""
+def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     with LocalCluster(tmp_path, agents=0, resources="cpus:4;mem:8192") as cluster:
-        variables = cluster.environment()
         for host in HOSTS:
             cluster.start_agent(host)
-        subprocess.run(["mesos-actor", "slurm", "install", tmp_path / "bin"], env=variables, check=True)
-        yield variables | {"PATH": f"{tmp_path / 'bin'}:{variables['PATH']}"}
+        yield cluster
+
+
+@pytest.fixture
+def directory() -> Iterator[Path]:
+    """A copy of the examples, where both the programs and their jobs can write. A team's /tmp is its own."""
+    umask = os.umask(0)
+    with tempfile.TemporaryDirectory(dir="/var/cache" if os.geteuid() == 0 else Path.home()) as name:
+        shutil.copytree(Path(__file__).parents[1], name, dirs_exist_ok=True)
+        Path(name).chmod(0o777)
+        yield Path(name)
+    os.umask(umask)
+
+
+@pytest.fixture
+def environment(cluster: LocalCluster, directory: Path) -> dict[str, str]:
+    """The variables of a team's member, with Slurm's commands on the PATH. Under root, her jobs run as `nobody`."""
+    operator = cluster.environment()
+    member = operator | {
+        "MESOS_ACTOR_KEY_DIR": str(cluster.file("alice")),
+        "PATH": f"{directory}/bin:{operator['PATH']}",
+        "HOME": str(directory),
+    }
+    user = "nobody" if os.geteuid() == 0 else ":agent"
+
+    join = subprocess.check_output(["mesos-actor", "invite", "user", "alice"], env=operator, text=True)
+    subprocess.run(join.split(), env=member, check=True)
+    team = ["@lab", "--members", "alice", "--roles", "lab", "--users", user]
+    subprocess.run(["mesos-actor", "access", "set", *team], env=operator, check=True)
+    subprocess.run(["mesos-actor", "slurm", "install", directory / "bin"], env=member, check=True)
+    return member
 
 
 @pytest.mark.parametrize("name", DRIVERS)
-def test_example(name: str, environment: dict[str, str], tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_example(name: str, environment: dict[str, str], directory: Path, capfd: pytest.CaptureFixture[str]) -> None:
     command, expected = DRIVERS[name]
-    directory = shutil.copytree(Path(__file__).parents[1], tmp_path / "example")
 
     subprocess.run(["bash", "-c", command], cwd=directory, env=environment, timeout=300, check=True)
 
     output = "".join(capfd.readouterr())
     assert all(part in output for part in expected), output
+
+
+def test_batchspawner_keeps_its_job_through_an_outage(
+    cluster: LocalCluster, environment: dict[str, str], directory: Path
+) -> None:
+    command = ["python", "spawner.py", "MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, cwd=directory, env=environment, stdin=pipe, stdout=pipe, text=True) as spawner:
+
+        def poll() -> str:
+            assert spawner.stdout is not None
+            print(file=spawner.stdin, flush=True)
+            return spawner.stdout.readline().strip()
+
+        cluster.until(lambda: poll() == "running")
+        cluster.members["master"].crash()
+        assert poll() == "kept"
+
+        cluster.start_master()
+        cluster.until(lambda: poll() == "running")
+        assert spawner.communicate()[0] == "ended\n"

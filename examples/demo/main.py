@@ -2,7 +2,7 @@
 
 Three masters and three agents are started with `mesos-actor start`, as on six hosts (here they share a file system).
 A service, a batch, a scheduler written for Apache Mesos, a Slurm script and a Python program use them, while an update
-fails and the leading master is killed. The exit status is 0 only if all of them got the right result.
+fails, the leading master is killed, and two users compete for room. The exit status is 0 only if all results are right.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+import textwrap
 import threading
 import time
 from collections import Counter
@@ -33,16 +34,19 @@ from mesos_actor.testing import LocalCluster
 
 HERE = Path(__file__).resolve().parent
 CHUNKS = 60
-AGENTS, AGENT_CPUS = 3, 4
+AGENTS = 3
+AGENT_CPUS = 4
 MASTERS = 3
 COMMAND_LIMIT_S = 300
 SAMPLE_S = 0.2
+COLUMNS = min(100, shutil.get_terminal_size((100, 0)).columns)
 CHART_COLUMNS = 60
 BOLD = "1"
 
 
 def say(text: str) -> None:
-    print(text, flush=True)
+    for line in text.split("\n"):
+        print(textwrap.fill(line, COLUMNS, subsequent_indent="         "), flush=True)
 
 
 def check(is_true: bool, claim: str) -> None:
@@ -92,17 +96,19 @@ class Tour:
         self.cluster = cluster
         self.clients = clients
         self.home = cluster.all_processes.home
-        self.env = cluster.environment()
+        self.env = cluster.environment() | {"COLUMNS": str(COLUMNS)}
         self.style = Style.of(sys.stdout)
         shutil.copytree(HERE, self.home, dirs_exist_ok=True)
         shutil.copy(HERE.parent / "mesos" / "pymesos_scheduler.py", self.home)
 
     def chapter(self, title: str) -> None:
-        say(f"\n\n{self.style.paint(f'== {title}', BOLD)}")
+        print(f"\n\n{self.style.paint(f'== {title}', BOLD)}", flush=True)
 
     def type(self, line: str, status: int = 0) -> None:
         """Show a line, and let a shell run it. Exits unless it ends with `status`."""
-        say(f"\n{self.style.paint(f'$ {line}', BOLD)}")
+        parts = textwrap.wrap(f"$ {line}", COLUMNS - 2, subsequent_indent="    ", break_on_hyphens=False)
+        print("", self.style.paint(" \\\n".join(parts), BOLD), sep="\n", flush=True)
+
         done = subprocess.run(["sh", "-c", line], cwd=self.home, env=self.env, timeout=COMMAND_LIMIT_S)
         if done.returncode != status:
             sys.exit(f"WRONG: that ended with status {done.returncode}, not {status}")
@@ -138,7 +144,6 @@ class Tour:
             here = '--role batch --cwd "$PWD"'
             self.type(f"mesos-actor submit --name count {here} --each -- python3 count.py {{}} {{.}}.json ::: chunk-*")
             self.type(f"mesos-actor submit --name merge {here} --after count -- python3 merge.py . total.json")
-            self.type("mesos-actor why count")
             say(f"\nThe leading master, at {leader}, gets a kill -9.")
             self.cluster.master_at(leader).crash()
             self.type("mesos-actor wait merge && mesos-actor logs merge")
@@ -152,11 +157,32 @@ class Tour:
 
     def run_pymesos(self, leader: str) -> Counter[str]:
         """Returns how its tasks have ended. It talks to a follower, whose gateway outlives the leader."""
-        master = next(one for one in self.cluster.masters.split(",") if one != leader)
+        master = next(address for address in self.cluster.masters.split(",") if address != leader)
         secret = self.output("mesos-actor", "init", "--http", "pymesos")
         variables = {"PYTHONPATH": self.clients, "MESOS_PRINCIPAL": "pymesos", "MESOS_SECRET": secret}
-        told = self.output("python3", "pymesos_scheduler.py", master, "20", "sleep 3", **variables)
+        told = self.output(
+            "python3", "-Wignore::SyntaxWarning", "pymesos_scheduler.py", master, "20", "sleep 3", **variables
+        )
         return Counter(states[-1] for states in json.loads(told))
+
+    def share_between_users(self) -> None:
+        self.chapter("Alice fills the cluster, and Bob still gets his share")
+        for name in ("alice", "bob"):
+            self.type(f"$(mesos-actor invite user {name}) --key-dir {name}")
+
+        self.type("mesos-actor submit --key-dir alice --name alices --time-limit 1m --instances 1000 -- sleep 2")
+        self.cluster.until(lambda: self.count_cpus("alice") > 2 * AGENT_CPUS)
+        self.type("mesos-actor submit --key-dir bob --name bobs --time-limit 1m --instances 25 -- sleep 2")
+        self.cluster.until(lambda: self.count_cpus("bob") >= AGENT_CPUS)
+        self.type("mesos-actor shares")
+
+        self.type("mesos-actor wait --key-dir bob bobs && mesos-actor why --key-dir alice alices")
+        check(self.count_cpus("alice") > 0, "Bob's batch has finished while Alice's, which came first, goes on")
+        self.type("mesos-actor cancel --key-dir alice alices")
+
+    def count_cpus(self, user: str) -> float:
+        shares = json.loads(self.output("mesos-actor", "shares", "--json"))
+        return sum(float(row["held"].get("cpus", 0)) for row in shares if row["principal"] == user)
 
     def run_a_slurm_script(self) -> None:
         self.chapter("Slurm's scripts run as they are")
@@ -212,13 +238,16 @@ def chart(samples: list[dict[str, float]]) -> None:
 
 
 def show(cluster: LocalCluster, clients: str, page: bool) -> None:
-    tour, is_over, began_s = Tour(cluster, clients), threading.Event(), time.monotonic()
+    tour = Tour(cluster, clients)
+    is_over = threading.Event()
+    began_s = time.monotonic()
     with ThreadPoolExecutor(1) as beside:
         samples = beside.submit(asyncio.run, sample_shares(cluster, is_over))
         try:
             tour.run_a_command()
             tour.update_a_service()
             tour.share_and_fail_over()
+            tour.share_between_users()
             tour.run_a_slurm_script()
             tour.run_python()
             tour.look_back()

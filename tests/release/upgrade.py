@@ -1,4 +1,4 @@
-"""A rolling upgrade from the previous release to the checkout, under running work, as docs/operate/maintenance.md says.
+"""A rolling upgrade from the previous release to the checkout, under a full queue, as docs/operate/maintenance.md says.
 
     python -m tests.release.upgrade [--base REVISION] [--cgroups]
 
@@ -33,6 +33,8 @@ BASE = "db83d727"
 PATIENCE_S = 4 * LIMIT_S
 SMALL = ("--cpus", "0.1", "--mem", "32", "--shell")
 JOBS = ("service", "batch", "command", "sbatch")
+QUEUED = [f"queued-{number}" for number in range(12)]
+"""Batches that wait throughout, because the service leaves too few cpus on every host."""
 COUNTER = """
 import os, sys
 from mesos_actor import Actor, Cluster
@@ -192,7 +194,9 @@ class Site(ClusterProcesses):
         old = self.old
         old.ok("quota", "set", "ads", "--limit", "cpus:3")
         old.ok("secret", "set", "token", given="hush")
-        service = {"name": "service", "instances": 2, "cpus": 0.1, "mem": 32, "shell": waiting("service")}
+        service = {"name": "service", "instances": 2, "cpus": 1.1, "mem": 32, "shell": waiting("service")}
+        if len(self.agents) > 1:
+            service["constraints"] = ["hostname:UNIQUE"]
         old.ok(
             "service",
             "apply",
@@ -210,7 +214,22 @@ class Site(ClusterProcesses):
         if self.has_cgroups:
             assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in self.pids}) == 6
             assert len({Path(f"/proc/{pid}/ns/mnt").readlink() for pid in self.pids}) == 6
+        self.fill_queue()
         self.check()
+
+    def fill_queue(self) -> None:
+        for name in QUEUED:
+            self.old.ok("submit", "--name", name, "--cpus", "3", "--", "echo", name)
+
+    def empty_queue(self) -> None:
+        """Once there is room, each job that has waited runs once, and in the order of submission."""
+        self.old.ok("cancel", "service")
+        self.old.ok("wait", *QUEUED)
+
+        tasks = [row for row in self.new.rows("tasks") if row["framework_name"] in QUEUED]
+        tasks.sort(key=lambda row: row["launched_us"])
+        assert [row["framework_name"] for row in tasks] == QUEUED, tasks
+        assert self.old.ok("logs", "--stdout", QUEUED[-1]) == f"{QUEUED[-1]}\n"
 
     def waiters(self) -> dict[int, str]:
         """The pid and the job of each process that waits."""
@@ -227,6 +246,7 @@ class Site(ClusterProcesses):
         """Nothing has been restarted or lost, and clients of both releases can start work."""
         assert self.waiters() == self.pids, f"{self.waiters()} were {self.pids}"
         until(lambda: self.tasks() == self.containers, f"the leader knows {self.containers}", PATIENCE_S)
+        assert not [row for row in self.m1.rows("tasks") if row["framework_name"] in QUEUED], "there is no room yet"
         assert self.command.is_alive(), self.command.tail()
         for laptop in (self.old, self.new):
             assert laptop.ok("run", *SMALL, "--", "echo new work") == "new work\n"
@@ -263,6 +283,7 @@ class Site(ClusterProcesses):
         assert old.execute("bin/sacct", "-nXP", "--name=sbatch", "--format=State") == "COMPLETED\n"
         assert self.command.popen is not None
         assert (self.command.popen.wait(PATIENCE_S), self.command.output.read_text()) == (0, "begun\nended\n")
+        self.empty_queue()
         assert [log.name for log in self.directory.glob("*.log") if "Traceback" in log.read_text()] == []
 
 
@@ -300,7 +321,8 @@ def rehearse(releases: Path, *, has_cgroups: bool) -> None:
     if not has_cgroups:  # the machine's files go with it
         shutil.rmtree(site.directory)
     kind = "containers with cgroups" if has_cgroups else "processes"
-    print(f"From {site.old.version} to {site.new.version}: {len(site.pids)} {kind} and an actor kept their pids.")
+    kept = f"{len(QUEUED)} waiting jobs kept their order; {len(site.pids)} {kind} and an actor kept their pids"
+    print(f"From {site.old.version} to {site.new.version}: {kept}.")
 
 
 def main() -> int:

@@ -109,9 +109,14 @@ class Tour:
         parts = textwrap.wrap(f"$ {line}", COLUMNS - 2, subsequent_indent="    ", break_on_hyphens=False)
         print("", self.style.paint(" \\\n".join(parts), BOLD), sep="\n", flush=True)
 
-        done = subprocess.run(["sh", "-c", line], cwd=self.home, env=self.env, timeout=COMMAND_LIMIT_S)
-        if done.returncode != status:
-            sys.exit(f"WRONG: that ended with status {done.returncode}, not {status}")
+        command = ["timeout", "--foreground", str(COMMAND_LIMIT_S), "sh", "-c", line]
+        with subprocess.Popen(command, cwd=self.home, env=self.env, stderr=subprocess.PIPE, text=True) as shell:
+            assert shell.stderr is not None
+            for message in shell.stderr:  # tables follow COLUMNS, but each message is one line
+                say(message.rstrip())
+
+        if shell.returncode != status:
+            sys.exit(f"WRONG: that ended with status {shell.returncode}, not {status}")
 
     def output(self, *command: str, **variables: str) -> str:
         """Run a command without showing it."""

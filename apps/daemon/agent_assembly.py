@@ -285,7 +285,7 @@ def _load_shortcuts(hostname: str) -> FindShortcut | None:
     if not has_feature("slurm"):
         return None
 
-    from ...features.slurm.shell.plain import plan_shortcut
+    from ...features.slurm.shell.nodes.plain import plan_shortcut
 
     return partial(plan_shortcut, hostname=hostname)
 
@@ -295,6 +295,6 @@ def _load_stand_ins() -> FindStandIn | None:
     if not has_feature("slurm"):
         return None
 
-    from ...features.slurm.shell.plain import plan_stand_in
+    from ...features.slurm.shell.nodes.plain import plan_stand_in
 
     return plan_stand_in

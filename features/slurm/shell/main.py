@@ -10,7 +10,7 @@ from ....protocol.errors import MesosActorError
 from .commands import COMMANDS, SLURM_VERSION
 
 JOB_COMMANDS = ("sbatch", "srun")
-INTERNAL = {"node": "node.main", "step": "step.main", "enter": "srun.enter"}
+INTERNAL = {"node": "nodes.node.main", "step": "nodes.step.main", "enter": "srun.enter"}
 """The programs that run inside a job, each with its module and function."""
 
 
@@ -51,7 +51,7 @@ def _report_error(name: str, error: Exception) -> int:
 
 
 def _run_internal(name: str) -> int:
-    module_name, _, function_name = INTERNAL[name].partition(".")
+    module_name, _, function_name = INTERNAL[name].rpartition(".")
     module = importlib.import_module(f"{__package__}.{module_name}")
     return int(getattr(module, function_name)())
 

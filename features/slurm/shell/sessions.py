@@ -26,7 +26,7 @@ from ..allocation import Allocation
 from ..listing import RUNNING, parse_ids
 from ..options import Options
 from . import cluster, inherited, sandbox
-from .step import PLAN, Lines, Step, copy_input, write_all
+from .nodes.step import PLAN, Lines, Step, copy_input, write_all
 
 if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow

@@ -15,8 +15,8 @@ from ..allocation import REQUEST, Allocation
 from ..options import SRUN, BadOption, Options, parse_time_limit, read_choice
 from ..steps import StepShape, step_shape
 from . import inherited, sandbox
-from . import step as local
-from .step import PLAN, Step
+from .nodes import step as local
+from .nodes.step import PLAN, Step
 
 OPTIONS = SRUN
 POLL_INTERVAL_S = 0.05
@@ -178,7 +178,7 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
 
 def enter() -> int:
     """In an exec session on a job's first node: run the step of an `srun` outside, and end the job if that made it."""
-    from .node import enter_job
+    from .nodes.node import enter_job
 
     options, argv, passed, ends_job = sandbox.unpack(os.environ.pop(PLAN))
     status = os.open(sandbox.fifo("status") if ends_job else os.devnull, os.O_WRONLY)

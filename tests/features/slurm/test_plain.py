@@ -12,8 +12,9 @@ import pytest
 
 from mesos_actor.features.slurm.allocation import NODES, PACKED, REQUEST
 from mesos_actor.features.slurm.request import PLAIN_COMMAND
-from mesos_actor.features.slurm.shell import sandbox, script
-from mesos_actor.features.slurm.shell.plain import MAX_UNPACKED_BYTES, plan_shortcut, plan_stand_in
+from mesos_actor.features.slurm.shell import sandbox
+from mesos_actor.features.slurm.shell.nodes import script
+from mesos_actor.features.slurm.shell.nodes.plain import MAX_UNPACKED_BYTES, plan_shortcut, plan_stand_in
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.messages.values import Command, Uri
 from tests.features.slurm.jobs import planned

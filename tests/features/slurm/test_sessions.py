@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 
 from mesos_actor.features.slurm.shell import cluster, sessions
-from mesos_actor.features.slurm.shell.step import Step
+from mesos_actor.features.slurm.shell.nodes.step import Step
 from mesos_actor.protocol.messages.exec_sessions import ExecResult, StartExec
 from mesos_actor.protocol.messages.questions import Refused
 from mesos_actor.runtime.agent_client import AgentFull

@@ -15,10 +15,10 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ....protocol.environment import SANDBOX, VISIBLE_GPUS
-from .. import hostlist
-from ..allocation import IS_OF_THE_NODE, NODES, PACKED, Allocation, counts_text
-from . import sandbox
+from .....protocol.environment import SANDBOX, VISIBLE_GPUS
+from ... import hostlist
+from ...allocation import IS_OF_THE_NODE, NODES, PACKED, Allocation, counts_text
+from .. import sandbox
 
 PLAN = "MESOS_ACTOR_SLURM_STEP"
 """The variable in which an exec session gets its part of a step."""

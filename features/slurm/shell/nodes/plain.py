@@ -22,15 +22,16 @@ from collections.abc import Mapping
 
 import msgspec
 
-from ....isolation.exec_sessions.stand_in import ASKS_FOR_SIGNAL, StandIn
-from ....isolation.launcher.shortcut import Shortcut
-from ....protocol.environment import SANDBOX
-from ....protocol.errors import MesosActorError
-from ....protocol.messages.values import Command
-from ..allocation import NODES, PACKED, REQUEST, Allocation, Node
-from ..request import PLAIN_COMMAND, Request
-from . import sandbox, script
-from .commands import COMMANDS, shared_wrapper_script
+from .....isolation.exec_sessions.stand_in import ASKS_FOR_SIGNAL, StandIn
+from .....isolation.launcher.shortcut import Shortcut
+from .....protocol.environment import SANDBOX
+from .....protocol.errors import MesosActorError
+from .....protocol.messages.values import Command
+from ...allocation import NODES, PACKED, REQUEST, Allocation, Node
+from ...request import PLAIN_COMMAND, Request
+from .. import sandbox
+from ..commands import COMMANDS, shared_wrapper_script
+from . import script
 
 MAX_REQUEST_BYTES = 16 << 10
 MAX_UNPACKED_BYTES = 256 << 10

@@ -12,13 +12,14 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from ....isolation.portable_calls import pidfd_open, spawn_in_session
-from ....protocol import environment
-from ....protocol.errors import MesosActorError
-from ..allocation import PACKED, Allocation
-from . import sandbox, script
-from .commands import write_commands
-from .sandbox import FORWARDED, SHELL, STEPS
+from .....isolation.portable_calls import pidfd_open, spawn_in_session
+from .....protocol import environment
+from .....protocol.errors import MesosActorError
+from ...allocation import PACKED, Allocation
+from .. import sandbox
+from ..commands import write_commands
+from ..sandbox import FORWARDED, SHELL, STEPS
+from . import script
 
 ATTEND_WITHIN_S = 60
 """A job of `srun` fails if that has not begun its step by then: it has died while the job waited."""
@@ -111,7 +112,7 @@ def _await_srun() -> int:
 
 def _signal_session(session: int, number: int) -> int:
     """Signal the live processes of the script's session, and return how many there are."""
-    from ....isolation.launcher.process_tree import signal_session
+    from .....isolation.launcher.process_tree import signal_session
 
     if not session:  # no script runs on this node
         return 0

@@ -6,9 +6,9 @@ import json
 import re
 from collections.abc import Mapping
 
-from ....protocol.environment import SANDBOX
-from ..allocation import NODES, PACKED, Allocation
-from . import sandbox
+from .....protocol.environment import SANDBOX
+from ...allocation import NODES, PACKED, Allocation
+from .. import sandbox
 
 BASH_ENV = f'PATH="${SANDBOX}/{sandbox.FOLDER}/bin:$PATH"; unset BASH_ENV\n'.encode()
 """Puts our commands back on the PATH of a login shell, which /etc/profile replaces."""

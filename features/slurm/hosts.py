@@ -29,6 +29,11 @@ class Host(NamedTuple):
     used_cpus: int
     used_mib: int
     attributes: Mapping[str, str]
+    disk_mib: int = 0
+    gres: Mapping[str, int] = {}
+    """Its generic resources other than GPUs: the custom resources that are numbers."""
+    used_gres: Mapping[str, int] = {}
+    used_gpus: int = 0
 
     @property
     def partitions(self) -> list[str]:
@@ -48,8 +53,9 @@ def hosts_to_come(pools: Iterable[PoolRow]) -> list[Host]:
     for pool in (pool for pool in pools if not pool["removed"]):
         cpus, mem_mib, gpus = (int(_sum_over_roles(pool["resources"], name)) for name in ("cpus", "mem", "gpus"))
         joined = sum(host["state"] not in ("starting", "stopping") for host in pool["hosts"])
-        for number in range(pool["max"] - joined):
-            hosts.append(Host(f"{pool['name']}-new{number}", "idle", cpus, mem_mib, gpus, 0, 0, pool["attributes"]))
+        disk_mib = int(_sum_over_roles(pool["resources"], "disk"))
+        host = Host("", "idle", cpus, mem_mib, gpus, 0, 0, pool["attributes"], disk_mib, _gres_of(pool["resources"]))
+        hosts += [host._replace(name=f"{pool['name']}-new{number}") for number in range(pool["max"] - joined)]
     return hosts
 
 
@@ -73,7 +79,17 @@ def _host(row: HostRow) -> Host:
         used_cpus=used_cpus,
         used_mib=int(_sum_over_roles(used, "mem")),
         attributes=row["attributes"],
+        disk_mib=int(_sum_over_roles(total, "disk")),
+        gres=_gres_of(total),
+        used_gres=_gres_of(used),
+        used_gpus=int(_sum_over_roles(used, "gpus")),
     )
+
+
+def _gres_of(amounts: Mapping[str, Any]) -> dict[str, int]:
+    numbers = {key: amount for key, amount in amounts.items() if isinstance(amount, int | float)}
+    names = {re.split(r"[(\[{<]", key)[0] for key in numbers} - {"cpus", "mem", "disk", "gpus"}
+    return {name: int(_sum_over_roles(numbers, name)) for name in sorted(names)}
 
 
 def _sum_over_roles(amounts: Mapping[str, Any], resource: str) -> float:

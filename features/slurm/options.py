@@ -1,63 +1,32 @@
 """Reads options as getopt_long(3) does, the directives of a script, and Slurm's units.
 
-A table of options is a text of words such as `array|a=`: the long name, perhaps a letter, and `=` if it needs a value,
-or `?` if it may have one. Python's `getopt` lacks the latter before 3.14.
+The options are in `tables`. Some may have a value or not, which Python's `getopt` lacks before 3.14.
 """
 
 from __future__ import annotations
 
 import math
 import re
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from ...protocol.errors import InvalidInput
 from ...protocol.priorities import nice_error
+from .tables.jobs import SBATCH
+from .tables.rows import Option, Table
 
 Options = dict[str, str]
 """By long name. An option without a value has an empty text."""
 
-JOB_OPTIONS = """account|A= begin|b= chdir|D= clusters|M= comment= constraint|C= cpu-bind= cpu_bind= cpus-per-gpu=
-    cpus-per-task|c= dependency|d= distribution|m= error|e= exclude|x= exclusive? export= gpus|G= gpus-per-node=
-    gpus-per-task= gres= hold|H input|i= job-name|J= mail-type= mail-user= mem= mem-per-cpu= mem-per-gpu= nodelist|w=
-    nodes|N= ntasks|n= ntasks-per-node= tasks-per-node= open-mode= output|o= partition|p= qos|q= quiet|Q signal= time|t=
-    nice? wckey="""
-SBATCH = (
-    f"{JOB_OPTIONS} array|a= get-user-env? ignore-pbs kill-on-invalid-dep= no-requeue parsable requeue wait|W wrap="
-)
-SRUN = f"{JOB_OPTIONS} exact jobid= kill-on-bad-exit|K? label|l mpi= overcommit|O overlap pty unbuffered|u"
-UNSUPPORTED = {
-    word: advice
-    for words, advice in {
-        "priority=": "use --nice, or `mesos-actor update JOB --priority N` after submitting",
-        "cores-per-socket= extra-node-info|B= hint= mincpus= ntasks-per-core= ntasks-per-socket= sockets-per-node= "
-        "threads-per-core= mem-bind= core-spec|S=": "processors are not told apart; ask for --cpus-per-task",
-        "gpu-bind= gpus-per-socket= gres-flags= ntasks-per-gpu=": "use --gpus-per-task",
-        "oversubscribe|s overcommit|O": "ask for fewer CPUs, and start more tasks with `srun --overcommit`",
-        "deadline= time-min=": "use --time",
-        "reservation= nodefile|F= prefer= contiguous switches=": "use --partition, --nodelist or --constraint",
-        "licenses|L= tmp=": "use `mesos-actor submit`, which has custom resources and --disk",
-        "container= container-image=": "use `mesos-actor submit --image`",
-        "test-only": "use --hold, and `mesos-actor why JOB`",
-        "export-file=": "use --export",
-        "verbose|v": "see `scontrol show job` and `mesos-actor why JOB`",
-        "wait|W=": "use --kill-on-bad-exit or --time",
-        "multi-prog": "start one `srun … &` for each program",
-    }.items()
-    for word in words.split()
-}
-"""Options of jobs that are not supported, each with the nearest thing that works."""
-_ALIASES = {"tasks-per-node": "ntasks-per-node", "cpu_bind": "cpu-bind"}
-_LISTS = ("jobs", "job")
+INVALID_GRES = "Invalid generic resource (gres) specification"
+_LISTS = ("jobs",)
 """Options whose repetitions add up."""
 _EXCLUSIVE = ({"mem", "mem-per-cpu", "mem-per-gpu"}, {"requeue", "no-requeue"})
-_VARIABLES = """ACCOUNT ARRAY_INX:array CONSTRAINT CPUS_PER_GPU DISTRIBUTION ERROR EXCLUSIVE EXPORT GPUS GPUS_PER_NODE
-    GPUS_PER_TASK GRES IGNORE_PBS INPUT JOB_NAME MEM_PER_CPU MEM_PER_GPU MEM_PER_NODE:mem NO_REQUEUE OPEN_MODE OUTPUT
-    PARTITION REQUEUE RESERVATION SIGNAL TIMELIMIT:time WAIT"""
-"""The `SBATCH_*` variables. After a colon stands the option, where its name is not the variable's."""
-_SWITCHES = ("exclusive", "ignore-pbs", "no-requeue", "requeue", "wait")
-"""Options whose variable says yes or no, instead of giving a value."""
+_OPPOSITES = {"requeue": "no-requeue", "no-requeue": "requeue"}
+_LAYOUTS = {"format", "Format", "long", "brief", "start", "steps", "summarize", "list-reasons"}
+"""Options that choose the columns. Any of them on the command line overrides a format in a variable."""
+_NEUTRAL_HINTS = ("none", "no", "off", "q", "quiet")
+"""With these values a hint asks for nothing, as in the `--cpu-bind=none` of `mpirun`."""
 _FOREIGN = {
     "#PBS": {
         "N": "job-name",
@@ -88,6 +57,8 @@ _FOREIGN = {
     },
 }
 """The directives of other systems that `sbatch` reads, and their meanings."""
+_DIRECTIVE_PIECE = r"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|#.*|\\.(?!$)|[\w=-]+|."""
+"""A quoted text, a comment, an escaped character, or plain ones."""
 _KIB_PER_UNIT = {"K": 1, "M": 1 << 10, "G": 1 << 20, "T": 1 << 30}
 
 
@@ -95,33 +66,15 @@ class BadOption(InvalidInput):
     """An option or a directive is unknown, not supported, or has an invalid value."""
 
 
-class Gpus(NamedTuple):
-    """What an option such as `--gpus=a100:2` asks for. An empty `kind` is any."""
+class Gres(NamedTuple):
+    """How much of a generic resource an option such as `--gpus=a100:2` asks for. An empty `kind` is any."""
 
     kind: str
     number: int
 
 
-class _Option:
-    """One word of a table. An option that is not supported has `advice`."""
-
-    def __init__(self, word: str, advice: str = "") -> None:
-        self.name, _, self.letter = word.rstrip("=?").partition("|")
-        self.needs_value = word.endswith("=")
-        self.takes_value = word.endswith(("=", "?"))
-        self.advice = advice
-
-
-def parse(table: str, words: Sequence[str], is_for_job: bool = False) -> tuple[Options, list[str]]:
+def parse(table: Table, words: Sequence[str], is_for_job: bool = False) -> tuple[Options, list[str]]:
     """Return the options and the other words. For a job, options end at the first other word. Raises BadOption."""
-    # The command's own options come last, to replace unsupported ones with the same name or letter.
-    known = []
-    if is_for_job:
-        known += [_Option(word, advice) for word, advice in UNSUPPORTED.items()]
-    known += [_Option(word) for word in ("help", "usage", "version|V", *table.split())]
-    by_name = {option.name: option for option in known}
-    by_letter = {option.letter: option for option in known}
-
     options: Options = {}
     arguments: list[str] = []
     rest = iter(words)
@@ -129,10 +82,10 @@ def parse(table: str, words: Sequence[str], is_for_job: bool = False) -> tuple[O
         if word == "--":
             arguments.extend(rest)
         elif word.startswith("--"):
-            option, value = _read_long(word, by_name)
+            option, value = _read_long(word, table.by_name)
             _store(options, option, value, rest)
         elif word.startswith("-") and word != "-":
-            for option, value in _read_short(word, by_letter):
+            for option, value in _read_short(word, table.by_letter):
                 _store(options, option, value, rest)
         else:
             arguments.append(word)
@@ -141,11 +94,11 @@ def parse(table: str, words: Sequence[str], is_for_job: bool = False) -> tuple[O
     return options, arguments
 
 
-def _store(options: Options, option: _Option, value: str | None, rest: Iterator[str]) -> None:
+def _store(options: Options, option: Option, value: str | None, rest: Iterator[str]) -> None:
     """Add an option to `options`. If it needs a value and its own word had none, take the next word of `rest`."""
     name = option.name
-    if option.advice:
-        raise BadOption(f"--{name} is not supported; {option.advice}")
+    if option.row.support == "refused":
+        raise BadOption(f"--{name} is not supported; {option.row.note}")
 
     if value is None and option.needs_value:
         value = next(rest, None)
@@ -155,10 +108,12 @@ def _store(options: Options, option: _Option, value: str | None, rest: Iterator[
     value = value or ""
     if name in _LISTS and name in options:
         value = f"{options[name]},{value}"
-    options[_ALIASES.get(name, name)] = value
+    if name in _OPPOSITES:
+        options.pop(_OPPOSITES[name], None)
+    options[name] = value
 
 
-def _read_long(word: str, by_name: Mapping[str, _Option]) -> tuple[_Option, str | None]:
+def _read_long(word: str, by_name: Mapping[str, Option]) -> tuple[Option, str | None]:
     """Return the option and the value in `--name` or `--name=value`."""
     name, equals, value = word.removeprefix("--").partition("=")
     option = by_name.get(name) or _find_abbreviated(name, by_name)
@@ -169,8 +124,8 @@ def _read_long(word: str, by_name: Mapping[str, _Option]) -> tuple[_Option, str 
     return option, value
 
 
-def _find_abbreviated(prefix: str, by_name: Mapping[str, _Option]) -> _Option:
-    names = [name for name in by_name if name.startswith(prefix)]
+def _find_abbreviated(prefix: str, by_name: Mapping[str, Option]) -> Option:
+    names = sorted({option.name for name, option in by_name.items() if name.startswith(prefix)})
     if len(names) == 1:
         return by_name[names[0]]
     if names:
@@ -182,7 +137,7 @@ def _find_abbreviated(prefix: str, by_name: Mapping[str, _Option]) -> _Option:
     raise BadOption(f"unrecognized option '--{prefix}'; try --{nearest}")
 
 
-def _read_short(word: str, by_letter: Mapping[str, _Option]) -> Iterator[tuple[_Option, str | None]]:
+def _read_short(word: str, by_letter: Mapping[str, Option]) -> Iterator[tuple[Option, str | None]]:
     """Yield the options and values in a word such as `-Hn4`. An option that takes a value gets the rest of the word."""
     for position, letter in enumerate(word[1:], start=1):
         option = by_letter.get(letter)
@@ -204,7 +159,8 @@ def directives(script: str, reads_foreign: bool) -> Options:
         if line.strip() and not line.lstrip().startswith("#"):
             has_seen_command = True
 
-        match = re.match(r"(#SBATCH|#PBS|#BSUB)\s(.*)", line)
+        # No space is needed after `#SBATCH`, whose old name is `#SLURM`.
+        match = re.match(r"(#SBATCH|#SLURM(?=\s*-\S*\w)|#PBS(?=[\s-])|#BSUB(?=[\s-]))(.*)", line)
         if match is None:
             continue
         system, text = match.groups()
@@ -212,27 +168,47 @@ def directives(script: str, reads_foreign: bool) -> Options:
             continue
 
         try:
-            if system == "#SBATCH":
-                native.update(_parse_directive(text))
+            if system not in _FOREIGN:
+                _add_directive(native, text)
             elif reads_foreign:
                 foreign.update(_translate_directive(system, text))
-        except (BadOption, ValueError) as error:  # the latter is shlex's, for an open quote
+        except BadOption as error:
             raise BadOption(f"line {number}: {error}") from None
     return merged(foreign, native)
 
 
-def _parse_directive(text: str) -> Options:
-    options, arguments = parse(SBATCH, shlex.split(text, comments=True), is_for_job=True)
+def _split_directive(text: str) -> list[str]:
+    """Return the words before any comment. Unlike in a shell, a backslash escapes within both kinds of quotes."""
+    words = []
+    pieces: list[str] = []
+    for piece in re.findall(_DIRECTIVE_PIECE, f"{text} "):
+        if piece in ("'", '"'):
+            raise BadOption(f"Unmatched `{piece}` in [{text}]")
+
+        if not piece.isspace() and not piece.startswith("#"):
+            unquoted = piece[1:-1] if piece.startswith(("'", '"')) else piece
+            pieces.append(re.sub(r"\\(.?)", r"\1", unquoted))
+        elif pieces:
+            words.append("".join(pieces))
+            pieces = []
+    return words
+
+
+def _add_directive(options: Options, text: str) -> None:
+    added, arguments = parse(SBATCH, _split_directive(text), is_for_job=True)
     if arguments:
         raise BadOption(f"Invalid directive found in batch script: {arguments[0]}")
-    return options
+
+    for name in added.keys() & _OPPOSITES.keys():
+        options.pop(_OPPOSITES[name], None)
+    options.update(added)
 
 
 def _translate_directive(system: str, text: str) -> Options:
     """Return the options of `sbatch` that mean the same as a `#PBS` or `#BSUB` line."""
     meanings = _FOREIGN[system]
     options: Options = {}
-    words = iter(shlex.split(text, comments=True))
+    words = iter(_split_directive(text))
     for flag in words:
         if flag == "-V":  # exports all variables, which is the default
             continue
@@ -253,23 +229,45 @@ def _translate_directive(system: str, text: str) -> Options:
     return options
 
 
-def from_variables(env: Mapping[str, str]) -> Options:
-    """Return the options that `SBATCH_*` variables give. Raises BadOption."""
-    words = []
-    for item in _VARIABLES.split():
-        variable, _, name = item.partition(":")
-        value = env.get(f"SBATCH_{variable}")
+def with_variables(table: Table, env: Mapping[str, str], command_line: Options) -> Options:
+    """Return the options of the command line, and beneath them those that variables give. Raises BadOption."""
+    options: Options = {}
+    for variable, option in table.by_variable.items():
+        value = _read_variable(option, env.get(variable))
         if value is None:
             continue
+        if option.name in _LAYOUTS and not _LAYOUTS.isdisjoint(command_line):
+            continue
 
-        name = name or variable.lower().replace("_", "-")
-        if name not in _SWITCHES:
-            words.append(f"--{name}={value}")
-        elif value.lower() not in ("0", "no"):
-            words.append(f"--{name}")
+        try:
+            _store(options, option, value, rest=iter(()))
+        except BadOption as error:
+            raise BadOption(f"{variable} is set, but {error}") from None
+    return merged(options, command_line)
 
-    options, _arguments = parse(SBATCH, words, is_for_job=True)
-    return options
+
+def _read_variable(option: Option, text: str | None) -> str | None:
+    """Return the value that a variable gives its option; None if it does not give the option."""
+    if text is None or option.needs_value:
+        return text or None
+    if text.lower() in ("0", "no"):
+        return None
+    if not option.takes_value or text.lower() in ("1", "yes", option.name):
+        return ""
+    return text
+
+
+def hint_warnings(table: Table, options: Options) -> list[str]:
+    """Return a line for each reason why some of these options have no effect."""
+    if "quiet" in options:
+        return []
+
+    names_by_reason: dict[str, list[str]] = {}
+    for name, value in options.items():
+        row = table.by_name[name].row
+        if row.support == "hint" and value.lower() not in _NEUTRAL_HINTS:
+            names_by_reason.setdefault(row.note, []).append(f"--{name}")
+    return [f"ignoring {', '.join(names)}: {reason}" for reason, names in names_by_reason.items()]
 
 
 def merged(*layers: Options) -> Options:
@@ -361,23 +359,61 @@ def read_node_range(options: Options) -> tuple[int, int]:
     return min(bounds), max(bounds)
 
 
-def read_gpus(options: Options, name: str) -> Gpus:
+def check_distribution(options: Options, layout: Sequence[int]) -> None:
+    """Raise BadOption if `--distribution` would put the tasks on other nodes than blocks do. What follows a colon is
+    about sockets and cores, to which tasks are not bound."""
+    text = options.get("distribution", "block")
+    methods, _, packing = text.lower().partition(",")
+    over_nodes, _, _ = methods.partition(":")
+
+    allowed = ["block", "*"]
+    if len(layout) == 1 or max(layout) == 1:
+        allowed.append("cyclic")
+    if over_nodes not in allowed or packing not in ("", "nopack"):
+        raise BadOption(f"--distribution={text} is not supported; give block")
+
+
+def read_gres(options: Options) -> dict[str, Gres]:
+    """Return the generic resources of `--gres` by name, without those of which it asks for none. Raises BadOption."""
+    text = options.get("gres", "")
+    if text.lower() == "none":
+        return {}
+
+    resources = {}
+    for item in filter(None, text.split(",")):
+        name, _, amount = re.sub("^gres[:/]", "", item).partition(":")
+        gres = _parse_gres(amount or "1")
+        if gres is None or name in resources:
+            raise BadOption(f"{INVALID_GRES} {text!r}; write NAME[:TYPE][:NUMBER], and each name once")
+        resources[name] = gres
+    return {name: gres for name, gres in resources.items() if gres.number}
+
+
+def _parse_gres(text: str) -> Gres | None:
+    """Read `TYPE`, `NUMBER` or `TYPE:NUMBER`. A type may begin with a digit, and a number may end in K, M or G."""
+    match = re.fullmatch(r"(?:(\w[\w.+-]*):)?([0-9]{1,9})([KMGkmg]?)", text)
+    if match:
+        kind, number, unit = match.groups(default="")
+        factor = 1_024 * _KIB_PER_UNIT[unit.upper()] if unit else 1
+        return Gres(kind, int(number) * factor)
+
+    if re.fullmatch(r"\w[\w.+-]*", text) and re.search("[A-Za-z]", text):
+        return Gres(text, 1)
+    return None
+
+
+def read_gpus(options: Options, name: str) -> Gres:
     """Return the GPUs that an option asks for; none without it. Raises BadOption."""
     text = options.get(name, "none")
     if text.lower() == "none":
-        return Gpus("", 0)
-
+        return Gres("", 0)
     if name == "gres":
-        match = re.fullmatch(r"(?:gres[:/])?gpu(?::([A-Za-z][\w.-]*))?(?::(\d{1,4}))?", text)
-        syntax = "gpu:[TYPE:]NUMBER"
-    else:
-        match = re.fullmatch(r"(?:([\w.-]+):)?(\d{1,4})", text)
-        syntax = "[TYPE:]NUMBER"
-    if match is None:
-        raise BadOption(f"--{name}={text} is not supported; write {syntax}")
+        return read_gres(options).get("gpu", Gres("", 0))
 
-    kind, number = match.groups()
-    return Gpus(kind or "", int(number or 1))
+    gpus = _parse_gres(text)
+    if gpus is None:
+        raise BadOption(f"--{name}={text} is not supported; write [TYPE:]NUMBER")
+    return gpus
 
 
 def read_gpus_per_node(options: Options, nodes: int) -> int:
@@ -389,17 +425,21 @@ def read_gpus_per_node(options: Options, nodes: int) -> int:
     )
 
 
-def usage(command: str, table: str) -> str:
+def usage(command: str, table: Table) -> str:
     """Return the text of `--help`."""
     import textwrap
 
     spellings = []
-    for option in map(_Option, sorted(table.split())):
+    for option in sorted(table.options, key=lambda option: option.name):
+        if option.row.support != "done":
+            continue
         if option.letter:
             spellings.append(f"-{option.letter}/--{option.name}")
         else:
             spellings.append(f"--{option.name}")
 
     listed = ", ".join(spellings)
-    text = f"{command} of mesos-actor. Its options mean what they do in Slurm (docs/start/from-slurm.md): {listed}"
+    text = (
+        f"{command} of mesos-actor. These options work as in Slurm (for others see docs/reference/slurm.md): {listed}"
+    )
     return textwrap.fill(text, 80, break_on_hyphens=False)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ...actors.constraints import parse_constraint
@@ -16,14 +16,17 @@ from . import hostlist
 from .allocation import ARRAY_INDEX, REQUEST
 from .hosts import MAIN, Host, partitions_of
 from .options import (
+    INVALID_GRES,
     BadOption,
     Options,
+    check_distribution,
     parse_count,
     parse_time_limit,
     read_choice,
     read_count,
     read_gpus,
     read_gpus_per_node,
+    read_gres,
     read_mem_mib,
     read_nice,
     read_node_range,
@@ -42,6 +45,7 @@ MAX_GANG_ARRAY = 1_000
 _OPTION_VARIABLES = {
     "cpus-per-task": "SLURM_CPUS_PER_TASK",
     "ntasks-per-node": "SLURM_NTASKS_PER_NODE",
+    "ntasks-per-gpu": "SLURM_NTASKS_PER_GPU",
     "open-mode": "SLURM_OPEN_MODE",
     "gpus": "SLURM_GPUS",
     "gpus-per-node": "SLURM_GPUS_PER_NODE",
@@ -58,6 +62,7 @@ _MEMORY_VARIABLES = {
     "mem-per-gpu": "SLURM_MEM_PER_GPU",
 }
 """The same for sizes, which it gets in MiB."""
+_NOTED_OPTIONS = ("constraint", "exclude", "exclusive", "gres", "nodelist", "wckey")
 
 
 class Origin(NamedTuple):
@@ -97,7 +102,6 @@ class Plan(NamedTuple):
 def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 0, default_limit_s: int = 0) -> Plan:
     """Return the plan for a job, without its dependencies and its start time. `signal` is the number of the one in
     `--signal`. Raises BadOption, and InvalidInput for what this cluster does not have."""
-    read_choice(options, "distribution", "block", "block:block")
     read_choice(options, "exclusive", "")
     read_choice(options, "open-mode", "truncate", "append")
 
@@ -105,14 +109,17 @@ def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 
     constraints = [
         *_partition_constraints(partition, hosts),
         *_feature_constraints(options, hosts),
-        *_gpu_constraints(options),
+        *_type_constraints(options),
         *_hostname_constraints(options, hosts),
     ]
-    suitable_hosts = [host for host in hosts if _meets(host, constraints)]
+    gres = _generic_resources(options, hosts)
+    tmp_mib = _temporary_disk_mib(options, hosts)
+    suitable_hosts = [host for host in hosts if _meets(host, constraints) and _provides(host, gres, tmp_mib)]
     if hosts and not suitable_hosts:
-        raise InvalidInput("Requested node configuration is not available; compare with: sinfo -N -o '%N %P %f %G'")
+        raise InvalidInput("Requested node configuration is not available; compare with: sinfo -N -o '%N %P %f %G %d'")
 
     shape = _choose_shape(options, suitable_hosts)
+    check_distribution(options, shape.layout)
     time_limit_s = parse_time_limit(options.get("time", "0")) or default_limit_s
     array, max_running = _parse_array(options.get("array"), len(shape.layout))
     default_output = "slurm-%A_%a.out" if array else "slurm-%j.out"
@@ -122,6 +129,8 @@ def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 
         "cpus": shape.cpus,
         "mem": shape.mem_mib,
         "gpus": shape.gpus,
+        "disk": tmp_mib,
+        "custom_resources": gres,
         "constraints": constraints,
         "time_limit": time_limit_s,
         "kill_grace": KILL_WAIT_S,
@@ -157,6 +166,8 @@ def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 
         is_held="hold" in options,
         account=options.get("account", ""),
         comment=options.get("comment", ""),
+        noted={name: options[name] for name in _NOTED_OPTIONS if name in options},
+        tmp_mib=tmp_mib,
         nice=read_nice(options),
     )
     return Plan(request, group, shape.fits(suitable_hosts))
@@ -202,9 +213,32 @@ def _feature_constraints(options: Options, hosts: Sequence[Host]) -> list[str]:
     return constraints
 
 
-def _gpu_constraints(options: Options) -> list[str]:
-    kinds = {read_gpus(options, name).kind for name in ("gres", "gpus", "gpus-per-node", "gpus-per-task")}
-    return [f"gpu=={kind}" for kind in sorted(kinds) if kind]
+def _type_constraints(options: Options) -> list[str]:
+    """The type of a generic resource is the host's attribute of the same name."""
+    kinds = {(name, gres.kind) for name, gres in read_gres(options).items()}
+    kinds |= {("gpu", read_gpus(options, name).kind) for name in ("gpus", "gpus-per-node", "gpus-per-task")}
+    return [f"{name}=={kind}" for name, kind in sorted(kinds) if kind]
+
+
+def _generic_resources(options: Options, hosts: Sequence[Host]) -> dict[str, int]:
+    """Return what `--gres` asks of each node besides GPUs."""
+    amounts = {name: gres.number for name, gres in read_gres(options).items() if name != "gpu"}
+    for name in amounts:
+        if hosts and not any(name in host.gres for host in hosts):
+            raise InvalidInput(f"{INVALID_GRES}: no host has the resource {name!r}; see: sinfo -o '%N %G'")
+    return amounts
+
+
+def _temporary_disk_mib(options: Options, hosts: Sequence[Host]) -> int:
+    tmp_mib = read_mem_mib(options, "tmp")
+    largest_mib = max((host.disk_mib for host in hosts), default=tmp_mib)
+    if tmp_mib > largest_mib:
+        raise InvalidInput(f"Temporary disk specification can not be satisfied: the largest host has {largest_mib} MiB")
+    return tmp_mib
+
+
+def _provides(host: Host, gres: Mapping[str, int], tmp_mib: int) -> bool:
+    return host.disk_mib >= tmp_mib and all(host.gres.get(name, 0) >= number for name, number in gres.items())
 
 
 def _hostname_constraints(options: Options, hosts: Sequence[Host]) -> list[str]:
@@ -272,19 +306,37 @@ def _node_bounds(options: Options) -> tuple[int, int]:
     return max(min_nodes, 1), min(max_nodes, MAX_GANG_TASKS)
 
 
+def _count_tasks(options: Options, nodes: int) -> int:
+    tasks = read_count(options, "ntasks")
+    tasks_per_gpu = read_count(options, "ntasks-per-gpu")
+    if not tasks_per_gpu:
+        return tasks or nodes * (read_count(options, "ntasks-per-node") or 1)
+
+    for rival in ("gpus-per-task", "ntasks-per-node"):
+        if rival in options:
+            raise BadOption(f"--ntasks-per-gpu and --{rival} are mutually exclusive")
+
+    gpus = read_gpus(options, "gpus").number or nodes * read_gpus_per_node(options, nodes)
+    if not tasks and not gpus:
+        raise BadOption("--ntasks-per-gpu needs a number to start from; add --ntasks, --gpus or --gres")
+    return tasks or gpus * tasks_per_gpu
+
+
 def _shape(options: Options, nodes: int, hosts: Sequence[Host]) -> Shape:
     """Return the job's shape on this many nodes. Each is sized for the node with the most tasks."""
-    tasks_per_node = read_count(options, "ntasks-per-node") or 1
-    tasks = read_count(options, "ntasks") or nodes * tasks_per_node
+    tasks = _count_tasks(options, nodes)
     layout = spread(tasks, room=[tasks] * nodes)
     most_tasks = max(layout)
 
     gpus = max(read_gpus_per_node(options, nodes), most_tasks * read_gpus(options, "gpus-per-task").number)
+    if "ntasks-per-gpu" in options:
+        gpus = max(gpus, math.ceil(most_tasks / read_count(options, "ntasks-per-gpu")))
 
     cpus_per_task = read_count(options, "cpus-per-task") or 1
     cpus = max(most_tasks * cpus_per_task, gpus * read_count(options, "cpus-per-gpu"))
     if "overcommit" in options:
-        cpus = 1
+        cpus = cpus_per_task
+    cpus = max(cpus, read_count(options, "mincpus"))
 
     mem_mib = read_mem_mib(options, "mem")
     mem_mib += cpus * read_mem_mib(options, "mem-per-cpu")
@@ -327,12 +379,14 @@ def _variables(options: Options, shape: Shape) -> dict[str, str]:
     variables = {name: options[option] for option, name in _OPTION_VARIABLES.items() if option in options}
 
     # Lightning takes SLURM_NTASKS to mean that `srun` has started it, so that is not set unasked.
-    if "ntasks" in options or "ntasks-per-node" in options:
+    if options.keys() & {"ntasks", "ntasks-per-node", "ntasks-per-gpu"}:
         variables["SLURM_NTASKS"] = variables["SLURM_NPROCS"] = str(sum(shape.layout))
 
     for option, name in _MEMORY_VARIABLES.items():
         if option in options:
             variables[name] = str(read_mem_mib(options, option))
+    if "overcommit" in options:
+        variables["SLURM_OVERCOMMIT"] = "1"
     if shape.gpus:
         variables["SLURM_GPUS_ON_NODE"] = str(shape.gpus)
     return variables

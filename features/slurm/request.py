@@ -63,6 +63,9 @@ class Request(NamedTuple):
     """The job has no script, and lasts as long as the `srun` that made it."""
     account: str = ""
     comment: str = ""
+    noted: dict[str, str] = {}
+    """The options that are kept only for listings and filters, such as `wckey`."""
+    tmp_mib: int = 0
     nice: int = 0
 
     @property

@@ -62,7 +62,7 @@ def step_shape(job: Allocation, options: Options, env: Mapping[str, str]) -> Ste
     layout = spread(tasks, room)
 
     fits = tasks <= sum(room) and all(room)
-    if not fits and "overcommit" not in options:
+    if not fits and "overcommit" not in options and "SLURM_OVERCOMMIT" not in job.request.variables:
         raise _refusal(job, "More processors requested than permitted")
     if max(gpus_per_node, gpus_per_task * max(layout)) > job.request.gpus:
         raise _refusal(job, f"it has {job.request.gpus} GPUs on each node; ask sbatch for more")

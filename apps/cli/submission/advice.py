@@ -68,7 +68,7 @@ def unsent_file(shape: GroupShape, by_options: bool) -> str:
 
 def refuse_directives(name: str, text: bytes) -> None:
     """Raise InvalidInput if a script has `#SBATCH` lines, which only `sbatch` reads."""
-    if re.search(rb"^#SBATCH\s", text, re.MULTILINE):
+    if re.search(rb"^#SBATCH[\s-]", text, re.MULTILINE):
         raise InvalidInput(
             f"{name} has #SBATCH lines, which would be ignored here; install Slurm's commands with `mesos-actor slurm "
             "install ~/.local/bin`, and submit it with sbatch (docs/start/from-slurm.md)"

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping, Sequence
 
 from ....protocol.errors import InvalidInput
 from ..allocation import IS_OF_THE_NODE
+from ..environment import without_enclosing_job
 from ..options import BadOption, Options
 from . import sandbox
 
@@ -17,7 +19,13 @@ def working_directory(options: Options) -> str:
 
 
 def umask() -> int:
-    """Return this process's umask."""
+    """Return SLURM_UMASK, or else this process's umask. Raises InvalidInput."""
+    chosen = os.environ.get("SLURM_UMASK")
+    if chosen:
+        if not re.fullmatch("0[0-7]{0,3}", chosen):
+            raise InvalidInput(f"SLURM_UMASK={chosen} is no umask; write it like 0022")
+        return int(chosen, 8)
+
     mask = os.umask(0o077)  # no call only reads it
     os.umask(mask)
     return mask
@@ -25,7 +33,8 @@ def umask() -> int:
 
 def exported(options: Options, env: Mapping[str, str]) -> dict[str, str]:
     """Return the variables that `--export` chooses among `env` or sets. Raises InvalidInput."""
-    items = [item for item in options.get("export", "ALL").split(",") if item]
+    # As in Slurm, quotes protect commas, and stay in the value.
+    items = re.findall(r"""(?:'[^']*'|"[^"]*"|[^,])+""", options.get("export", "ALL"))
     keywords = {item.upper() for item in items} & {"ALL", "NONE"}
     if "NONE" in keywords and len(items) > 1:
         raise InvalidInput("--export: NONE excludes all else; name only the variables")
@@ -46,9 +55,10 @@ def exported(options: Options, env: Mapping[str, str]) -> dict[str, str]:
 
 
 def passed(options: Options, arguments: Sequence[str] = ()) -> str:
-    """Return what the job inherits from this process, packed. That never includes another job's SLURM_*."""
-    own = {name: value for name, value in os.environ.items() if not name.startswith(("SLURM_", "SLURMD_"))}
-    env = {name: value for name, value in exported(options, own).items() if not IS_OF_THE_NODE(name)}
+    """Return what the job inherits from this process, packed. The user's own SLURM_* pass any `--export`."""
+    own = without_enclosing_job(os.environ)
+    chosen = {name: value for name, value in own.items() if name.startswith("SLURM_")} | exported(options, own)
+    env = {name: value for name, value in chosen.items() if not IS_OF_THE_NODE(name)}
     return sandbox.pack({"env": env, "arguments": arguments, "umask": umask(), "directory": working_directory(options)})
 
 

@@ -5,13 +5,24 @@ from __future__ import annotations
 import importlib
 import os
 import sys
+import time
+from collections.abc import Callable
 
-from ....protocol.errors import MesosActorError
+from ....protocol.errors import MesosActorError, Unanswered
 from .commands import COMMANDS, SLURM_VERSION
 
 JOB_COMMANDS = ("sbatch", "srun")
 INTERNAL = {"node": "nodes.node.main", "step": "nodes.step.main", "enter": "srun.enter"}
 """The programs that run inside a job, each with its module and function."""
+_NO_CONTACT = "Unable to contact slurm controller (connect failure)"
+_OUTAGE_LINES = {
+    "sbatch": f"sbatch: error: Batch job submission failed: {_NO_CONTACT}",
+    "srun": f"srun: error: Unable to allocate resources: {_NO_CONTACT}",
+    "salloc": f"salloc: error: Job submit/allocate failed: {_NO_CONTACT}",
+    "sinfo": f"slurm_load_partitions: {_NO_CONTACT}",
+    "sacct": "sacct: error: Problem talking to the database: Connection refused",
+}
+"""By these words tools tell an outage from a job that is gone. The other commands have those of `squeue`."""
 
 
 def main() -> None:
@@ -39,6 +50,9 @@ def _report_error(name: str, error: Exception) -> int:
     """Print the error of the command `name`, and return its exit status."""
     from ..options import BadOption
 
+    if isinstance(error, Unanswered):
+        print(_OUTAGE_LINES.get(name, f"slurm_load_jobs error: {_NO_CONTACT}"), file=sys.stderr)
+
     text = str(error)
     if isinstance(error, OSError) and error.filename:
         text = f"{error.filename}: {error.strerror}"
@@ -47,6 +61,10 @@ def _report_error(name: str, error: Exception) -> int:
 
     if isinstance(error, BadOption) and name in JOB_COMMANDS:
         return 255
+
+    chosen_status = os.environ.get("SLURM_EXIT_ERROR", "")
+    if name in JOB_COMMANDS and chosen_status.isdecimal() and 0 < int(chosen_status) < 256:
+        return int(chosen_status)
     return 1
 
 
@@ -62,7 +80,8 @@ def _run_command(name: str, words: list[str]) -> int:
 
     from mesos_actor._version import __version__
 
-    from ..options import parse, usage
+    from ..environment import input_variables
+    from ..options import hint_warnings, parse, read_count, usage, with_variables
 
     gc.set_threshold(100_000)  # nearly all that imports create stays in use
     command = importlib.import_module(f"{__package__}.{name}")
@@ -70,8 +89,28 @@ def _run_command(name: str, words: list[str]) -> int:
     options, arguments = parse(command.OPTIONS, words, is_for_job=name in JOB_COMMANDS)
     if "version" in options:
         print(f"slurm {SLURM_VERSION} (mesos-actor {__version__})")
-    elif "help" in options or "usage" in options:
+        return 0
+    if "help" in options or "usage" in options:
         print(usage(name, command.OPTIONS))
-    else:
-        return int(command.main(options, arguments) or 0)
-    return 0
+        return 0
+
+    env = input_variables(os.environ) if name == "srun" else os.environ
+    options = with_variables(command.OPTIONS, env, options)
+    if name != "sbatch":  # which warns once it has read the directives
+        for warning in hint_warnings(command.OPTIONS, options):
+            print(f"{name}: warning: {warning}", file=sys.stderr)
+
+    interval_s = read_count(options, "iterate")
+    if interval_s:
+        return _repeat(lambda: command.main(dict(options), arguments), interval_s)
+    return int(command.main(options, arguments) or 0)
+
+
+def _repeat(print_listing: Callable[[], None], interval_s: int) -> int:
+    try:
+        while True:
+            print_listing()
+            print(flush=True)
+            time.sleep(interval_s)
+    except KeyboardInterrupt:
+        return 130  # what a shell reports for SIGINT

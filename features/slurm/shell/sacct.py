@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import math
-import os
 import re
 import time
 from collections.abc import Callable, Sequence
@@ -16,12 +15,11 @@ from ....runtime.client import Client, new_id
 from ..allocation import CLUSTER_NAME
 from ..listing import CANCELLED, COMPLETING, LIVE, Entry, Job, JobId, Run, parse_ids
 from ..options import Options, read_choice
+from ..tables.queries import SACCT
 from . import cluster, formats
 from .formats import date, duration, elapsed_s, ended_s, started_s
 
-OPTIONS = """accounts|A= allclusters|L allocations|X allusers|a array brief|b clusters|M= cluster= delimiter= endtime|E=
-    fields= format|o= helpformat|e jobs|j= local name= noconvert nodelist|N= noheader|n parsable|p parsable2|P
-    partition|r= starttime|S= state|s= units= user|u="""
+OPTIONS = SACCT
 DEFAULT = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode"
 MAX_IDS = 100
 """Of one query of the history."""
@@ -133,11 +131,11 @@ FIELDS = {
 
 
 def _columns(options: Options) -> list[Column]:
-    default = os.environ.get("SACCT_FORMAT", DEFAULT)
+    default = DEFAULT
     if "brief" in options:
         default = "JobID,State,ExitCode"
 
-    text = options.get("format", options.get("fields", default))
+    text = options.get("format", default)
     return [_parse_column(item.strip()) for item in text.split(",") if item.strip()]
 
 
@@ -224,8 +222,6 @@ def _read_entries(options: Options, ids: Sequence[JobId], needs_history: bool) -
     jobs = cluster.connection().ask(lambda client: _read_jobs(client, ids, age_s, needs_history))
 
     filters = dict(options)
-    if "accounts" in options:
-        filters["account"] = options["accounts"]
     if not ids and "allusers" not in options:
         filters.setdefault("user", cluster.user_name())
 

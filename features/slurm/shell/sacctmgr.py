@@ -5,9 +5,10 @@ from __future__ import annotations
 from ....protocol.errors import InvalidInput
 from ..allocation import CLUSTER_NAME
 from ..options import Options
+from ..tables.queries import SACCTMGR
 from . import cluster, formats
 
-OPTIONS = "associations|s immediate|i noheader|n parsable|p parsable2|P quiet|Q"
+OPTIONS = SACCTMGR
 SUBJECTS = {
     "users": "User,DefaultAccount,Account",
     "associations": "Cluster,Account,User",

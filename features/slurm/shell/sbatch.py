@@ -20,10 +20,11 @@ from ...jobs.summary import is_over
 from ..allocation import PACKED
 from ..hosts import partitions_of
 from ..listing import COMPLETED, LIVE, Entry, JobId
-from ..options import SBATCH, Options, directives, from_variables, merged, parse_time_limit
+from ..options import Options, directives, hint_warnings, merged, parse_time_limit
 from ..planning import Origin, Plan, batch_of, parse_dependencies, plan
 from ..request import LABEL
 from ..scheduler import SlurmJob
+from ..tables.jobs import SBATCH
 from . import cluster, sandbox
 from .inherited import passed, refuse_overwritten_input, working_directory
 
@@ -195,14 +196,14 @@ def main(command_line: Options, words: list[str]) -> int:
     """Submit a script."""
     command, script = _read_script(command_line, words)
 
-    # The command line overrides the variables, and both override the script's directives.
-    overrides = merged(from_variables(os.environ), command_line)
     in_script: Options = {}
     if "wrap" not in command_line:
-        in_script = directives(os.fsdecode(script), reads_foreign="ignore-pbs" not in overrides)
+        in_script = directives(os.fsdecode(script), reads_foreign="ignore-pbs" not in command_line)
     if "wrap" in in_script:
         raise InvalidInput("--wrap is for the command line; write the command below the directives")
-    options = merged(in_script, overrides)
+    options = merged(in_script, command_line)
+    for warning in hint_warnings(SBATCH, options):
+        print(f"sbatch: warning: {warning}", file=sys.stderr)
 
     packed = passed(options, words[1:])
     framework_id = cluster.connection().ask(lambda client: submit(client, options, command, script, packed))

@@ -20,6 +20,7 @@ from ...jobs.summary import CANCELLED
 from ..listing import LIVE, PENDING, RUNNING, Entry, Job, JobId, parse_ids
 from ..options import Options
 from ..request import array_text, runs_of
+from ..tables.queries import SCANCEL
 from . import cluster, formats
 from .sandbox import SHELL, STEPS, order_command
 
@@ -27,8 +28,7 @@ if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
 
 
-OPTIONS = """account|A= batch|b clusters|M= full|f jobname= me name|n= nodelist|w= partition|p= quiet|Q signal|s=
-    state|t= user|u= verbose|v"""
+OPTIONS = SCANCEL
 FILTERS = ("account", "name", "nodelist", "partition", "state", "user")
 CANCELS_AT_ONCE = 64
 """Signals go one at a time, because each takes one of a host's few exec sessions."""
@@ -138,8 +138,6 @@ def main(options: Options, words: list[str]) -> int:
     """Cancel or signal jobs."""
     if "me" in options:
         options["user"] = cluster.user_name()
-    if "jobname" in options:
-        options["name"] = options["jobname"]
 
     if any("." in word for word in words):
         raise InvalidInput("single steps are not supported; signal all steps of the job with: scancel -s TERM JOB")

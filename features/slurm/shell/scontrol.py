@@ -19,6 +19,7 @@ from ..hosts import Host, natural, partitions_of
 from ..listing import LIVE, RUNNING, Entry, Job, parse_ids
 from ..options import Options, parse_time_limit, read_count, read_nice
 from ..request import MAX_ARRAY_TASKS
+from ..tables.queries import SCONTROL
 from . import cluster, formats, sinfo, squeue
 from .commands import SLURM_VERSION
 from .formats import NULL, date, duration
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from ....protocol.rows import JsonObject
 
 
-OPTIONS = "all|a clusters|M= details|d local oneliner|o quiet|Q"
+OPTIONS = SCONTROL
 VERBS = "show, hold, release, requeue, requeuehold, update, top and ping"
 CONFIG = {
     "ClusterName": CLUSTER_NAME,

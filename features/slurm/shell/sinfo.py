@@ -9,11 +9,11 @@ from typing import NamedTuple
 from .. import hostlist
 from ..hosts import Host, partitions_of
 from ..options import Options
+from ..tables.queries import SINFO
 from . import cluster
 from .formats import NULL, Field, Format, duration
 
-OPTIONS = """all|a clusters|M= exact|e Format|O= format|o= local long|l Node|N noconvert noheader|h nodes|n=
-    partition|p= responding|r sort|S= states|t= summarize|s"""
+OPTIONS = SINFO
 SHORT_STATES = {"mixed": "mix", "allocated": "alloc", "draining": "drng", "drained": "drain"}
 BUSY = ("mixed", "allocated", "draining")
 FREE = ("idle",)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 
 from ....protocol.errors import NotFound
@@ -10,11 +9,11 @@ from .. import hostlist
 from ..hosts import natural
 from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, Entry, parse_ids
 from ..options import Options
+from ..tables.queries import SQUEUE
 from . import cluster, formats
 from .formats import NULL, Field, Format, date, duration, elapsed_s, started_s
 
-OPTIONS = """account|A= all|a array|r clusters|M= Format|O= format|o= jobs|j= local long|l me name|n= noconvert
-    noheader|h nodelist|w= partition|p= sort|S= start states|t= user|u="""
+OPTIONS = SQUEUE
 SHORT = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R"
 LONG = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R"
 START = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %20Y %R"
@@ -129,7 +128,7 @@ def _default_format(options: Options) -> str:
         return LONG
     if "start" in options:
         return START
-    return os.environ.get("SQUEUE_FORMAT", SHORT)
+    return SHORT
 
 
 def _wanted_states(options: Options) -> str:

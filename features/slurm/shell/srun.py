@@ -12,8 +12,9 @@ import time
 
 from ....protocol.errors import InvalidInput
 from ..allocation import REQUEST, Allocation
-from ..options import SRUN, BadOption, Options, parse_time_limit, read_choice
+from ..options import BadOption, Options, parse_time_limit, read_choice
 from ..steps import StepShape, step_shape
+from ..tables.jobs import SRUN
 from . import inherited, sandbox
 from .nodes import step as local
 from .nodes.step import PLAN, Step

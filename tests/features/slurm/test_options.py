@@ -5,21 +5,20 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.features.slurm.options import (
-    SBATCH,
-    SRUN,
-    UNSUPPORTED,
     BadOption,
     directives,
-    from_variables,
     merged,
     parse,
     parse_time_limit,
     read_mem_mib,
+    with_variables,
 )
+from mesos_actor.features.slurm.tables.jobs import SBATCH
+from mesos_actor.features.slurm.tables.rows import Table, done
 
 
 def test_options_are_read_as_by_getopt_long() -> None:
-    table = "jobs|j= noheader|n user|u= kill|K?"
+    table = Table(done("jobs|j= noheader|n user|u= kill|K?"))
 
     assert parse(table, ["--job", "1", "x", "-nu", "root", "-j2", "-K", "--", "-j"]) == (
         {"jobs": "1,2", "noheader": "", "user": "root", "kill": ""},
@@ -49,16 +48,6 @@ def test_a_bad_option_is_named(word: str, told: str) -> None:
         parse(SBATCH, [word], True)
 
 
-@pytest.mark.parametrize("entry", UNSUPPORTED)
-def test_an_unsupported_option_is_refused_with_the_nearest_that_works(entry: str) -> None:
-    name = entry.rstrip("=?").partition("|")[0]
-
-    with pytest.raises(BadOption) as refusal:
-        parse(SRUN if name == "wait" else SBATCH, [f"--{name}", "1"], True)
-
-    assert f"--{name} is not supported; {UNSUPPORTED[entry]}" == str(refusal.value)
-
-
 def test_directives_end_at_the_first_command() -> None:
     script = """#!/bin/sh
 #SBATCH -J first --time   5 # --mem 1
@@ -84,9 +73,10 @@ def test_a_bad_directive_is_refused_with_its_line(line: str) -> None:
 
 
 def test_the_command_line_beats_variables_and_those_beat_directives() -> None:
-    variables = from_variables({"SBATCH_TIMELIMIT": "2", "SBATCH_JOB_NAME": "v", "SBATCH_WAIT": "0", "SBATCH_X": "1"})
+    env = {"SBATCH_TIMELIMIT": "2", "SBATCH_JOB_NAME": "v", "SBATCH_WAIT": "0", "SBATCH_X": "1"}
+    overrides = with_variables(SBATCH, env, {"job-name": "c", "mem-per-cpu": "1"})
 
-    assert merged({"time": "1", "mem": "9"}, variables, {"job-name": "c", "mem-per-cpu": "1"}) == {
+    assert merged({"time": "1", "mem": "9"}, overrides) == {
         "time": "2",
         "job-name": "c",
         "mem-per-cpu": "1",

@@ -1,0 +1,89 @@
+"""The options of the commands that list or change what exists."""
+
+from __future__ import annotations
+
+from .rows import Table, done, harmless, hint, refused
+
+_ONE_CLUSTER = "there is one cluster"
+_NONE_HIDDEN = harmless("all|a hide", "no partition is hidden")
+_VERBOSE = harmless("verbose|v", "there is no more to tell")
+_JSON = refused("json yaml", "use --format, or the --json of mesos-actor's own commands")
+
+SQUEUE = Table(
+    done(
+        """account,accounts|A= array|r Format|O= format|o= help iterate|i= jobs|j= licenses|L= long|l me name|n=
+        noconvert noheader|h nodelist,nodes,node|w= partition,partitions|p= qos|q= reservation|R= sort|S= start
+        states|t= steps|s? usage user,users|u= version|V"""
+    ),
+    harmless("clusters,cluster|M= federation local sibling", _ONE_CLUSTER),
+    harmless("array-unique", "the waiting tasks of an array share a line anyway"),
+    harmless("priority|P", "a job has one priority in all of its partitions"),
+    _NONE_HIDDEN,
+    _VERBOSE,
+    _JSON,
+    variables="""SLURM_CLUSTERS SQUEUE_ACCOUNT SQUEUE_ALL SQUEUE_ARRAY SQUEUE_FEDERATION SQUEUE_FORMAT
+        SQUEUE_FORMAT2:Format SQUEUE_LICENSES SQUEUE_LOCAL SQUEUE_NAMES:name SQUEUE_PARTITION SQUEUE_PRIORITY SQUEUE_QOS
+        SQUEUE_SIBLING SQUEUE_SORT SQUEUE_STATES SQUEUE_USERS""",
+)
+
+SACCT = Table(
+    done(
+        """account,accounts|A= allocations|X allusers|a array brief|b constraints|C= delimiter= endtime|E=
+        format,fields|o= help|h helpformat|e jobs|j= long|l name= ncpus|I= nnodes|i= noconvert nodelist|N= noheader|n
+        parsable|p parsable2|P partition|r= qos|q= reason|R= starttime|S= state|s= timelimit-max|K= timelimit-min|k=
+        units= usage user,uid|u= version|V wckey,wckeys|W="""
+    ),
+    harmless("allclusters|L clusters,cluster|M= federation local", _ONE_CLUSTER),
+    harmless("completion|c", "there is one record of jobs"),
+    harmless("use-local-uid", "users are known by name"),
+    harmless("whole-hetjob?", "a heterogeneous job is one job"),
+    _VERBOSE,
+    hint("duplicates|D", "`mesos-actor history` has the earlier runs of a requeued job"),
+    _JSON,
+    refused("associations|x= flags|F= gid,group|g=", "filter by --user or --accounts"),
+    refused("batch-script|B env-vars", "scripts and variables are not kept, so let the job print them"),
+    refused("file|f=", "read that file with Slurm's own sacct"),
+    refused("truncate|T", "ask for Start and End, and cut them to the period"),
+    variables="SACCT_FEDERATION SACCT_FORMAT SACCT_LOCAL",
+)
+
+SCANCEL = Table(
+    done(
+        """account|A= batch|b full|f help me name,jobname|n= nodelist|w= partition|p= qos|q= quiet|Q reservation|R=
+        signal|s= state|t= usage user|u= verbose|v version|V wckey="""
+    ),
+    harmless("clusters,cluster|M=", _ONE_CLUSTER),
+    harmless("ctld hurry|H", "there is one way to cancel, and no burst buffer to wait for"),
+    refused("interactive|i", "look first, by giving the same filters to squeue"),
+    refused("sibling=", "leave it out to cancel the job in this cluster"),
+    variables="""SCANCEL_ACCOUNT SCANCEL_BATCH SCANCEL_CTLD SCANCEL_FULL SCANCEL_HURRY SCANCEL_INTERACTIVE SCANCEL_NAME
+        SCANCEL_PARTITION SCANCEL_QOS SCANCEL_STATE SCANCEL_USER SCANCEL_VERBOSE SCANCEL_WCKEY SLURM_CLUSTERS""",
+)
+
+SINFO = Table(
+    done(
+        """dead|d exact|e Format|O= format|o= help iterate|i= list-reasons|R long|l Node|N noconvert noheader|h nodes|n=
+        partition|p= reservation|T responding|r sort|S= states|t= summarize|s usage version|V"""
+    ),
+    harmless("clusters,cluster|M= federation local", _ONE_CLUSTER),
+    _NONE_HIDDEN,
+    _VERBOSE,
+    _JSON,
+    variables="SINFO_ALL SINFO_FEDERATION SINFO_FORMAT SINFO_LOCAL SINFO_PARTITION SINFO_SORT SLURM_CLUSTERS",
+)
+
+SCONTROL = Table(
+    done("help|h oneliner|o quiet|Q usage version|V"),
+    harmless("clusters,cluster|M= federation local sibling", _ONE_CLUSTER),
+    harmless("details|d future|F", "all that is known is shown anyway"),
+    _NONE_HIDDEN,
+    _VERBOSE,
+    refused("uid|u=", "use that user's key"),
+    variables="SCONTROL_ALL SCONTROL_FEDERATION SCONTROL_FUTURE SCONTROL_LOCAL SCONTROL_SIBLING SLURM_CLUSTERS",
+)
+
+SACCTMGR = Table(
+    done("help|h noheader|n parsable|p parsable2|P usage version|V"),
+    harmless("associations|s immediate|i quiet|Q readonly|r", "it only lists, and always with the associations"),
+    _VERBOSE,
+)

@@ -58,6 +58,10 @@ EXEC = local("exec")
 MAX_SESSIONS = 64
 """Limit on running sessions; each has a supervising process."""
 MAX_SESSIONS_PER_PRINCIPAL = 16
+STEPS_PER_CPU = 4
+"""Sessions of steps that a task may have beside those, for each whole CPU."""
+MAX_STEP_SESSIONS = 1_024
+"""Of all tasks."""
 MAX_ENDED = 1_000
 """Ended sessions whose exit status is kept."""
 MAX_PENDING_SIGNALS = 1_000
@@ -101,6 +105,8 @@ class ExecSession(msgspec.Struct):
     end: ExecResult | None = None
     on_end: OnResult | None = None
     """Called once with `end`, whether or not a request is waiting."""
+    is_step: bool = False
+    """It counts against its task, and not against `account`."""
 
     @property
     def is_forward(self) -> bool:
@@ -201,7 +207,10 @@ class ExecSessions:
         launch = replace(launch, principal=owner, team_name=self._workload.access.team_in_role(owner, entry.role))
         order = _order_for(request, entry, launch, nested_id)
         session = ExecSession(principal, account, entry.container_id, type(order))
-        self._check_room(session)
+        if isinstance(request, StartExec) and request.is_step and self._has_room_for_step(entry):
+            session.is_step = True
+        else:
+            self._check_room(session)
 
         self._running[request.session] = session
         self.audit.note(ctx, principal, source, request)
@@ -214,10 +223,20 @@ class ExecSessions:
         port = msgspec.json.encode(_find_port(task, request.port))
         self.start(ctx, ctx.principal, source, request, lambda ctx, result: then(ctx, replace(result, data=port)))
 
+    def _has_room_for_step(self, entry: TaskRun | Executor) -> bool:
+        if isinstance(entry, Executor):
+            return False
+
+        steps = [session for session in self._running.values() if session.is_step]
+        own = sum(session.container_id == entry.container_id for session in steps)
+        cpus = entry.task.resources.scalar("cpus") // 1_000
+        return own < cpus * STEPS_PER_CPU and len(steps) < MAX_STEP_SESSIONS
+
     def _check_room(self, session: ExecSession) -> None:
         """Forwards stay open for days and have no process, so they are counted apart from the other sessions."""
         team_of = self._workload.access.team_of
-        alike = [other for other in self._running.values() if other.is_forward == session.is_forward]
+        counted = [other for other in self._running.values() if not other.is_step]
+        alike = [other for other in counted if other.is_forward == session.is_forward]
         own = sum(team_of(other.account) == team_of(session.account) for other in alike)
         if len(alike) >= MAX_SESSIONS or own >= MAX_SESSIONS_PER_PRINCIPAL:
             what = "forwards" if session.is_forward else "sessions"

@@ -12,6 +12,8 @@ from . import hostlist
 from .allocation import Allocation
 from .options import Options, parse_count, read_count, read_gpus, read_gpus_per_node, read_node_range
 
+_NEW_OPTIONS = ("multi-prog", "preserve-env", "propagate", "relative", "task-epilog", "task-prolog", "wait")
+
 
 class StepShape(NamedTuple):
     """`tasks` has a number for each node of the step. If there are more `candidates`, any of them will do."""
@@ -22,6 +24,11 @@ class StepShape(NamedTuple):
     gpus_per_task: int
     gpus_per_node: int
     """0, if also `gpus_per_task` is: the step sees all GPUs of the job."""
+
+
+def find_new_options(options: Options) -> list[str]:
+    """Return those of a step's options that a node of 0.2.0 does not know."""
+    return [name for name in _NEW_OPTIONS if name in options]
 
 
 def spread(tasks: int, room: Sequence[int]) -> list[int]:
@@ -73,8 +80,16 @@ def step_shape(job: Allocation, options: Options, env: Mapping[str, str]) -> Ste
 
 
 def _candidate_nodes(job: Allocation, options: Options) -> list[int]:
-    """Return the positions of the job's nodes that `--nodelist` and `--exclude` leave."""
+    """Return the positions of the job's nodes that `--nodelist`, `--exclude` and `--relative` leave."""
     names = [node.name for node in job.nodes]
+    if "relative" in options:
+        if "nodelist" in options or "exclude" in options:
+            raise InvalidInput("-r,--relative not allowed with -w,--nodelist or -x,--exclude")
+        _, max_nodes = read_node_range(options)
+        first = read_count(options, "relative", least=0)
+        count = max_nodes or read_count(options, "ntasks") or len(names)
+        return list(range(first, min(first + count, len(names))))
+
     chosen = set(hostlist.expand(options.get("nodelist", "")) or names)
     excluded = set(hostlist.expand(options.get("exclude", "")))
 

@@ -246,7 +246,7 @@ PROGRAM = (
     "main(*map(int, sys.argv[2:]))"
 )
 MAX_PACKET_BYTES = 16 << 10
-MAX_THREADS = 256
+MAX_THREADS = 1_280
 """Limit on the threads of sessions. A thread outlasts its session while the user database does not answer."""
 THREAD_NAME = "exec-session"
 EXIT_WAIT_MS = 200

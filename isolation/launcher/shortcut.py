@@ -9,12 +9,14 @@ ignores shortcuts. Standard library only.
 from __future__ import annotations
 
 import os
+import resource
 import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
 from ..inside import ROOT_LINKS, closed_after, open_inside
+from .soft_limits import raise_soft_limits
 
 _NULL_DEVICE = os.makedev(1, 3)
 
@@ -42,17 +44,21 @@ class Shortcut(NamedTuple):
     """Path -> the file to which it becomes a hard link."""
     stop_hook: list[str]
     """The command that runs before the task's processes get SIGTERM (stop_hooks.py)."""
+    least_limits: dict[str, int] = {}
+    """See `raise_soft_limits`."""
 
 
 @contextmanager
 def prepare(shortcut: Shortcut) -> Iterator[dict[str, str]]:
-    """Enter the program's directory, take its umask and streams for a while, and yield its variables. Raises OSError
-    or ValueError."""
+    """Enter the program's directory, take its umask, limits and streams for a while, and yield its variables. Raises
+    OSError or ValueError."""
     _create_files(shortcut)
     os.chdir(shortcut.directory)
 
     with ExitStack() as undo:
         undo.callback(os.umask, os.umask(shortcut.umask))
+        for kind, previous in raise_soft_limits(shortcut.least_limits).items():
+            undo.callback(resource.setrlimit, kind, previous)
         for stream in range(3):
             original = undo.enter_context(closed_after(os.dup(stream)))
             undo.callback(os.dup2, original, stream)

@@ -34,6 +34,8 @@ class StartExec(Message, frozen=True):
     """Only `argv`, `shell`, `env` and `input` may be set; the rest is the task's."""
     terminal: Window | None = None
     """None: the standard streams are pipes."""
+    is_step: bool = False
+    """It is part of the task's own work. A task has room for some of these, by its CPUs, beside its team's sessions."""
 
 
 class AttachContainer(Message, frozen=True):

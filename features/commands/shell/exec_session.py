@@ -112,7 +112,7 @@ class ExecSession:
             offset_bytes += len(result.data)
             descriptor = 2 if result.is_stderr else 1
             try:
-                await _on_thread(_write_all, descriptor, self._shown(descriptor, result.data))
+                await on_thread(write_output, descriptor, self._shown(descriptor, result.data))
             except BrokenPipeError:
                 is_broken = True
                 await self._kill()
@@ -129,8 +129,8 @@ class ExecSession:
         while self.keys is None or not self.keys.are_typed:
             try:
                 # A thread that waited in `read` would outlive this session, and take the next one's input.
-                await _on_thread(select.select, [self._source], [], [])
-                data = await _on_thread(os.read, self._source, CHUNK_BYTES)
+                await on_thread(select.select, [self._source], [], [])
+                data = await on_thread(os.read, self._source, CHUNK_BYTES)
             except OSError as error:
                 await self._kill()
                 raise MesosActorError(f"standard input cannot be read: {error.strerror}") from None
@@ -159,7 +159,7 @@ class ExecSession:
             await self.ask(control, REPEAT_S + self._client.timeout_s)
 
 
-def _on_thread(work: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
+def on_thread(work: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
     """Run blocking I/O on a daemon thread. A pool's thread would keep the process from exiting while it blocks."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
@@ -174,7 +174,8 @@ def _on_thread(work: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
     return asyncio.wrap_future(future)
 
 
-def _write_all(descriptor: int, data: bytes) -> None:
+def write_output(descriptor: int, data: bytes) -> None:
+    """Write all of `data`, with no other session's in between. Blocks, and raises OSError."""
     with _WRITING:
         while data:
             select.select([], [descriptor], [])

@@ -11,6 +11,7 @@ from ..allocation import IS_OF_THE_NODE
 from ..environment import without_enclosing_job
 from ..options import BadOption, Options
 from . import sandbox
+from .nodes.limits import read_limits
 
 
 def working_directory(options: Options) -> str:
@@ -59,7 +60,14 @@ def passed(options: Options, arguments: Sequence[str] = ()) -> str:
     own = without_enclosing_job(os.environ)
     chosen = {name: value for name, value in own.items() if name.startswith("SLURM_")} | exported(options, own)
     env = {name: value for name, value in chosen.items() if not IS_OF_THE_NODE(name)}
-    return sandbox.pack({"env": env, "arguments": arguments, "umask": umask(), "directory": working_directory(options)})
+    fields = {"env": env, "arguments": arguments, "umask": umask(), "directory": working_directory(options)}
+
+    # Unasked, limits only rise: the low ones of a login host or a laptop are not meant for the cluster's work.
+    if "propagate" in options:
+        fields["exact_limits"] = read_limits(options["propagate"])
+    else:
+        fields["least_limits"] = read_limits("ALL")
+    return sandbox.pack(fields)
 
 
 def refuse_overwritten_input(options: Options) -> None:

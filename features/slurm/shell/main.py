@@ -12,8 +12,6 @@ from ....protocol.errors import MesosActorError, Unanswered
 from .commands import COMMANDS, SLURM_VERSION
 
 JOB_COMMANDS = ("sbatch", "srun")
-INTERNAL = {"node": "nodes.node.main", "step": "nodes.step.main", "enter": "srun.enter"}
-"""The programs that run inside a job, each with its module and function."""
 _NO_CONTACT = "Unable to contact slurm controller (connect failure)"
 _OUTAGE_LINES = {
     "sbatch": f"sbatch: error: Batch job submission failed: {_NO_CONTACT}",
@@ -23,6 +21,15 @@ _OUTAGE_LINES = {
     "sacct": "sacct: error: Problem talking to the database: Connection refused",
 }
 """By these words tools tell an outage from a job that is gone. The other commands have those of `squeue`."""
+INTERNAL = {
+    "node": "nodes.node.main",
+    "step": "nodes.step.main",
+    "enter": "srun.enter",
+    "bridge": "nodes.bridge.main",
+    "keeper": "nodes.keeper.main",
+    "shepherd": "steps.shepherd.main",
+}
+"""The programs that users do not call, each with its module and function."""
 
 
 def main() -> None:
@@ -30,12 +37,15 @@ def main() -> None:
     name, *words = sys.argv[1:] or [""]
     if name not in (*COMMANDS, *INTERNAL):
         sys.exit(f"name one of: {', '.join(COMMANDS)}")
+    _run_and_exit(name, *words)
 
+
+def _run_and_exit(name: str, *words: str) -> None:
     try:
         if name in INTERNAL:
             status = _run_internal(name)
         else:
-            status = _run_command(name, words)
+            status = _run_command(name, list(words))
         sys.stdout.flush()
     except BrokenPipeError:
         os._exit(141)  # what a shell reports for SIGPIPE
@@ -71,7 +81,10 @@ def _report_error(name: str, error: Exception) -> int:
 def _run_internal(name: str) -> int:
     module_name, _, function_name = INTERNAL[name].rpartition(".")
     module = importlib.import_module(f"{__package__}.{module_name}")
-    return int(getattr(module, function_name)())
+    function = getattr(module, function_name)
+    if name == "keeper":  # its child becomes another of these programs, without the cost of a new interpreter
+        return int(function(_run_and_exit))
+    return int(function())
 
 
 def _run_command(name: str, words: list[str]) -> int:

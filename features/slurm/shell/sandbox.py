@@ -31,6 +31,12 @@ _WRITE_SCRIPT = f"""fifo="${SANDBOX}/{FOLDER}/control"
 for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; done; exit 1"""
 """A job that has just started has no FIFO yet."""
 FORWARDED = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGTERM)
+ABORT = signal.SIGALRM
+"""Tells `srun`, or a step's part, to kill its tasks."""
+EXITS_DESCRIPTOR = "MESOS_ACTOR_SLURM_EXITS"
+"""Set by a keeper: the descriptor to which its command reports the exits of tasks."""
+STEP_LOG = "steps.log"
+"""The file of step_log.py."""
 
 
 def path_of(name: str) -> str:

@@ -1,5 +1,4 @@
-"""Steps on other hosts than that of `srun`. Each node's part is an exec session in the job's task there, so it has the
-job's limits, and the cluster's encryption, rights and relays."""
+"""`srun` outside a job. It runs itself on the first node of a job, which it may have to make first."""
 
 from __future__ import annotations
 
@@ -8,107 +7,33 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
-from ....protocol.environment import PYTHON
+from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, MesosActorError
 from ....protocol.ids import id_number
-from ....protocol.messages.exec_sessions import ControlExec, StartExec, Window
 from ....protocol.messages.scheduler import Teardown
-from ....protocol.messages.values import Command
-from ....runtime.agent_client import AgentFull, agent_of
 from ....runtime.client import Client, new_id
 from ....runtime.loop_signals import loop_signals
-from ...commands.shell.exec_session import SIGNALS, ExecSession, raw_terminal, window
+from ...commands.shell.exec_session import SIGNALS, raw_terminal, window
 from ...jobs.summary import CANCELLED
-from ..allocation import Allocation
+from ..link import Start
 from ..listing import RUNNING, parse_ids
 from ..options import Options
+from ..steps import find_new_options
 from . import cluster, inherited, sandbox
-from .nodes.step import PLAN, Lines, Step, copy_input, write_all
+from .nodes.step import PLAN
+from .steps import shepherd
+from .steps.attachment import race
+from .steps.remote import RemoteCommand
 
 if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
 
 
-START_S = 60.0
-"""How long an agent may take to answer. It may not know a new job's key yet."""
 TELL_AFTER_S = 1.0
 END_S = 5.0
-FULL_PAUSE_S = 1.0
 _OF_THE_JOB = ("exclude", "nodelist", "time")
-
-
-async def _start(session: ExecSession, task: TaskRow, mode: str, plan: object, terminal: Window | None = None) -> None:
-    line = f'exec "${PYTHON}" -E -P -m mesos_actor.slurm {mode}'
-    command = Command(("/bin/sh", "-c", line), env={PLAN: sandbox.pack(plan)}, input=True)
-    await session.ask(StartExec(new_id(), session.name, task["container_id"], command, terminal), START_S)
-
-
-async def _start_when_free(session: ExecSession, task: TaskRow, step: Step, may_wait: Callable[[], bool]) -> None:
-    """Start a node's part of a step. While `may_wait()`, try again if its agent has no session left."""
-    while True:
-        try:
-            await _start(session, task, "step", step)
-            return
-        except AgentFull:
-            if not may_wait():
-                raise
-            await asyncio.sleep(FULL_PAUSE_S)
-
-
-def run_on_nodes(job: Allocation, step: Step) -> int:
-    """Run a step from inside its job, and return the highest exit status. Raises MesosActorError."""
-    return cluster.connection(is_patient=True).call(lambda client: _run_on_nodes(client, job, step))
-
-
-async def _run_on_nodes(client: Client, job: Allocation, step: Step) -> int:
-    group = job.request.instance(job.array_index)[0]
-    tasks = await cluster.running_tasks(client, job.framework_id, [f"{group}.{node}" for node in step.nodes])
-    sessions: list[ExecSession] = []
-    signals: asyncio.Queue[int] = asyncio.Queue()
-    may_wait = len(tasks) == 1  # steps on several nodes could wait for each other's sessions
-
-    async def run(task: TaskRow, source: int) -> int:
-        lines = {} if "unbuffered" in step.flags else {1: Lines(), 2: Lines()}
-        session = ExecSession(client, agent_of(task), lambda to, data: lines[to].feed(data) if lines else data, source)
-        await _start_when_free(session, task, step, lambda: may_wait)
-        sessions.append(session)
-
-        status = await session.run(interactive=True)
-        sessions.remove(session)
-        os.close(source)  # or the other nodes would wait for this one to read its input
-        for descriptor, rest in lines.items():
-            write_all(descriptor, rest.feed(b""))
-
-        if status and "kill-on-bad-exit" in step.flags:
-            signals.put_nowait(signal.SIGTERM)
-        return status
-
-    async def forward() -> None:
-        nonlocal may_wait
-        while number := await signals.get():
-            may_wait = False
-            while len(sessions) + sum(part.done() for part in parts) < len(parts):  # some are still starting
-                await asyncio.sleep(0.05)
-            controls = (
-                session.ask(ControlExec(new_id(), session.name, signal=int(number)), START_S) for session in sessions
-            )
-            await asyncio.gather(*controls, return_exceptions=True)  # `run` reports a session that has failed
-
-    with loop_signals(sandbox.FORWARDED, signals.put_nowait):
-        parts = [asyncio.create_task(run(*part)) for part in zip(tasks, copy_input(len(tasks)), strict=True)]
-        forwarding = asyncio.create_task(forward())
-        try:
-            return max(await asyncio.gather(*parts))
-        finally:
-            forwarding.cancel()
-            kills = (
-                session.ask(ControlExec(new_id(), session.name, signal=int(signal.SIGKILL)), END_S)
-                for session in sessions
-            )
-            await asyncio.gather(*kills, return_exceptions=True)  # else the agents end them when their leases run out
 
 
 def run_from_outside(options: Options, argv: list[str], job_id: str) -> int:
@@ -136,13 +61,33 @@ async def _enter(client: Client, task: TaskRow, options: Options, argv: list[str
 
     plan = [{name: options[name] for name in options if name not in used}, argv, inherited.passed(options), ends_job]
     has_terminal = "pty" in options and os.isatty(0)
-    session = ExecSession(client, agent_of(task), lambda _, data: data)
-    await _start(session, task, "enter", plan, window() if has_terminal else None)
+    start = Start("enter", {PLAN: sandbox.pack(plan)}, patience_s=FAILOVER_TIMEOUT_S)
+    if has_terminal:
+        size = window()
+        start = start._replace(window=(size.rows, size.columns))
+
+    command = RemoteCommand(client, task, start)
+    command.new_options = find_new_options(options)
+    signals: asyncio.Queue[int] = asyncio.Queue()
     with (
-        loop_signals((*SIGNALS, signal.SIGUSR1, signal.SIGUSR2), session.signals.put_nowait),
+        shepherd.guard([command.attachment]),
+        loop_signals((*SIGNALS, signal.SIGUSR1, signal.SIGUSR2), signals.put_nowait),
         raw_terminal() if has_terminal else contextlib.nullcontext(),
     ):
-        return await session.run(interactive=True)
+        return await race(command.run(), _forward_signals(signals, command))
+
+
+async def _forward_signals(signals: asyncio.Queue[int], command: RemoteCommand) -> NoReturn:
+    """Of the signals that ask for an end, the second kills the tasks, and the third ends us."""
+    interrupts = 0
+    while interrupts < 3:
+        number = await signals.get()
+        if number == signal.SIGTERM:
+            command.attachment.note_termination()
+        if number in SIGNALS and number != signal.SIGWINCH:
+            interrupts += 1
+        command.signal(number if interrupts < 2 else signal.SIGKILL)
+    raise MesosActorError("interrupted before all output was written")
 
 
 async def _run_job(client: Client, options: Options, argv: list[str]) -> int:

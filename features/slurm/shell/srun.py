@@ -1,4 +1,4 @@
-"""`srun`. In a job it starts a step; elsewhere it makes a job, and runs itself in that through an exec session.
+"""`srun`. In a job it starts a step; elsewhere it makes a job, and runs itself on that job's first node.
 
 Steps share the job's CPUs and GPUs through locks on the bytes of one file, which the kernel frees however `srun` ends.
 """
@@ -8,19 +8,26 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import sys
 import time
 
 from ....protocol.errors import InvalidInput
+from .. import hostlist
 from ..allocation import REQUEST, Allocation
-from ..options import BadOption, Options, parse_time_limit, read_choice
-from ..steps import StepShape, step_shape
+from ..options import BadOption, Options, parse_time_limit, read_choice, read_count
+from ..step_log import MAX_NAME_CHARS, StepRecord, TaskExit
+from ..steps import StepShape, find_new_options, step_shape
 from ..tables.jobs import SRUN
 from . import inherited, sandbox
 from .nodes import step as local
+from .nodes.limits import read_limits
 from .nodes.step import PLAN, Step
 
 OPTIONS = SRUN
 POLL_INTERVAL_S = 0.05
+STEPS_PER_NODE = 10_000_000
+"""Each node numbers the steps that start there, from its position times this."""
+_FLAGS = ("label", "unbuffered", "kill-on-bad-exit", "preserve-env", "pty")
 _TURN = 0
 _COUNTER = 1
 _SLOTS = 1 << 16
@@ -97,7 +104,7 @@ def _begin_step(job: Allocation, shape: StepShape, overlaps: bool) -> tuple[int,
     number = int(os.pread(locks, 20, 0) or 0)
     os.pwrite(locks, b"%d" % (number + 1), 0)
     fcntl.lockf(locks, fcntl.LOCK_UN, 2, _TURN)
-    return number, nodes
+    return job.node * STEPS_PER_NODE + number, nodes
 
 
 def _redirect_streams(job: Allocation, options: Options, number: int, appends: bool) -> list[str]:
@@ -137,6 +144,40 @@ def _step_environment(options: Options, env: dict[str, str]) -> dict[str, str]:
     return step_env
 
 
+def _read_programs(options: Options, argv: list[str], tasks: int) -> list[list[str]]:
+    """Return `Step.programs`."""
+    if "multi-prog" not in options:
+        return []
+    from ..multi_prog import parse_programs
+
+    with open(argv[0], "rb") as file:
+        return parse_programs(os.fsdecode(file.read()), tasks, argv[1:])
+
+
+def _log_step(record: StepRecord) -> None:
+    try:
+        with open(sandbox.open_output(sandbox.path_of(sandbox.STEP_LOG), appends=True), "wb") as log:
+            log.write(record.encode())
+    except OSError as error:  # the work matters more than its record
+        print(f"srun: warning: sacct will not know step {record.number}: {error.strerror}", file=sys.stderr)
+
+
+def _describe_step(job: Allocation, step: Step, shape: StepShape, options: Options) -> StepRecord:
+    name = options.get("job-name") or step.argv[0].rpartition("/")[2]
+    nodes = [job.nodes[position] for position in step.nodes]
+    return StepRecord(
+        number=step.number,
+        name=os.fsencode(name).decode(errors="replace")[:MAX_NAME_CHARS],
+        nodes=hostlist.compress(node.name for node in nodes),
+        node_count=len(nodes),
+        tasks=sum(step.tasks),
+        cpus=min(sum(step.tasks) * shape.cpus_per_task, sum(node.cpus for node in nodes)),
+        gpus=sum(len(gpus) or job.request.gpus for gpus in step.gpus),
+        limit_s=step.limit_s,
+        started_s=int(time.time()),
+    )
+
+
 def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int:
     """Run a step in the job that this process belongs to, and return its exit status."""
     job = Allocation.of(os.environ)
@@ -154,7 +195,7 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
     number, nodes = _begin_step(job, shape, overlaps="overlap" in options or is_nested)
 
     appends = options.get("open-mode", job.request.variables.get("SLURM_OPEN_MODE")) == "append"
-    flags = [name for name in ("label", "unbuffered", "kill-on-bad-exit", "pty") if options.get(name, "0") != "0"]
+    flags = [name for name in _FLAGS if options.get(name, "0") != "0"]
     step = Step(
         number=number,
         argv=argv,
@@ -169,21 +210,41 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
         flags=flags,
         limit_s=parse_time_limit(options.get("time", "0")),
         umask=inherited.umask(),
+        limits=read_limits(options.get("propagate", "ALL")),
+        wait_s=read_count(options, "wait", least=0),
+        programs=_read_programs(options, argv, sum(shape.tasks)),
+        task_prolog=options.get("task-prolog", ""),
+        task_epilog=options.get("task-epilog", ""),
     )
-    if step.nodes == [job.node]:
-        return local.run(job, step, is_below_script=is_below_script)
-    from .sessions import run_on_nodes
 
-    return run_on_nodes(job, step)
+    record = _describe_step(job, step, shape, options)
+    _log_step(record)
+    exits: list[TaskExit] = []
+    status = 1  # that of any error
+    try:
+        if step.nodes == [job.node]:
+            status = local.run(job, step, exits.append, is_below_script=is_below_script)
+        else:
+            from .steps.parts import run_on_nodes
+
+            status = run_on_nodes(job, step, exits.append, find_new_options(options))
+        return status
+    finally:
+        _log_step(record.ended(int(time.time()), status, exits))
 
 
 def enter() -> int:
-    """In an exec session on a job's first node: run the step of an `srun` outside, and end the job if that made it."""
+    """On a job's first node: run the step of an `srun` outside, and end the job if that made it."""
     from .nodes.node import enter_job
 
     options, argv, passed, ends_job = sandbox.unpack(os.environ.pop(PLAN))
     status = os.open(sandbox.fifo("status") if ends_job else os.devnull, os.O_WRONLY)
-    os.write(status, b"%d " % os.getpid())
+
+    # The job must last until `srun` has our output and status, which a keeper holds beyond our end.
+    has_keeper = os.environ.pop(sandbox.EXITS_DESCRIPTOR, None) is not None
+    last_pid = os.getppid() if has_keeper else os.getpid()
+    os.write(status, b"%d " % last_pid)
+
     env = enter_job(Allocation.of(os.environ), sandbox.unpack(passed))
     os.environ.clear()
     os.environ.update(env)
@@ -201,6 +262,8 @@ def main(options: Options, argv: list[str]) -> int:
     inherited.refuse_overwritten_input(options)
     read_choice(options, "distribution", "block", "block:block")
     read_choice(options, "open-mode", "truncate", "append")
+    read_count(options, "wait", least=0)
+    read_limits(options.get("propagate", "NONE"))
     if options.get("mpi", "none") != "none":
         raise BadOption(f"--mpi={options['mpi']} is not supported; start MPI programs with mpirun in the job's script")
 

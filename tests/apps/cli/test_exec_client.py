@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from mesos_actor.features.commands.shell.exec_session import DetachKeys, _write_all
+from mesos_actor.features.commands.shell.exec_session import DetachKeys, write_output
 from mesos_actor.features.jobs.shell.orders import signal_number
 from mesos_actor.protocol.errors import InvalidInput
 
@@ -31,7 +31,7 @@ def test_what_sessions_write_to_one_pipe_does_not_mix() -> None:
     pieces, (reader, writer) = [letter * 500_000 + b"\n" for letter in (b"a", b"b", b"c")], os.pipe()
     with open(reader, "rb") as output, open(writer, "wb"), ThreadPoolExecutor(len(pieces)) as threads:
         for piece in pieces:
-            threads.submit(_write_all, writer, piece)
+            threads.submit(write_output, writer, piece)
         letters = [set(output.readline()) for _ in pieces]
 
     assert [len(one) for one in letters] == [2, 2, 2]

@@ -1,6 +1,6 @@
 """The first process of a job on each of its nodes, like Slurm's slurmstepd. On the first node it runs the script and
-ends as that does. Everywhere it passes signals to the steps, and lets them have their grace period.
-A plain job does without it; see plain.py."""
+ends as that does. Everywhere it passes signals to the steps, starts their keepers, and lets them have their grace
+period. A plain job does without it; see plain.py."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
+from .....isolation.launcher.soft_limits import raise_soft_limits
 from .....isolation.portable_calls import pidfd_open, spawn_in_session
 from .....protocol import environment
 from .....protocol.errors import MesosActorError
@@ -19,15 +20,18 @@ from ...allocation import PACKED, Allocation
 from .. import sandbox
 from ..commands import write_commands
 from ..sandbox import FORWARDED, SHELL, STEPS
-from . import script
+from . import limits, script
+from .bridge import Keepers
 
 ATTEND_WITHIN_S = 60
 """A job of `srun` fails if that has not begun its step by then: it has died while the job waited."""
 POLL_INTERVAL_S = 0.05
+LAST_OUTPUT_S = 3
+"""How long a job that is being ended waits for `srun` to fetch what its keepers hold."""
 
 
 def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
-    """Change to the job's directory and umask, and return the script's environment. Raises MesosActorError."""
+    """Take the job's directory, umask and limits, and return the script's environment. Raises MesosActorError."""
     task_env = script.without_our_defaults(os.environ)
 
     # The submitter's TMPDIR may not exist on this host.
@@ -40,6 +44,8 @@ def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
         where = f"couldn't chdir to {directory} on {job.nodes[job.node].name}: {error.strerror}"
         raise MesosActorError(f"{where}; submit from a directory that the hosts share, or give --chdir") from None
     os.umask(passed["umask"])
+    raise_soft_limits(passed.get("least_limits", {}))
+    limits.set_limits(passed.get("exact_limits", {}))
 
     # Lightning and JAX connect to the first node's name, so addresses replace names that do not resolve.
     if sum(job.request.layout) > 1 and not all(script.resolves(node.name) for node in job.nodes):
@@ -98,7 +104,7 @@ def _await_srun() -> int:
     for number in FORWARDED:
         signal.signal(number, signal.SIG_DFL)
 
-    # Opening the FIFO blocks until `srun.enter` opens it too. That writes its pid, and at the end its status.
+    # Opening the FIFO blocks until `srun.enter` opens it too. That writes a pid to wait for, and at the end its status.
     signal.alarm(ATTEND_WITHIN_S)
     with open(sandbox.fifo("status"), "rb") as status:
         signal.alarm(0)
@@ -119,7 +125,15 @@ def _signal_session(session: int, number: int) -> int:
     return signal_session(session, number)
 
 
-def _terminate(job: Allocation, script_pid: int, elapsed_s: float) -> int:
+def _wait(keepers: Keepers, others: list[int], limit_s: float | None) -> bool:
+    """Wait, perhaps start a keeper, and return whether one of `others` can be read."""
+    ready, _, _ = select.select([keepers.listener.fileno(), *others], [], [], limit_s)
+    if keepers.listener.fileno() in ready:
+        keepers.serve_request()
+    return any(descriptor in ready for descriptor in others)
+
+
+def _terminate(job: Allocation, keepers: Keepers, script_pid: int, elapsed_s: float) -> int:
     """Ask all processes to end, and wait for them; the agent kills them after the grace period."""
     text = f"{script.begin_cancelled_line(job)} {time.strftime('%Y-%m-%dT%H:%M:%S')}"
     if job.request.limit_s > 0 and abs(elapsed_s - job.request.limit_s) < script.LIMIT_TOLERANCE_S:
@@ -132,7 +146,11 @@ def _terminate(job: Allocation, script_pid: int, elapsed_s: float) -> int:
             _signal_session(script_pid, number)
             sandbox.signal_steps(number)
         while _signal_session(script_pid, 0) or sandbox.signal_steps(0):
-            time.sleep(POLL_INTERVAL_S)
+            _wait(keepers, [], POLL_INTERVAL_S)  # the script's trap may start a step
+
+    deadline_s = time.monotonic() + LAST_OUTPUT_S
+    while keepers.reap() and time.monotonic() < deadline_s:
+        time.sleep(POLL_INTERVAL_S)
 
     if not script_pid:
         return 0
@@ -140,13 +158,17 @@ def _terminate(job: Allocation, script_pid: int, elapsed_s: float) -> int:
     return wait_status
 
 
-def _supervise(job: Allocation, control: int, script_pid: int) -> int:
+def _supervise(job: Allocation, keepers: Keepers, control: int, script_pid: int) -> int:
     """Carry out the bytes of the FIFO until the job ends here, and return the script's wait status."""
     started_s = time.monotonic()
     while True:
+        if not _wait(keepers, [control], None):
+            continue
+
+        keepers.reap()
         order = os.read(control, 1)[0]
         if order == signal.SIGTERM:
-            return _terminate(job, script_pid, time.monotonic() - started_s)
+            return _terminate(job, keepers, script_pid, time.monotonic() - started_s)
 
         if order == signal.SIGCHLD and script_pid:
             ended_pid, wait_status = os.waitpid(script_pid, os.WNOHANG)
@@ -185,6 +207,7 @@ def _die_by_signal(number: int) -> None:
 def main() -> int:
     """Run the job on this node. Returns the script's exit status, or dies by its signal."""
     job = Allocation.of(os.environ)
+    keepers = Keepers()
     control = sandbox.listen("control", (*FORWARDED, signal.SIGCHLD, signal.SIGWINCH))
     write_commands(sandbox.path_of("bin"))
 
@@ -195,7 +218,7 @@ def main() -> int:
     else:
         script_pid = _start_script(job)
 
-    status = os.waitstatus_to_exitcode(_supervise(job, control, script_pid))
+    status = os.waitstatus_to_exitcode(_supervise(job, keepers, control, script_pid))
     if status < 0:
         _die_by_signal(-status)
     return status

@@ -31,7 +31,7 @@ from ...allocation import NODES, PACKED, REQUEST, Allocation, Node
 from ...request import PLAIN_COMMAND, Request
 from .. import sandbox
 from ..commands import COMMANDS, shared_wrapper_script
-from . import script
+from . import limits, script
 
 MAX_REQUEST_BYTES = 16 << 10
 MAX_UNPACKED_BYTES = 256 << 10
@@ -68,6 +68,8 @@ class _Passed(msgspec.Struct):
     arguments: list[str]
     umask: int
     directory: str
+    least_limits: dict[str, int] = {}
+    exact_limits: dict[str, int] = {}
 
 
 def plan_stand_in(command: Command) -> StandIn | None:
@@ -125,7 +127,13 @@ def _read_passed(packed: str) -> _Passed:
         text = zlib.decompressobj().decompress(binascii.a2b_base64(packed), MAX_UNPACKED_BYTES)
     except zlib.error as error:
         raise ValueError(error) from None
-    return msgspec.convert(json.loads(text), _Passed)  # a text that was cut short is no JSON
+    passed = msgspec.convert(json.loads(text), _Passed)  # a text that was cut short is no JSON
+
+    if passed.exact_limits:
+        raise ValueError("a lower limit could stop the process that starts the script")
+    if not all(name in limits.NAMES and -1 <= limit < 1 << 63 for name, limit in passed.least_limits.items()):
+        raise ValueError("a limit is malformed")
+    return passed
 
 
 def _plan(job: Allocation, passed: _Passed, task_env: Mapping[str, str], content: bytes) -> Shortcut:
@@ -158,6 +166,7 @@ def _plan(job: Allocation, passed: _Passed, task_env: Mapping[str, str], content
         scripts=scripts,
         links={f"{folder}/bin/{name}": wrapper for name in COMMANDS},
         stop_hook=_build_stop_hook(job, error_path),
+        least_limits=passed.least_limits,
     )
 
 

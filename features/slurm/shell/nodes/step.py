@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import json
+import math
 import os
 import re
 import select
@@ -12,18 +14,24 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, MutableMapping, Sequence
 from typing import NamedTuple
 
 from .....protocol.environment import SANDBOX, VISIBLE_GPUS
 from ... import hostlist
 from ...allocation import IS_OF_THE_NODE, NODES, PACKED, Allocation, counts_text
+from ...step_log import TaskExit
 from .. import sandbox
+from .limits import set_limits
 
 PLAN = "MESOS_ACTOR_SLURM_STEP"
-"""The variable in which an exec session gets its part of a step."""
+"""The variable in which a node gets its part of a step."""
+_PLAN_FIELDS = 13
+_NEWER_FIELDS = "MESOS_ACTOR_SLURM_STEP_FIELDS"
+"""The fields beyond those go here, by name, since a node of 0.2.0 takes no longer plan."""
 MAX_LINE_BYTES = 64 << 10
 KILL_WAIT_S = 30
+MAX_POLL_S = 3_600
 _IS_PER_TASK = re.compile(r"%\d*[tnN]").search
 
 
@@ -45,9 +53,35 @@ class Step(NamedTuple):
     """The patterns of input, output and error; empty: that of `srun`."""
     appends: bool
     flags: list[str]
-    """Some of `label`, `unbuffered`, `kill-on-bad-exit` and `pty`."""
+    """Some of `label`, `unbuffered`, `kill-on-bad-exit`, `preserve-env` and `pty`."""
     limit_s: int
     umask: int
+    limits: dict[str, int] = {}
+    wait_s: int = 0
+    """The other tasks are killed this long after the first has exited; 0: never."""
+    programs: list[list[str]] = []
+    """The command of each rank, if that is not `argv`."""
+    task_prolog: str = ""
+    task_epilog: str = ""
+
+    def pack(self) -> dict[str, str]:
+        """Return the variables for `main`."""
+        newer = {name: getattr(self, name) for name in self._fields[_PLAN_FIELDS:]}
+        return {PLAN: sandbox.pack(self[:_PLAN_FIELDS]), _NEWER_FIELDS: sandbox.pack(newer)}
+
+    @classmethod
+    def unpack(cls, env: MutableMapping[str, str]) -> Step:
+        """The reverse of `pack`. Removes the variables."""
+        step = cls(*sandbox.unpack(env.pop(PLAN)))
+        if _NEWER_FIELDS not in env:
+            return step
+
+        newer = sandbox.unpack(env.pop(_NEWER_FIELDS))
+        return step._replace(**{name: value for name, value in newer.items() if name in cls._fields})
+
+    def describe_wait(self) -> str:
+        """Return what `srun` says when `wait_s` is over."""
+        return f"srun: First task exited {self.wait_s}s ago"
 
 
 def is_per_task(pattern: str) -> bool:
@@ -104,13 +138,36 @@ def copy_input(count: int) -> list[int]:
     return [reader for reader, _ in pipes]
 
 
+def _run_prolog(program: str, env: dict[str, str], out: int, err: int) -> None:
+    """Run a task's prolog, whose lines change `env` or are printed. Raises OSError."""
+    ended = subprocess.run(
+        [program], env=env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=err, check=False
+    )
+    if ended.returncode:
+        raise OSError(1, f"TaskProlog failed status={ended.returncode}", program)
+
+    for line in os.fsdecode(ended.stdout).splitlines():
+        verb, _, rest = line.strip().partition(" ")
+        name, _, value = rest.partition("=")
+        if verb == "export":
+            env[name.strip()] = value
+        elif verb == "unset":
+            env.pop(name.strip(), None)
+        elif verb == "print":
+            write_all(out, os.fsencode(f"{rest}\n"))
+
+
 class _Tasks:
     """The processes of one step on this node."""
 
-    def __init__(self, job: Allocation, step: Step) -> None:
+    def __init__(self, job: Allocation, step: Step, report: Callable[[TaskExit], None]) -> None:
+        self._report = report
         self.job = job
         self.step = step
+        self.node_name = job.nodes[job.node].name
         self.position = step.nodes.index(job.node)
+        self.first_rank = sum(step.tasks[: self.position])
+        self.first_exit_s = math.inf
         self.status = 0
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         #: The pipe from a task -> where its lines go.
@@ -131,7 +188,7 @@ class _Tasks:
             "NODEID": self.position,
             "CPUS_ON_NODE": job.nodes[job.node].cpus,
         }
-        if "pty" not in step.flags:  # a shell's own steps go by the job
+        if {"pty", "preserve-env"}.isdisjoint(step.flags):  # a shell's own steps go by the job
             values |= {"NTASKS": total, "NPROCS": total, "NNODES": len(step.nodes)}
             values |= {"TASKS_PER_NODE": counts_text(step.tasks)}
 
@@ -165,15 +222,13 @@ class _Tasks:
     def start(self) -> None:
         """Start all tasks. One that cannot be executed ends with the error's number, as in Slurm."""
         step = self.step
-        first = sum(self.step.tasks[: self.position])
         count = self.step.tasks[self.position]
-        program = shutil.which(step.argv[0], path=f"{step.env['PATH']}:.") or step.argv[0]
         if count > 1 and not step.files[0]:
             inputs = copy_input(count)
         else:
             inputs = [0] * count
 
-        for rank, source in enumerate(inputs, first):
+        for rank, source in enumerate(inputs, self.first_rank):
             with contextlib.ExitStack() as to_close:
                 if step.files[0]:
                     source = os.open(self.job.file_name(step.files[0], step.number, rank), os.O_RDONLY)
@@ -181,20 +236,27 @@ class _Tasks:
                     to_close.callback(os.close, source)
                 out, err = (self._output(stream, rank, to_close) for stream in (1, 2))
                 try:
-                    process = subprocess.Popen(
-                        step.argv,
-                        executable=program,
-                        env=self._variables(rank, rank - first),
-                        stdin=source,
-                        stdout=out,
-                        stderr=err,
-                        start_new_session="pty" not in step.flags,
-                    )
+                    self.running[rank] = self._spawn(rank, source, out, err)
                 except OSError as error:
-                    write_all(err, os.fsencode(f"slurmstepd: error: execve(): {step.argv[0]}: {error.strerror}\n"))
-                    self._record_exit(rank, error.errno or 1)
-                else:
-                    self.running[rank] = process
+                    write_all(err, os.fsencode(f"slurmstepd: error: execve(): {error.filename}: {error.strerror}\n"))
+                    self._record_exit(TaskExit(rank, self.node_name, error.errno or 1))
+
+    def _spawn(self, rank: int, source: int, out: int, err: int) -> subprocess.Popen[bytes]:
+        step = self.step
+        env = self._variables(rank, rank - self.first_rank)
+        if step.task_prolog:
+            _run_prolog(step.task_prolog, env, out, err)
+
+        argv = step.programs[rank] if step.programs else step.argv
+        return subprocess.Popen(
+            argv,
+            executable=shutil.which(argv[0], path=f"{env.get('PATH', '')}:."),
+            env=env,
+            stdin=source,
+            stdout=out,
+            stderr=err,
+            start_new_session="pty" not in step.flags,
+        )
 
     def signal(self, number: int) -> None:
         """Signal the tasks with their children. The node and `srun` both pass the job's SIGTERM on; it goes once."""
@@ -215,11 +277,39 @@ class _Tasks:
             if os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     os.killpg(process.pid, signal.SIGKILL)  # while it is a zombie, the id is still its own
-                self._record_exit(rank, self.running.pop(rank).wait())
+                self._record_exit(self._collect(rank))
+                self._run_epilog(rank)
         if self.status and "kill-on-bad-exit" in self.step.flags:
             self.signal(signal.SIGTERM)
 
-    def _record_exit(self, rank: int, code: int) -> None:
+    def _collect(self, rank: int) -> TaskExit:
+        process = self.running.pop(rank)
+        _, wait_status, usage = os.wait4(process.pid, 0)
+        process.returncode = os.waitstatus_to_exitcode(wait_status)
+        return TaskExit(
+            rank,
+            self.node_name,
+            process.returncode,
+            user_ms=round(usage.ru_utime * 1_000),
+            system_ms=round(usage.ru_stime * 1_000),
+            max_rss_bytes=usage.ru_maxrss << 10,
+        )
+
+    def _run_epilog(self, rank: int) -> None:
+        program = self.step.task_epilog
+        if not program:
+            return
+
+        env = self._variables(rank, rank - self.first_rank)
+        try:
+            subprocess.run([program], env=env, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, check=True)
+        except (OSError, subprocess.CalledProcessError) as error:  # the other tasks go on
+            print(f"slurmstepd: error: TaskEpilog failed: {error}", file=sys.stderr, flush=True)
+
+    def _record_exit(self, task: TaskExit) -> None:
+        self.first_exit_s = min(self.first_exit_s, time.monotonic())
+        self._report(task)
+        code = task.code
         if code == 0:
             return
 
@@ -231,17 +321,15 @@ class _Tasks:
             how = str(signal.strsignal(-code))
 
         self.copy_output(0)  # its last words come before our report
-        print(f"srun: error: {self.job.nodes[self.job.node].name}: task {rank}: {how}", file=sys.stderr, flush=True)
+        print(f"srun: error: {self.node_name}: task {task.rank}: {how}", file=sys.stderr, flush=True)
 
-    def copy_output(self, limit_s: float | None, others: Sequence[int] = ()) -> list[int]:
+    def copy_output(self, limit_s: float, others: Sequence[int] = ()) -> list[int]:
         """Wait for output or for `others`, and pass one piece of each pipe on. Returns the readable descriptors."""
         waiting = select.poll()
         for descriptor in (*self.pipes, *others):
             waiting.register(descriptor, select.POLLIN)
 
-        timeout_ms = None
-        if limit_s is not None:
-            timeout_ms = max(0, limit_s) * 1_000
+        timeout_ms = max(0, min(limit_s, MAX_POLL_S)) * 1_000
         ready = [descriptor for descriptor, _ in waiting.poll(timeout_ms)]
 
         for pipe in ready:
@@ -256,46 +344,58 @@ class _Tasks:
         return ready
 
 
-def _supervise(tasks: _Tasks, control: int, deadline_s: float | None, *, is_below_script: bool) -> None:
-    """Pass output and signals on until all tasks have ended. At the deadline they get SIGTERM, and later SIGKILL."""
+def _obey(tasks: _Tasks, orders: bytes, *, is_below_script: bool) -> None:
+    """Carry out the bytes of the step's FIFO."""
     not_forwarded: set[int] = {signal.SIGCHLD}
     if is_below_script:  # with `scancel --full`, we get these ourselves, after the script
         not_forwarded |= {sandbox.SHELL + sandbox.STEPS + number for number in sandbox.FORWARDED}
     if "pty" in tasks.step.flags:
         not_forwarded |= {signal.SIGINT, signal.SIGQUIT}  # the task gets these from its terminal
 
+    for order in orders:
+        if order == sandbox.STOPPING and is_below_script:
+            tasks.is_terminated = True  # they get the signal directly, and must not get it twice
+        elif order == sandbox.ABORT:
+            tasks.signal(signal.SIGKILL)
+        elif order not in not_forwarded:
+            tasks.signal(order % sandbox.STEPS)
+
+
+def _supervise(tasks: _Tasks, control: int, *, is_below_script: bool) -> None:
+    """Pass output and signals on until all tasks have ended. At the time limit they get SIGTERM, and later SIGKILL."""
+    deadline_s = time.monotonic() + (tasks.step.limit_s or math.inf)
+    wait_s = tasks.step.wait_s or math.inf
     while tasks.running:
-        timeout_s = deadline_s and deadline_s - time.monotonic()
+        timeout_s = min(deadline_s, tasks.first_exit_s + wait_s) - time.monotonic()
         if control in tasks.copy_output(timeout_s, [control]):
-            for order in os.read(control, 256):
-                if order == sandbox.STOPPING and is_below_script:
-                    tasks.is_terminated = True  # they get the signal directly, and must not get it twice
-                elif order not in not_forwarded:
-                    tasks.signal(order % sandbox.STEPS)
+            _obey(tasks, os.read(control, 256), is_below_script=is_below_script)
             tasks.reap()
 
-        if deadline_s and time.monotonic() >= deadline_s:
+        now_s = time.monotonic()
+        if now_s >= tasks.first_exit_s + wait_s:
+            print(tasks.step.describe_wait(), file=sys.stderr, flush=True)
+            tasks.signal(signal.SIGKILL)
+            wait_s = math.inf
+        if now_s >= deadline_s:
             tasks.signal(signal.SIGKILL if tasks.is_terminated else signal.SIGTERM)
-            deadline_s = None
-        if tasks.is_terminated and not deadline_s:
-            deadline_s = time.monotonic() + KILL_WAIT_S
+            deadline_s = math.inf
+        if tasks.is_terminated:
+            deadline_s = min(deadline_s, now_s + KILL_WAIT_S)
 
 
-def run(job: Allocation, step: Step, *, is_below_script: bool) -> int:
-    """Run this node's tasks of the step, and return the highest exit status. Raises OSError for their files."""
+def run(job: Allocation, step: Step, report: Callable[[TaskExit], None], *, is_below_script: bool) -> int:
+    """Run this node's tasks of the step, and return the highest exit status. `report` gets the exit of each task.
+    Raises OSError for their files."""
     os.chdir(step.directory)
     os.umask(step.umask)
+    set_limits(step.limits)
     name = f"step-{step.number}-{os.getpid()}"
-    control = sandbox.listen(name, (*sandbox.FORWARDED, signal.SIGCHLD))
+    control = sandbox.listen(name, (*sandbox.FORWARDED, sandbox.ABORT, signal.SIGCHLD))
 
-    tasks = _Tasks(job, step)
-    deadline_s = None
-    if step.limit_s:
-        deadline_s = time.monotonic() + step.limit_s
-
+    tasks = _Tasks(job, step, report)
     try:
         tasks.start()
-        _supervise(tasks, control, deadline_s, is_below_script=is_below_script)
+        _supervise(tasks, control, is_below_script=is_below_script)
 
         while tasks.copy_output(0):  # a daemon that a task has left may hold a pipe open
             pass
@@ -308,9 +408,15 @@ def run(job: Allocation, step: Step, *, is_below_script: bool) -> int:
 
 
 def main() -> int:
-    """In an exec session: run the part of a step that `srun` has sent from another node."""
-    step = Step(*sandbox.unpack(os.environ.pop(PLAN)))
+    """Below a keeper or in an exec session: run the part of a step that `srun` has sent."""
+    step = Step.unpack(os.environ)
+    exits = os.environ.pop(sandbox.EXITS_DESCRIPTOR, None)
+
+    def report(task: TaskExit) -> None:
+        if exits is not None:
+            write_all(int(exits), json.dumps(task).encode() + b"\n")
+
     own = {name: value for name, value in os.environ.items() if IS_OF_THE_NODE(name) and name not in (NODES, PACKED)}
     interface = {name: value for name, value in os.environ.items() if name == "GLOO_SOCKET_IFNAME"}
     env = interface | step.env | own | {"PATH": sandbox.with_commands(step.env["PATH"], own[SANDBOX])}
-    return run(Allocation.of(env), step._replace(env=env), is_below_script=False)
+    return run(Allocation.of(env), step._replace(env=env), report, is_below_script=False)

@@ -1,0 +1,162 @@
+"""The link between `srun` and a keeper: frames arrive once and in order, over connections that can break at any byte.
+
+Both ends follow the same rules:
+
+- Frames are numbered from 1. The sender keeps each until it is acknowledged.
+- A connection begins with an acknowledgement, which all kept frames follow again.
+- The receiver takes only the frame with the next number.
+- CLOSE has no number, so that a process can end a link whose state has died with `srun`.
+
+Consecutive releases meet here, so kinds may only be added. A receiver skips those that it does not know.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import deque
+from enum import IntEnum
+from typing import NamedTuple
+
+_HEADER = struct.Struct("!BQI")
+"""The kind, the number, and the length of the data."""
+WINDOW_BYTES = 4 << 20
+"""While this much is not acknowledged, a keeper reads no output, so the tasks wait."""
+_FRAME_COST_BYTES = 128
+"""What a kept frame takes beside its data. Tiny frames must not evade the window."""
+
+
+class Kind(IntEnum):
+    """What a frame carries."""
+
+    ACKNOWLEDGE = 0
+    """Its number is that of the last frame received."""
+    CLOSE = 1
+
+    # From srun.
+    START = 2
+    """A `Start`, as JSON."""
+    INPUT = 3
+    """Empty at the end. The next waits for INPUT_TAKEN, so that unread input never stands in the way of a signal."""
+    SIGNAL = 4
+    RESIZE = 5
+
+    # From the keeper.
+    INPUT_TAKEN = 6
+    OUTPUT = 7
+    ERROR_OUTPUT = 8
+    TASK_EXITS = 9
+    """A stream of lines, each a `TaskExit`."""
+    EXIT = 10
+    """The command's status as a shell has it. The last frame."""
+
+
+class Frame(NamedTuple):
+    """One message of a link."""
+
+    kind: int
+    data: bytes = b""
+    number: int = 0
+
+    def encode(self) -> bytes:
+        """Return it as it is sent."""
+        return _HEADER.pack(self.kind, self.number, len(self.data)) + self.data
+
+
+class Start(NamedTuple):
+    """What a keeper is to run."""
+
+    program: str
+    """`step` or `enter`."""
+    env: dict[str, str]
+    window: tuple[int, int] | None = None
+    """The rows and columns of a terminal. None: the streams are pipes."""
+    patience_s: float = 0
+    """The command is ended if nobody is attached for this long; 0: never."""
+
+
+class Link:
+    """One end. Call `reconnect` for each new connection, write to it what `take` returns, and `feed` what it yields."""
+
+    def __init__(self) -> None:
+        self._sent = 0
+        self._received = 0
+        self._is_closed = False
+        self._unacknowledged: deque[Frame] = deque()
+        self._unacknowledged_bytes = 0
+
+        # These belong to the present connection.
+        self._unsent: deque[Frame] = deque()
+        self._outgoing = bytearray()
+        self._incoming = bytearray()
+        self._owes_acknowledgement = True
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the sender should wait for acknowledgements."""
+        return self._unacknowledged_bytes >= WINDOW_BYTES
+
+    def send(self, kind: Kind, data: bytes = b"") -> None:
+        """Queue a frame."""
+        self._sent += 1
+        frame = Frame(kind, data, self._sent)
+        self._unacknowledged.append(frame)
+        self._unacknowledged_bytes += len(data) + _FRAME_COST_BYTES
+        self._unsent.append(frame)
+
+    def close(self) -> None:
+        """Send CLOSE on this connection and on all further ones."""
+        self._is_closed = True
+        self._unsent.append(Frame(Kind.CLOSE))
+
+    def reconnect(self) -> None:
+        """Forget the last connection."""
+        self._incoming.clear()
+        self._outgoing.clear()
+        self._owes_acknowledgement = True
+        self._unsent = self._unacknowledged.copy()
+        if self._is_closed:
+            self._unsent.append(Frame(Kind.CLOSE))
+
+    def take(self, max_bytes: int) -> bytes:
+        """Return the next bytes to write, if there are any."""
+        if self._owes_acknowledgement:
+            self._owes_acknowledgement = False
+            self._outgoing += Frame(Kind.ACKNOWLEDGE, number=self._received).encode()
+        while self._unsent and len(self._outgoing) < max_bytes:
+            self._outgoing += self._unsent.popleft().encode()
+
+        data = bytes(self._outgoing[:max_bytes])
+        del self._outgoing[:max_bytes]
+        return data
+
+    def feed(self, data: bytes) -> list[Frame]:
+        """Return the new frames that these bytes complete."""
+        self._incoming += data
+        frames = []
+        while (frame := self._decode_frame()) is not None:
+            if frame.kind == Kind.ACKNOWLEDGE:
+                self._release_up_to(frame.number)
+            elif frame.kind == Kind.CLOSE:
+                frames.append(frame)
+            elif frame.number == self._received + 1:
+                self._received += 1
+                self._owes_acknowledgement = True
+                frames.append(frame)
+        return frames
+
+    def _decode_frame(self) -> Frame | None:
+        if len(self._incoming) < _HEADER.size:
+            return None
+        kind, number, length = _HEADER.unpack_from(self._incoming)
+        end = _HEADER.size + length
+        if len(self._incoming) < end:
+            return None
+
+        frame = Frame(kind, bytes(self._incoming[_HEADER.size : end]), number)
+        del self._incoming[:end]
+        return frame
+
+    def _release_up_to(self, number: int) -> None:
+        while self._unacknowledged and self._unacknowledged[0].number <= number:
+            frame = self._unacknowledged.popleft()
+            self._unacknowledged_bytes -= len(frame.data) + _FRAME_COST_BYTES

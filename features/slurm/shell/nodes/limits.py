@@ -1,0 +1,41 @@
+"""Soft limits (`ulimit`), which jobs and steps inherit."""
+
+from __future__ import annotations
+
+import resource
+import sys
+from collections.abc import Mapping
+
+from .....protocol.errors import InvalidInput
+from .....transport.descriptors import inherited
+
+NAMES = ("AS", "CORE", "CPU", "DATA", "FSIZE", "MEMLOCK", "NOFILE", "NPROC", "RSS", "STACK")
+
+
+def read_limits(choice: str) -> dict[str, int]:
+    """Return those of our soft limits that a value of `--propagate` names. Raises InvalidInput."""
+    names = choice.upper().replace("RLIMIT_", "").split(",")
+    if names == ["NONE"]:
+        return {}
+    if names in ([""], ["ALL"]):
+        names = list(NAMES)
+    if not set(names) <= set(NAMES):
+        raise InvalidInput(f"--propagate={choice} is not valid; give ALL, NONE, or some of {','.join(NAMES)}")
+
+    limits = {name: resource.getrlimit(getattr(resource, f"RLIMIT_{name}"))[0] for name in names}
+    if "NOFILE" in limits:
+        limits["NOFILE"], _ = inherited()  # a connection to the cluster raises it
+    return limits
+
+
+def set_limits(limits: Mapping[str, int]) -> None:
+    """Set our soft limits. Say so if a hard limit is in the way, and go on."""
+    for name, wanted in limits.items():
+        kind = getattr(resource, f"RLIMIT_{name}")
+        _, hard = resource.getrlimit(kind)
+        try:
+            resource.setrlimit(kind, (wanted, hard))
+        except ValueError:
+            resource.setrlimit(kind, (hard, hard))
+            if name not in ("NPROC", "MEMLOCK"):  # these follow a host's memory, so they differ unasked
+                print(f"slurmstepd: Can't propagate RLIMIT_{name}: this node's hard limit is {hard}", file=sys.stderr)

@@ -1,0 +1,169 @@
+"""Keeps a link to a keeper going, over as many connections as it takes.
+
+Inside a job, `srun` never concludes that a node is lost. The master does, and then the job is requeued, which ends
+`srun` by SIGTERM. If `srun` ended first, the script would fail or go on, and that would be the job's result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import Coroutine
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from .....protocol import environment
+from .....protocol.backoff import Backoff
+from .....protocol.errors import MesosActorError, Unavailable
+from .....protocol.messages.exec_sessions import CHUNK_BYTES
+from .....protocol.task_state import TERMINAL, TaskState
+from .....runtime.agent_client import read_task
+from .....runtime.client import Client
+from ....jobs.summary import has_ended
+from ...link import Frame, Kind, Link
+from ..nodes.step import KILL_WAIT_S
+from .connections import BridgeFailed, Broken, HungUp, LocalConnection, SessionConnection
+
+if TYPE_CHECKING:
+    from .....protocol.rows.tasks import TaskRow
+
+T = TypeVar("T")
+Connection = SessionConnection | LocalConnection
+LEAST_PAUSE_S = 0.1
+MOST_PAUSE_S = 2.0
+LOOK_UP_S = 3.0
+MAX_FAILED_STARTS = 20
+"""That is half a minute, in which an upgrade may be replacing the node's programs."""
+
+
+class TaskEnded(MesosActorError):
+    """The leader says that the keeper's task no longer runs."""
+
+
+async def race(*coroutines: Coroutine[Any, Any, T]) -> T:
+    """Return or raise what the first to end does, and cancel the others."""
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        return next(task for task in tasks if task.done()).result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+class Attachment:
+    """To the keeper `name` in a task. It gives up after `patience_s` without contact; with 0, never."""
+
+    def __init__(self, client: Client, task: TaskRow, name: str, patience_s: float) -> None:
+        self.task = task
+        self.name = name
+        self.patience_s = patience_s
+        #: What the keeper has sent. No more is read until all of it is marked as done.
+        self.frames: asyncio.Queue[Frame] = asyncio.Queue()
+        self.has_answered = asyncio.Event()
+        #: Whether nothing is left on the node for the shepherd to end.
+        self.is_released = False
+
+        self._client = client
+        self._link = Link()
+        self._has_news = asyncio.Event()
+        self._is_closing = False
+        self._is_terminated = False
+        self._pauses_s = Backoff(LEAST_PAUSE_S, MOST_PAUSE_S)
+        self._broken_since_s: float | None = None
+        self._failed_starts = 0
+
+    def send(self, kind: Kind, data: bytes = b"") -> None:
+        """Queue a frame for the keeper."""
+        self._link.send(kind, data)
+        self._has_news.set()
+
+    def close(self) -> None:
+        """Let the keeper end, upon which `maintain` returns."""
+        self._is_closing = True
+        self._link.close()
+        self._has_news.set()
+
+    def note_termination(self) -> None:
+        """`srun` itself is to end, so it waits for an absent node no longer than for its tasks."""
+        self._is_terminated = True
+        self.patience_s = KILL_WAIT_S
+
+    async def maintain(self) -> None:
+        """Connect again and again, until the link is closed. Raises TaskEnded and Unavailable if the patience is
+        limited, NoKeepers, KeeperGone, and MesosActorError if the agent refuses."""
+        while True:
+            try:
+                await self._use(self._new_connection())
+            except Broken as error:
+                if self._is_closing and isinstance(error, HungUp):
+                    self.is_released = True
+                    return
+                self._count_failure(error)
+
+            if await self._look_up_end() and self.patience_s:
+                self.is_released = True
+                raise TaskEnded
+            await asyncio.sleep(self._pauses_s.next())
+
+    def _new_connection(self) -> Connection:
+        if self.task["container_id"] == os.environ.get(environment.CONTAINER_ID):
+            return LocalConnection(self.name)
+        return SessionConnection(self._client, self.task, self.name)
+
+    async def _use(self, connection: Connection) -> None:
+        await connection.open()
+        self._link.reconnect()
+        await race(self._receive(connection), self._transmit(connection), connection.keep_alive())
+
+    async def _receive(self, connection: Connection) -> None:
+        while True:
+            await self.frames.join()
+            frames = self._link.feed(await connection.read())
+            if not self._is_closing:
+                for frame in frames:
+                    self.frames.put_nowait(frame)
+
+            self._broken_since_s = None
+            self._pauses_s.reset()
+            self.has_answered.set()
+            self._has_news.set()
+
+    async def _transmit(self, connection: Connection) -> None:
+        while True:
+            self._has_news.clear()
+            while data := self._link.take(CHUNK_BYTES):
+                await connection.write(data)
+            await self._has_news.wait()
+
+    def _count_failure(self, error: Broken) -> None:
+        host = self.task["hostname"]
+        if isinstance(error, BridgeFailed) and not self.has_answered.is_set():
+            self._failed_starts += 1
+            if self._failed_starts >= MAX_FAILED_STARTS:
+                raise MesosActorError(f"Task launch failed on node {host}: {error}")
+
+        if self._broken_since_s is None:
+            self._broken_since_s = time.monotonic()
+        if 0 < self.patience_s < time.monotonic() - self._broken_since_s:
+            raise Unavailable(f"no contact with {host} for {self.patience_s:g} s; see: sinfo -R")
+
+    async def _look_up_end(self) -> bool:
+        """Learn the agent's present address, and return whether the task is known to have ended."""
+        with contextlib.suppress(TimeoutError, Unavailable):  # the agent may be back before the masters are
+            async with asyncio.timeout(LOOK_UP_S):
+                task = await read_task(self._client, self.task["task_id"], self.task["framework_id"])
+                if task is not None and task["state"] == TaskState.RUNNING and task["agent_address"]:
+                    self.task = task
+                    return False
+                if task is not None and task["state"] in TERMINAL:
+                    return True
+                if task is not None and task["state"] == TaskState.UNREACHABLE and self._is_terminated:
+                    return True
+
+                # A new leader knows a task only when its agent is back.
+                job = await self._client.wait_for(self.task["framework_id"], "over", 0)
+                return job is None or has_ended(job)
+        return False

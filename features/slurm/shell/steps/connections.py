@@ -1,0 +1,156 @@
+"""One connection to a keeper: through an exec session, with the cluster's encryption, rights and relays, or on this
+node directly. Any method may raise `Broken`, NoKeepers, KeeperGone, or MesosActorError if it is not allowed."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from .....protocol.environment import PYTHON
+from .....protocol.errors import MesosActorError
+from .....protocol.messages.exec_sessions import CHUNK_BYTES, ControlExec, ExecResult, ReadExec, StartExec, WriteExec
+from .....protocol.messages.scheduler import Refused
+from .....protocol.messages.values import Command
+from .....runtime.client import Client, new_id
+from ....commands.shell.exec_session import RECONNECT_S, REPEAT_S, Request
+from ..nodes import bridge
+
+if TYPE_CHECKING:
+    from .....protocol.rows.tasks import TaskRow
+
+SILENCE_S = 15.0
+"""After this long without an answer, the agent is looked up again."""
+MAX_ERROR_BYTES = 1_000
+
+
+class Broken(MesosActorError):
+    """The connection has ended, and another may work."""
+
+
+class HungUp(Broken):
+    """The keeper has ended the connection, or the bridge was killed."""
+
+
+class BridgeFailed(Broken):
+    """The node was reached, but no bridge runs there."""
+
+
+class OldRelease(bridge.NoKeepers):
+    """The node has the programs of 0.2.0."""
+
+
+def node_command(program: str, env: Mapping[str, str]) -> Command:
+    """Return the command of an exec session that runs one of `main.INTERNAL`."""
+    line = f'exec "${PYTHON}" -E -P -m mesos_actor.slurm {program}'
+    return Command(("/bin/sh", "-c", line), env=dict(env), input=True)
+
+
+class SessionConnection:
+    """To the keeper `name` in a task."""
+
+    def __init__(self, client: Client, task: TaskRow, name: str) -> None:
+        self._client = client
+        self._task = task
+        self._name = name
+        self._session = new_id()
+        self._read_bytes = 0
+        self._written_bytes = 0
+        self._errors = b""
+
+    async def open(self) -> None:
+        """Start the bridge."""
+        command = node_command("bridge", {bridge.NAME: self._name})
+        await self._ask_soon(StartExec(new_id(), self._session, self._task["container_id"], command, is_step=True))
+
+    async def keep_alive(self) -> None:
+        """Renew the session's lease, until that fails."""
+        while True:
+            await asyncio.sleep(REPEAT_S)
+            await self._ask_soon(ControlExec(new_id(), self._session))
+
+    async def read(self) -> bytes:
+        """Wait for the keeper's next bytes."""
+        while True:
+            result = await self._ask(ReadExec(new_id(), self._session, self._read_bytes))
+            if result.wait_status is not None:
+                raise self._explain_exit(os.waitstatus_to_exitcode(result.wait_status))
+
+            self._read_bytes += len(result.data)
+            if not result.is_stderr:
+                return result.data
+            self._errors = (self._errors + result.data)[-MAX_ERROR_BYTES:]
+
+    async def write(self, data: bytes) -> None:
+        """Send at most CHUNK_BYTES."""
+        await self._ask(WriteExec(new_id(), self._session, self._written_bytes, data))
+        self._written_bytes += len(data)
+
+    def _explain_exit(self, code: int) -> MesosActorError:
+        if code <= 0:
+            return HungUp()
+        if code == bridge.NO_KEEPERS:
+            return bridge.NoKeepers()
+        if code == bridge.KEEPER_GONE:
+            return bridge.KeeperGone()
+        if b"name one of: sbatch" in self._errors:
+            return OldRelease()
+        return BridgeFailed(os.fsdecode(self._errors).strip())
+
+    async def _ask_soon(self, request: Request) -> None:
+        try:
+            async with asyncio.timeout(SILENCE_S):
+                await self._ask(request)
+        except TimeoutError:
+            raise Broken from None
+
+    async def _ask(self, request: Request) -> ExecResult:
+        while True:
+            answer = await self._client.ask(self._task["agent_address"], request, request.operation_id, REPEAT_S)
+            if isinstance(answer, Refused) and answer.reason in ("unauthorized", "invalid", "unsupported"):
+                raise MesosActorError(f"the agent of {self._task['hostname']} refused: {answer.text}")
+            if isinstance(answer, Refused):  # it has restarted, or is full
+                raise Broken(answer.text)
+            if isinstance(answer, ExecResult) and answer.error:
+                raise BridgeFailed(answer.error)
+            if isinstance(answer, ExecResult):
+                return answer
+            await asyncio.sleep(RECONNECT_S)
+
+
+class LocalConnection:
+    """To the keeper `name` in our own task. The methods are those of `SessionConnection`."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    async def open(self) -> None:
+        try:
+            connection = bridge.connect(self._name)
+        except OSError as error:
+            raise BridgeFailed(str(error)) from None
+        self._reader, self._writer = await asyncio.open_unix_connection(sock=connection)
+
+    async def keep_alive(self) -> None:
+        """It needs no lease, and is closed when this is cancelled."""
+        try:
+            await asyncio.Future[None]()
+        finally:
+            self._writer.close()
+
+    async def read(self) -> bytes:
+        try:
+            data = await self._reader.read(CHUNK_BYTES)
+        except ConnectionError:
+            raise HungUp from None
+        if not data:
+            raise HungUp
+        return data
+
+    async def write(self, data: bytes) -> None:
+        self._writer.write(data)
+        try:
+            await self._writer.drain()
+        except ConnectionError:
+            raise HungUp from None

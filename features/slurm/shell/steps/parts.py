@@ -1,0 +1,111 @@
+"""A step that has other nodes than that of `srun`. It has one part on each."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import sys
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from .....protocol.errors import Unanswered
+from .....runtime.client import Client
+from .....runtime.loop_signals import loop_signals
+from ...allocation import Allocation
+from ...link import Start
+from ...step_log import TaskExit
+from .. import cluster, sandbox
+from ..nodes.step import Lines, Step, copy_input
+from . import shepherd
+from .remote import RemoteCommand
+
+if TYPE_CHECKING:
+    from .....protocol.rows.tasks import TaskRow
+
+
+class _Parts:
+    """The rules that concern all nodes of a step."""
+
+    def __init__(self, step: Step, report: Callable[[TaskExit], None]) -> None:
+        self._step = step
+        self._report = report
+        self._commands: list[RemoteCommand] = []
+        self._has_exits = False
+        self._has_failed = False
+
+    async def run(self, client: Client, tasks: Sequence[TaskRow], new_options: list[str]) -> int:
+        """Run a part in each of the tasks, and return the highest exit status."""
+        start = Start("step", self._step._replace(wait_s=0).pack())  # only we see the first exit of all
+        sources = copy_input(len(tasks))
+        for task, source in zip(tasks, sources, strict=True):
+            command = RemoteCommand(client, task, start, source)
+            command.on_task_exit = self._on_task_exit
+            command.new_options = new_options
+            if "unbuffered" not in self._step.flags:
+                command.lines = {1: Lines(), 2: Lines()}
+            self._commands.append(command)
+
+        with (
+            shepherd.guard([command.attachment for command in self._commands]),
+            loop_signals((*sandbox.FORWARDED, sandbox.ABORT), self._on_signal),
+        ):
+            parts = [asyncio.create_task(self._run_part(*part)) for part in zip(self._commands, sources, strict=True)]
+            try:
+                return max(await asyncio.gather(*parts))
+            finally:
+                for part in parts:
+                    part.cancel()
+                await asyncio.wait(parts)
+
+    async def _run_part(self, command: RemoteCommand, source: int) -> int:
+        status = await command.run()
+        os.close(source)  # or the other nodes would wait for this one to read its input
+        self._apply_exit(status)  # it may have started no task
+        return status
+
+    def _on_task_exit(self, task: TaskExit) -> None:
+        self._report(task)
+        self._apply_exit(task.code)
+
+    def _apply_exit(self, code: int) -> None:
+        if self._step.wait_s and not self._has_exits:
+            asyncio.get_running_loop().call_later(self._step.wait_s, self._stop_waiting)
+        self._has_exits = True
+
+        if code and "kill-on-bad-exit" in self._step.flags and not self._has_failed:
+            self._has_failed = True
+            self._signal_all(signal.SIGTERM)
+
+    def _stop_waiting(self) -> None:
+        print(self._step.describe_wait(), file=sys.stderr)
+        self._signal_all(signal.SIGKILL)
+
+    def _on_signal(self, number: int) -> None:
+        if number == signal.SIGTERM:
+            for command in self._commands:
+                command.attachment.note_termination()
+        self._signal_all(signal.SIGKILL if number == sandbox.ABORT else number)
+
+    def _signal_all(self, number: int) -> None:
+        for command in self._commands:
+            command.signal(number)
+
+
+async def _find_tasks(client: Client, job: Allocation, step: Step) -> list[TaskRow]:
+    group, _ = job.request.instance(job.array_index)
+    while True:
+        with contextlib.suppress(Unanswered):  # a job outlasts any absence of the masters
+            return await cluster.running_tasks(client, job.framework_id, [f"{group}.{node}" for node in step.nodes])
+
+
+def run_on_nodes(job: Allocation, step: Step, report: Callable[[TaskExit], None], new_options: list[str]) -> int:
+    """Run a step from inside its job, and return the highest exit status. `report` gets the exit of each task. For
+    `new_options`, see `RemoteCommand`. Raises MesosActorError."""
+
+    async def run(client: Client) -> int:
+        tasks = await _find_tasks(client, job, step)
+        return await _Parts(step, report).run(client, tasks, new_options)
+
+    return cluster.connection(is_patient=True).call(run)

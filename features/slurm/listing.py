@@ -32,7 +32,7 @@ COMPLETING = "COMPLETING"
 COMPLETED = "COMPLETED"
 CANCELLED = "CANCELLED"
 LIVE = (PENDING, RUNNING, COMPLETING)
-STATES = {
+OCCURRING_STATES = {
     PENDING: "PD",
     RUNNING: "R",
     COMPLETING: "CG",
@@ -43,14 +43,25 @@ STATES = {
     "OUT_OF_MEMORY": "OOM",
     "NODE_FAIL": "NF",
     "PREEMPTED": "PR",
+}
+STATES = {
+    **OCCURRING_STATES,
     "SUSPENDED": "S",
     "CONFIGURING": "CF",
     "REQUEUED": "RQ",
     "BOOT_FAIL": "BF",
     "DEADLINE": "DL",
     "STOPPED": "ST",
+    "RESIZING": "RS",
+    "RESV_DEL_HOLD": "RD",
+    "REQUEUE_FED": "RF",
+    "REQUEUE_HOLD": "RH",
+    "REVOKED": "RV",
+    "SIGNALING": "SI",
+    "SPECIAL_EXIT": "SE",
+    "STAGE_OUT": "SO",
 }
-"""With their short forms. From SUSPENDED on they never occur, but filters may name them."""
+"""With their short forms. Filters may name all of them."""
 _REASONS = {
     "FAILED": "NonZeroExitCode",
     "TIMEOUT": "TimeLimit",

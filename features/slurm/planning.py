@@ -168,6 +168,7 @@ def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 
         comment=options.get("comment", ""),
         noted={name: options[name] for name in _NOTED_OPTIONS if name in options},
         tmp_mib=tmp_mib,
+        gres=gres,
         nice=read_nice(options),
     )
     return Plan(request, group, shape.fits(suitable_hosts))

@@ -66,6 +66,8 @@ class Request(NamedTuple):
     noted: dict[str, str] = {}
     """The options that are kept only for listings and filters, such as `wckey`."""
     tmp_mib: int = 0
+    gres: dict[str, int] = {}
+    """The generic resources of each node, other than GPUs."""
     nice: int = 0
 
     @property

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import posixpath
 import re
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from ....protocol.errors import InvalidInput
 from .. import hostlist
@@ -14,9 +15,10 @@ from ..allocation import Allocation, Node
 from ..hosts import natural
 from ..listing import LIVE, PENDING, STATES, Entry
 from ..options import Options
+from ..tables.fields import NULL as NULL
+from ..tables.fields import Constant
 
 T = TypeVar("T")
-NULL = "(null)"
 _MAX_TIME_S = 1 << 35
 """About the year 3000. A time may come from another user's request, and `localtime` fails on huge ones."""
 _UNPRINTABLE = re.compile("[\0-\x1f\x7f-\x9f\ud800-\udfff]")
@@ -28,10 +30,29 @@ def text_of(value: object) -> str:
 
 
 def date(time_s: int, otherwise: str = "Unknown") -> str:
-    """`2030-01-31T22:00:00`, in local time."""
+    """`2030-01-31T22:00:00` or as SLURM_TIME_FORMAT says, in local time. Raises InvalidInput."""
     if not 0 < time_s < _MAX_TIME_S:
         return otherwise
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(time_s))
+
+    moment = time.localtime(time_s)
+    pattern = os.environ.get("SLURM_TIME_FORMAT") or "standard"
+    if pattern == "standard":
+        pattern = "%Y-%m-%dT%H:%M:%S"
+    elif pattern == "relative":
+        pattern = _relative_pattern(moment, time.localtime())
+    elif "%" not in pattern:
+        raise InvalidInput(f"invalid SLURM_TIME_FORMAT {pattern!r}; give standard, relative, or one like '%a %T'")
+    return time.strftime(pattern, moment)
+
+
+def _relative_pattern(moment: time.struct_time, now: time.struct_time) -> str:
+    if moment.tm_year != now.tm_year:
+        return "%-d %b %Y"
+
+    days_ahead = moment.tm_yday - now.tm_yday
+    if 1 < days_ahead < 7:
+        return "%a %H:%M"
+    return {-1: "Ystday %H:%M", 0: "%H:%M:%S", 1: "Tomorr %H:%M"}.get(days_ahead, "%-d %b %H:%M")
 
 
 def duration(seconds: int, is_short: bool = False) -> str:
@@ -88,6 +109,40 @@ def elapsed_s(entry: Entry) -> int:
     return max(0, end_s - start_s)
 
 
+def eligible_s(entry: Entry) -> int:
+    """When it was submitted, or its `--begin`; 0 while it is held or waits for other jobs."""
+    if entry.reason.startswith(("JobHeld", "Dependency")):
+        return 0
+    return max(entry.job.request.submitted_s, entry.job.begin_s)
+
+
+def waited_s(entry: Entry, since_s: int) -> int:
+    """How long it has waited for its start after `since_s`; 0 without that."""
+    if not since_s:
+        return 0
+    until_s = started_s(entry) or ended_s(entry) or entry.job.now_s
+    return max(0, until_s - since_s)
+
+
+def qos(entry: Entry) -> str:
+    """The quality of service that it has named."""
+    return entry.job.request.variables.get("SLURM_JOB_QOS", "normal")
+
+
+def resources(entry: Entry) -> str:
+    """What it has on all nodes, as `cpu=2,mem=1G,node=1`."""
+    request = entry.job.request
+    node_count = len(request.layout)
+
+    items = [f"cpu={cpus(entry)}"]
+    if request.gpus:
+        items.append(f"gres/gpu={request.gpus * node_count}")
+    items += [f"gres/{name}={number * node_count}" for name, number in request.gres.items()]
+    items.append(f"mem={size(request.mem_mib * node_count)}")
+    items.append(f"node={node_count}")
+    return ",".join(items)
+
+
 def nodes(entry: Entry) -> str:
     """The list of its nodes; empty before its start."""
     return hostlist.compress(run.host for run in entry.runs)
@@ -126,6 +181,21 @@ def file(entry: Entry, stream: int) -> str:
     return posixpath.join(job.request.directory, allocation.file_name(job.request.files[stream]))
 
 
+_FILTERS: dict[str, Callable[[Entry], Iterable[str]]] = {
+    "user": lambda entry: [entry.job.request.user],
+    "name": lambda entry: [entry.job.request.name],
+    "account": lambda entry: [entry.job.request.account],
+    "partition": lambda entry: entry.job.request.partition.split(","),
+    "qos": lambda entry: [qos(entry)],
+    "reason": lambda entry: [entry.reason],
+    "wckey": lambda entry: [entry.job.request.noted.get("wckey", "")],
+    "constraints": lambda entry: re.findall(r"[\w.-]+", entry.job.request.noted.get("constraint", "")),
+    "licenses": lambda _: [],
+    "reservation": lambda _: [],
+}
+"""By option, the values of an entry. It passes if the option lists one of them."""
+
+
 def filter_entries(entries: Iterable[Entry], options: Options, states: str, expands: bool = False) -> list[Entry]:
     """Return the entries in these states that pass the filters among `options`, one for each line. `expands` gives
     waiting tasks a line each. Raises InvalidInput."""
@@ -134,13 +204,12 @@ def filter_entries(entries: Iterable[Entry], options: Options, states: str, expa
     if unknown:
         raise InvalidInput(f"Invalid job state specified: {min(unknown)}; give some of {','.join(STATES)}, or all")
 
-    # These options are named like the fields of a request.
-    filters = {name: options[name].split(",") for name in ("user", "name", "partition", "account") if name in options}
+    filters = {name: set(options[name].split(",")) for name in _FILTERS if name in options}
     selected: list[Entry] = []
     for entry in entries:
         if wanted_states.isdisjoint({entry.state, STATES.get(entry.state), "ALL"}):
             continue
-        if any(getattr(entry.job.request, name) not in values for name, values in filters.items()):
+        if any(values.isdisjoint(_FILTERS[name](entry)) for name, values in filters.items()):
             continue
 
         if expands or entry.state != PENDING:
@@ -173,6 +242,11 @@ class Field(NamedTuple, Generic[T]):
     value: Callable[[T], object]
 
 
+def constant_field(constant: Constant) -> Field[Any]:
+    """Return the field that always has the constant's text."""
+    return Field(constant.letter, constant.name, constant.header, lambda _: constant.text)
+
+
 class Column(NamedTuple, Generic[T]):
     """A field as a format places it: the text before it, and Python's specification of its width and alignment."""
 
@@ -190,7 +264,9 @@ class Format(Generic[T]):
         #: The text after the last column.
         self._suffix = ""
 
-        if "Format" in options:
+        if options.get("format") == "%all" or options.get("Format", "").lower() == "all":
+            self._parse_letters("|".join(f"%{letter}" for letter in sorted(self._by_letter, key=str.swapcase)))
+        elif "Format" in options:
             self._parse_names(options["Format"], fields)
         else:
             self._parse_letters(options.get("format", default))
@@ -211,6 +287,8 @@ class Format(Generic[T]):
 
     def _parse_letters(self, text: str) -> None:
         """Read a text with fields of the form `%[.][WIDTH]LETTER`."""
+        # Slurm splits the text at runs of `%`, so `%%i` is `%i`. ReFrame relies on that.
+        text = re.sub("%+", "%", text).removesuffix("%")
         position = 0
         for match in re.finditer(r"%(\.?)(\d{0,4})#?([A-Za-z])", text):
             dot, width, letter = match.groups()

@@ -14,13 +14,21 @@ from ....protocol.messages.history import QueryHistory
 from ....runtime.client import Client, new_id
 from ..allocation import CLUSTER_NAME
 from ..listing import CANCELLED, COMPLETING, LIVE, Entry, Job, JobId, Run, parse_ids
-from ..options import Options, read_choice
+from ..options import Options, parse_count, parse_time_limit, read_choice
+from ..tables.fields import SACCT_EMPTY
 from ..tables.queries import SACCT
 from . import cluster, formats
 from .formats import date, duration, elapsed_s, ended_s, started_s
 
 OPTIONS = SACCT
 DEFAULT = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode"
+LONG = """JobID,JobIDRaw,JobName,Partition,MaxVMSize,MaxVMSizeNode,MaxVMSizeTask,AveVMSize,MaxRSS,MaxRSSNode,MaxRSSTask,
+    AveRSS,MaxPages,MaxPagesNode,MaxPagesTask,AvePages,MinCPU,MinCPUNode,MinCPUTask,AveCPU,NTasks,AllocCPUS,Elapsed,
+    State,ExitCode,AveCPUFreq,ReqCPUFreqMin,ReqCPUFreqMax,ReqCPUFreqGov,ReqMem,ConsumedEnergy,MaxDiskRead,
+    MaxDiskReadNode,MaxDiskReadTask,AveDiskRead,MaxDiskWrite,MaxDiskWriteNode,MaxDiskWriteTask,AveDiskWrite,ReqTRES,
+    AllocTRES,TRESUsageInAve,TRESUsageInMax,TRESUsageInMaxNode,TRESUsageInMaxTask,TRESUsageInMin,TRESUsageInMinNode,
+    TRESUsageInMinTask,TRESUsageInTot,TRESUsageOutMax,TRESUsageOutMaxNode,TRESUsageOutMaxTask,TRESUsageOutAve,
+    TRESUsageOutTot"""
 MAX_IDS = 100
 """Of one query of the history."""
 _HISTORY_KEYS = ("task_id", "hostname", "cpus_milli", "launched_us", "ended_us", "cpu_time_ms", "memory_peak_bytes")
@@ -51,16 +59,8 @@ class Column(NamedTuple):
         return cell.rjust(self.width)
 
 
-def _resources(entry: Entry) -> str:
-    request = entry.job.request
-    nodes = len(request.layout)
-
-    items = [f"cpu={formats.cpus(entry)}"]
-    if request.gpus:
-        items.append(f"gres/gpu={request.gpus * nodes}")
-    items.append(f"mem={formats.size(request.mem_mib * nodes)}")
-    items.append(f"node={nodes}")
-    return ",".join(items)
+def _reserved_s(entry: Entry) -> int:
+    return formats.waited_s(entry, formats.eligible_s(entry))
 
 
 def _cpu_time(entry: Entry) -> str:
@@ -84,20 +84,29 @@ def _state(entry: Entry) -> str:
     return entry.state
 
 
+_WAIT_FIELDS = {
+    "Reserved": Field(10, lambda entry: duration(_reserved_s(entry))),
+    "ResvCPU": Field(10, lambda entry: duration(_reserved_s(entry) * formats.cpus(entry))),
+    "ResvCPURAW": Field(10, lambda entry: _reserved_s(entry) * formats.cpus(entry)),
+}
 JOB_FIELDS = {
+    **_WAIT_FIELDS,
+    "Constraints": Field(19, lambda entry: entry.job.request.noted.get("constraint", "")),
+    "WCKey": Field(10, lambda entry: entry.job.request.noted.get("wckey", "")),
     "User": Field(9, lambda entry: entry.job.request.user),
     "Partition": Field(10, lambda entry: entry.job.request.partition),
-    "QOS": Field(10, lambda entry: entry.job.request.variables.get("SLURM_JOB_QOS", "normal")),
+    "QOS": Field(10, formats.qos),
     "Comment": Field(14, lambda entry: entry.job.request.comment),
     "WorkDir": Field(20, lambda entry: entry.job.request.directory),
     "Timelimit": Field(10, formats.limit),
-    "TimelimitRaw": Field(12, lambda entry: entry.job.limit_s // 60 or "UNLIMITED"),
+    "TimelimitRaw": Field(10, lambda entry: entry.job.limit_s // 60 or "UNLIMITED"),
     "ReqMem": Field(10, lambda entry: formats.size(entry.job.request.mem_mib * len(entry.job.request.layout))),
-    "ReqTRES": Field(10, _resources),
+    "ReqTRES": Field(10, formats.resources),
     "Reason": Field(22, lambda entry: entry.reason if entry.state in LIVE else "None"),
 }
 """These are empty in the line of a step."""
 RUN_FIELDS = {
+    **_WAIT_FIELDS,
     "NodeList": Field(15, lambda entry: formats.nodes(entry) or "None assigned"),
     "Start": Field(19, _start),
     "End": Field(19, lambda entry: date(ended_s(entry))),
@@ -110,6 +119,7 @@ RUN_FIELDS = {
 }
 """These need the history."""
 FIELDS = {
+    **{name: Field(width, lambda _: "") for name, width in SACCT_EMPTY.items()},
     **JOB_FIELDS,
     **RUN_FIELDS,
     "JobID": Field(-12, lambda entry: entry.id),
@@ -123,30 +133,39 @@ FIELDS = {
     "Submit": Field(19, lambda entry: date(entry.job.request.submitted_s)),
     "NNodes": Field(8, lambda entry: len(entry.job.request.layout)),
     "NTasks": Field(8, lambda entry: sum(entry.job.request.layout)),
-    "AllocTRES": Field(10, lambda entry: _resources(entry) if entry.has_started else ""),
+    "AllocTRES": Field(10, lambda entry: formats.resources(entry) if entry.has_started else ""),
     "AllocCPUS": Field(10, formats.cpus),
     "NCPUS": Field(10, formats.cpus),
-    "ReqCPUS": Field(10, formats.cpus),
+    "ReqCPUS": Field(8, formats.cpus),
+    "ReqNodes": Field(8, lambda entry: len(entry.job.request.layout)),
+    "AllocNodes": Field(10, lambda entry: len(entry.job.request.layout) if entry.has_started else 0),
+    "Eligible": Field(19, lambda entry: date(formats.eligible_s(entry))),
+    "Suspended": Field(10, lambda _: duration(0)),
 }
 
 
 def _columns(options: Options) -> list[Column]:
-    default = DEFAULT
+    # As in Slurm, the options add up.
+    parts = [options.get("format", "")]
     if "brief" in options:
-        default = "JobID,State,ExitCode"
+        parts.append("JobID,State,ExitCode")
+    if "long" in options:
+        parts.append(LONG)
 
-    text = options.get("format", default)
+    text = ",".join(parts) or DEFAULT
+    if text.upper() == "ALL":
+        text = ",".join(sorted(FIELDS, key=str.lower))
     return [_parse_column(item.strip()) for item in text.split(",") if item.strip()]
 
 
 def _parse_column(item: str) -> Column:
-    """Read `NAME[%[-]WIDTH]`. Any beginning of a name will do, and means the shortest name that has it."""
+    """Read `NAME[%[-]WIDTH]`. Any beginning of a name will do, and means the first name that has it."""
     prefix, _, width = item.partition("%")
     names = [name for name in FIELDS if name.lower().startswith(prefix.lower())]
     if not names or not re.fullmatch(r"(-?\d{1,4})?", width):
         raise InvalidInput(f'Invalid field requested: "{prefix}"; see: sacct --helpformat')
 
-    name = min(names, key=len)
+    name = min(names, key=str.lower)
     signed_width = int(width or FIELDS[name].width)
     return Column(name, abs(signed_width), aligns_left=signed_width < 0)
 
@@ -227,7 +246,22 @@ def _read_entries(options: Options, ids: Sequence[JobId], needs_history: bool) -
 
     entries = cluster.entries_of(jobs, ids)
     entries = formats.filter_entries(entries, filters, options.get("state", "all"), expands="array" in options)
-    return [entry for entry in entries if _overlaps(entry, since_s, until_s)]
+    return [entry for entry in entries if _overlaps(entry, since_s, until_s) and _has_wanted_size(entry, options)]
+
+
+def _has_wanted_size(entry: Entry, options: Options) -> bool:
+    for name, count in (("nnodes", len(entry.job.request.layout)), ("ncpus", formats.cpus(entry))):
+        if name in options:
+            least, _, most = options[name].partition("-")
+            if not parse_count(least, name, least=0) <= count <= parse_count(most or least, name, least=0):
+                return False
+
+    # As in Slurm, the minimum alone asks for exactly that limit, and the maximum alone for nothing.
+    if "timelimit-min" not in options:
+        return True
+    shortest = options["timelimit-min"]
+    longest = options.get("timelimit-max", shortest)
+    return parse_time_limit(shortest) <= entry.job.limit_s <= parse_time_limit(longest)
 
 
 def _overlaps(entry: Entry, since_s: float, until_s: float) -> bool:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 OPTIONS = SCANCEL
-FILTERS = ("account", "name", "nodelist", "partition", "state", "user")
+FILTERS = ("account", "name", "nodelist", "partition", "qos", "reservation", "state", "user", "wckey")
 CANCELS_AT_ONCE = 64
 """Signals go one at a time, because each takes one of a host's few exec sessions."""
 

@@ -94,7 +94,7 @@ def _job_record(entry: Entry) -> Record:
         {"StdIn": formats.file(entry, 0)},
         {"StdOut": formats.file(entry, 1)},
     ]
-    if request.gpus:
+    if request.gpus or request.gres:
         lines.append({"TresPerNode": squeue.gres(entry)})
     return lines
 

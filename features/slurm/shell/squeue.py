@@ -6,9 +6,11 @@ import time
 
 from ....protocol.errors import NotFound
 from .. import hostlist
+from ..allocation import CLUSTER_NAME
 from ..hosts import natural
 from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, Entry, parse_ids
 from ..options import Options
+from ..tables.fields import SQUEUE_CONSTANTS
 from ..tables.queries import SQUEUE
 from . import cluster, formats
 from .formats import NULL, Field, Format, date, duration, elapsed_s, started_s
@@ -74,10 +76,34 @@ def _nodes_or_reason(entry: Entry) -> str:
 
 
 def gres(entry: Entry) -> str:
-    """Its GPUs on each node."""
+    """Its generic resources on each node."""
+    asked = entry.job.request.noted.get("gres", "none")
+    if asked.lower() not in ("", "none"):
+        return ",".join(f"gres:{item.removeprefix('gres:')}" for item in asked.split(","))
     if not entry.job.request.gpus:
         return "N/A"
     return f"gres:gpu:{entry.job.request.gpus}"
+
+
+def _noted_field(letter: str, name: str, header: str, option: str, otherwise: str) -> Field[Entry]:
+    return Field(letter, name, header, lambda entry: entry.job.request.noted.get(option, otherwise))
+
+
+def _variable_field(name: str, header: str, variable: str, otherwise: str = "N/A", prefix: str = "") -> Field[Entry]:
+    def value(entry: Entry) -> str:
+        text = entry.job.request.variables.get(variable)
+        return prefix + text if text else otherwise
+
+    return Field("", name, header, value)
+
+
+def _oversubscribe(entry: Entry) -> str:
+    return "NO" if "exclusive" in entry.job.request.noted else "OK"
+
+
+def _temporary_disk(entry: Entry) -> str:
+    tmp_mib = entry.job.request.tmp_mib
+    return formats.size(tmp_mib) if tmp_mib else "0"
 
 
 FIELDS = [
@@ -89,7 +115,7 @@ FIELDS = [
     Field[Entry]("u", "UserName", "USER", lambda entry: entry.job.request.user),
     Field[Entry]("P", "Partition", "PARTITION", lambda entry: entry.job.request.partition),
     Field[Entry]("a", "Account", "ACCOUNT", lambda entry: entry.job.request.account or NULL),
-    Field[Entry]("q", "QOS", "QOS", lambda entry: entry.job.request.variables.get("SLURM_JOB_QOS", "normal")),
+    Field[Entry]("q", "QOS", "QOS", formats.qos),
     Field[Entry]("k", "Comment", "COMMENT", lambda entry: entry.job.request.comment or NULL),
     Field[Entry]("o", "Command", "COMMAND", lambda entry: entry.job.request.command),
     Field[Entry]("Z", "WorkDir", "WORK_DIR", lambda entry: entry.job.request.directory),
@@ -120,7 +146,38 @@ FIELDS = [
     Field[Entry]("", "RestartCnt", "RESTART_COUNT", lambda entry: entry.restarts),
     Field[Entry]("", "StdOut", "STDOUT", lambda entry: formats.file(entry, 1)),
     Field[Entry]("", "StdErr", "STDERR", lambda entry: formats.file(entry, 2)),
+    Field[Entry]("", "StdIn", "STDIN", lambda entry: formats.file(entry, 0)),
+    Field[Entry]("", "AccrueTime", "ACCRUE_TIME", lambda entry: date(formats.eligible_s(entry), "N/A")),
+    Field[Entry]("", "EligibleTime", "ELIGIBLE_TIME", lambda entry: date(formats.eligible_s(entry), "N/A")),
+    Field[Entry](
+        "", "PendingTime", "PENDING_TIME", lambda entry: formats.waited_s(entry, entry.job.request.submitted_s)
+    ),
+    Field[Entry]("", "AllocNodes", "ALLOC_NODES", lambda entry: entry.job.request.submit_host),
+    Field[Entry]("", "BatchFlag", "BATCH_FLAG", lambda entry: int(not entry.job.request.is_attended)),
+    Field[Entry]("", "Cluster", "CLUSTER", lambda _: CLUSTER_NAME),
+    Field[Entry]("", "MaxCPUs", "MAX_CPUS", formats.cpus),
+    Field[Entry]("", "MaxNodes", "MAX_NODES", lambda entry: len(entry.job.request.layout)),
+    Field[Entry]("", "Requeue", "REQUEUE", lambda entry: int(entry.job.request.may_requeue)),
+    Field[Entry]("", "tres-alloc tres", "TRES_ALLOC", formats.resources),
+    Field[Entry]("d", "MinTmpDisk", "MIN_TMP_DISK", _temporary_disk),
+    Field[Entry]("h", "OverSubscribe", "OVER_SUBSCRIBE", _oversubscribe),
+    _noted_field("f", "Feature", "FEATURES", "constraint", otherwise=NULL),
+    _noted_field("n", "ReqNodes", "REQ_NODES", "nodelist", otherwise=""),
+    _noted_field("x", "ExcNodes", "EXC_NODES", "exclude", otherwise=""),
+    _noted_field("w", "WCKey", "WCKEY", "wckey", otherwise=NULL),
+    _variable_field("cpus-per-task", "CPUS_PER_TASK", "SLURM_CPUS_PER_TASK", otherwise="1"),
+    _variable_field("NTPerNode", "NTASKS_PER_NODE", "SLURM_NTASKS_PER_NODE", otherwise="0"),
+    _variable_field("cpus-per-tres", "CPUS_PER_TRES", "SLURM_CPUS_PER_GPU", prefix="gres:gpu:"),
+    _variable_field("mem-per-tres", "MEM_PER_TRES", "SLURM_MEM_PER_GPU", prefix="gres:gpu:"),
+    _variable_field("tres-per-job", "TRES_PER_JOB", "SLURM_GPUS", prefix="gres:gpu:"),
+    _variable_field("tres-per-task", "TRES_PER_TASK", "SLURM_GPUS_PER_TASK", prefix="gres:gpu:"),
+    *map(formats.constant_field, SQUEUE_CONSTANTS),
 ]
+_UNCONVERTED_FIELDS = [
+    *FIELDS,
+    Field[Entry]("m", "MinMemory", "MIN_MEMORY", lambda entry: f"{entry.job.request.mem_mib}M"),
+]
+"""For `--noconvert`. Of two fields with one name, the later counts."""
 
 
 def _default_format(options: Options) -> str:
@@ -142,7 +199,8 @@ def _wanted_states(options: Options) -> str:
 def main(options: Options, words: list[str]) -> None:
     """List the jobs that wait or run."""
     cluster.refuse_words(words)
-    table = Format(FIELDS, options, _default_format(options))
+    fields = _UNCONVERTED_FIELDS if "noconvert" in options else FIELDS
+    table = Format(fields, options, _default_format(options))
     ids = parse_ids(options.get("jobs", ""))
 
     age_s = cluster.COMPLETING_AGE_S
@@ -162,7 +220,7 @@ def main(options: Options, words: list[str]) -> None:
     entries = formats.filter_entries(entries, options, _wanted_states(options), expands="array" in options)
 
     has_header = "noheader" not in options
-    if has_header and "long" in options:
+    if has_header and options.keys() & {"long", "iterate"}:
         print(time.strftime("%a %b %d %H:%M:%S %Y"))
     default_order = "S,-Q" if "start" in options else "P,t,-Q"
     table.print(table.sorted(entries, options.get("sort", default_order)), has_header)

@@ -215,7 +215,7 @@ class Job:
         changes = json.loads(self._stored.get(CHANGES, b"{}"))
         self.is_held = changes.get("hold", request.is_held)
         self.nice = changes.get("nice", request.nice)
-        self.begin_s = changes.get("start_at", request.begin_s)
+        self.begin_s: int = changes.get("start_at", request.begin_s)
         self.max_running = changes.get("max_running", request.max_running)
         self.limit_s = duration_ms(changes.get("time_limit", request.limit_s), "time_limit") // 1_000
         self._records = Records(request.row(), self._stored)

@@ -28,8 +28,9 @@ def _master_extensions() -> tuple[type, ...]:
     ]
     if has_feature("slurm"):
         from .slurm.query import JobQuery
+        from .slurm.trial import TrialQuery
 
-        parts.append(JobQuery)
+        parts += [JobQuery, TrialQuery]
     return tuple(parts)
 
 

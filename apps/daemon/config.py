@@ -238,6 +238,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
     "http_tls": _tls_mode,
     "announce": _zookeeper_url,
     "otlp_endpoint": _otlp_url,
+    "mail_program": _path,
     "work_dir": _path,
     "key_dir": _path,
     "insecure": config_values.switch,

@@ -25,6 +25,7 @@ from ...features.gateway.shell.port_sharing.relay_port import RelayPort
 from ...features.history.shell.database import FileDatabase
 from ...features.history.shell.port import HistoryPort, Retention
 from ...features.jobs.shell.port import SchedulersPort
+from ...features.optional import has_feature
 from ...features.pools.shell.port import ProvidersPort
 from ...features.results.shell.port import ResultsPort
 from ...protocol.errors import ConfigError
@@ -154,6 +155,10 @@ class MasterAssembly:
         schedulers = SchedulersPort(f"{__package__}.schedulers", zygote, self._transport, self.config.log_json)
         runtime.add_port("schedulers", schedulers)
         runtime.add_port("providers", ProvidersPort(lambda: self._transport().keys, self._master_addresses))
+        if self.config.mail_program and has_feature("slurm"):
+            from ...features.slurm.shell.mail.port import MailPort
+
+            runtime.add_port("mail", MailPort(str(self.config.mail_program)))
         runtime.spawn("master", partial(self._master, runtime))
 
     def _master_addresses(self) -> tuple[str, ...]:
@@ -165,12 +170,18 @@ class MasterAssembly:
         settings = self.config.master
         keeps_history = self._history is not None
         share_permille = settings.max_outstanding_share_permille
+        extensions = MASTER_EXTENSIONS
+        if self.config.mail_program and has_feature("slurm"):
+            from ...features.slurm.mailer import Mailer
+
+            extensions = (*extensions, Mailer)
+
         if self.config.http:
             measure = partial(of_leader, runtime, self._registry, self._history)
             allocator = partial(TimedAllocator, share_permille)
-            made: Master = MeteredMaster(settings, allocator, measure, keeps_history, MASTER_EXTENSIONS)
+            made: Master = MeteredMaster(settings, allocator, measure, keeps_history, extensions)
         else:
-            made = Master(settings, partial(DrfAllocator, share_permille), keeps_history, MASTER_EXTENSIONS)
+            made = Master(settings, partial(DrfAllocator, share_permille), keeps_history, extensions)
         made.cluster_keys = lambda: self.sealing_keys
         made.key_files = self._key_files
         return made

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import os
 import shlex
 import socket
 from collections.abc import Collection
@@ -82,6 +83,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     """`zk://[USER:PASSWORD@]HOST:PORT[,…]/PATH` at which a master's gateway is announced; empty: nowhere."""
     otlp_endpoint: str = ""
     """The base URL of an OTLP/HTTP receiver to which a master exports a trace of each task; empty: no tracing."""
+    mail_program: Path | None = None
+    """What a leading master runs for a Slurm job's `--mail-type`, as `PROGRAM -s SUBJECT ADDRESS` (Slurm: MailProg)."""
     work_dir: Path
     key_dir: Path | None = None
     """None: this user's own keys."""
@@ -230,6 +233,10 @@ def role_of(config: StartConfig, own: Collection[str]) -> ProcessRole:
         raise refused("otlp_endpoint", config.otlp_endpoint, "is for masters that keep a history", "leave it out")
     if config.otlp_endpoint and importlib.util.find_spec("opentelemetry") is None:
         raise refused("otlp_endpoint", config.otlp_endpoint, "needs OpenTelemetry", "install mesos-actor[tracing]")
+    if config.mail_program and (part.role == "agent" or not os.access(config.mail_program, os.X_OK)):
+        raise refused(
+            "mail_program", str(config.mail_program), "must be a program on a master", "give its path, or leave it out"
+        )
     if config.announce and part.role == "agent":
         raise refused("announce", config.announce, "is for masters", f"leave it out, or {_BE_A_MASTER}")
     if config.replace and len(config.masters) <= 1 and part.role != "agent":

@@ -75,7 +75,8 @@ class Queue:
             export = f"ALL,PADDING={os.urandom(ENVIRONMENT_BYTES).hex()}"
             options = {"time": "60", "output": os.devnull, "chdir": str(self.directory), "export": export}
             script = f"#!/bin/sh\n{line}\n".encode()
-            job = await sbatch.submit(client, options, "job", script, inherited.passed(options))
+            draft = await sbatch.draft_job(client, [options], "job", "sbatch")
+            job = await sbatch.submit(client, draft, script, inherited.passed(options))
         self.numbers[key] = id_number(job)
 
     def submit(self, count: int) -> None:

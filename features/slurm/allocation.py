@@ -27,6 +27,7 @@ MAX_PADDED_DIGITS = 10
 CLUSTER_NAME = "mesos-actor"
 IS_OF_THE_NODE = re.compile(r"MESOS_.*|.*_VISIBLE_DEVICES|ZE_AFFINITY_MASK|GPU_DEVICE_ORDINAL").fullmatch
 """Tests for the variables whose values are wrong on another host."""
+_IS_OF_A_COMPONENT = re.compile(r"SLURM_(JOB_.*|.*_PER_.*|NTASKS|NPROCS|GPUS)").fullmatch
 
 
 class Node(NamedTuple):
@@ -72,6 +73,9 @@ class Allocation(NamedTuple):
     def variables(self) -> dict[str, str]:
         """Return Slurm's variables for the script. Old and new names are both set, because MPI libraries need both."""
         request = self.request
+        if request.components:
+            return self._heterogeneous_variables()
+
         this_node = self.nodes[self.node]
         node_list = hostlist.compress(node.name for node in self.nodes)
         values: dict[str, object] = {
@@ -102,6 +106,20 @@ class Allocation(NamedTuple):
         values["SLURMD_NODENAME"] = this_node.name
 
         return {name: str(value) for name, value in values.items()}
+
+    def component(self, number: int) -> Allocation:
+        """Return a component of a heterogeneous job as a job of its own, seen from its first node."""
+        request, nodes = self.request.component(number)
+        return self._replace(request=request, nodes=self.nodes[nodes], node=0)
+
+    def _heterogeneous_variables(self) -> dict[str, str]:
+        """The usual names describe the first component."""
+        variables = self.component(0).variables()
+        variables["SLURM_HET_SIZE"] = str(len(self.request.components))
+        for number in range(len(self.request.components)):
+            own = self.component(number).variables()
+            variables |= {f"{name}_HET_GROUP_{number}": own[name] for name in own if _IS_OF_A_COMPONENT(name)}
+        return variables
 
     def _tasks_per_node(self) -> list[int]:
         if "SLURM_NTASKS" in self.request.variables:
@@ -138,7 +156,7 @@ class Allocation(NamedTuple):
             "n": self.node,
             "s": "batch",
             "t": rank,
-            "u": self.request.user,
+            "u": self.request.login or self.request.user,
             "x": self.request.name,
         }
         if step is not None:

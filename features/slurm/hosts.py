@@ -34,6 +34,9 @@ class Host(NamedTuple):
     """Its generic resources other than GPUs: the custom resources that are numbers."""
     used_gres: Mapping[str, int] = {}
     used_gpus: int = 0
+    reason: str = ""
+    """Why it takes no jobs, and since when."""
+    reason_since_s: int = 0
 
     @property
     def partitions(self) -> list[str]:
@@ -51,9 +54,9 @@ def hosts_to_come(pools: Iterable[PoolRow]) -> list[Host]:
     """Return the hosts that pools could add, as idle ones. Or `sbatch` would refuse a job for an empty pool."""
     hosts = []
     for pool in (pool for pool in pools if not pool["removed"]):
-        cpus, mem_mib, gpus = (int(_sum_over_roles(pool["resources"], name)) for name in ("cpus", "mem", "gpus"))
+        cpus, mem_mib, gpus = (int(sum_over_roles(pool["resources"], name)) for name in ("cpus", "mem", "gpus"))
         joined = sum(host["state"] not in ("starting", "stopping") for host in pool["hosts"])
-        disk_mib = int(_sum_over_roles(pool["resources"], "disk"))
+        disk_mib = int(sum_over_roles(pool["resources"], "disk"))
         host = Host("", "idle", cpus, mem_mib, gpus, 0, 0, pool["attributes"], disk_mib, _gres_of(pool["resources"]))
         hosts += [host._replace(name=f"{pool['name']}-new{number}") for number in range(pool["max"] - joined)]
     return hosts
@@ -67,32 +70,50 @@ def natural(name: str) -> str:
 def _host(row: HostRow) -> Host:
     total = row.get("resources", {})
     used = row.get("used", {})
-    cpus = int(_sum_over_roles(total, "cpus"))
-    used_cpus = min(cpus, math.ceil(_sum_over_roles(used, "cpus")))  # Slurm knows only whole CPUs
+    cpus = int(sum_over_roles(total, "cpus"))
+    used_cpus = min(cpus, math.ceil(sum_over_roles(used, "cpus")))  # Slurm knows only whole CPUs
+    reason, since_us = _reason(row)
 
     return Host(
         name=row["hostname"],
         state=_node_state(row, cpus, used_cpus),
         cpus=cpus,
-        mem_mib=int(_sum_over_roles(total, "mem")),
-        gpus=int(_sum_over_roles(total, "gpus")),
+        mem_mib=int(sum_over_roles(total, "mem")),
+        gpus=int(sum_over_roles(total, "gpus")),
         used_cpus=used_cpus,
-        used_mib=int(_sum_over_roles(used, "mem")),
+        used_mib=int(sum_over_roles(used, "mem")),
         attributes=row["attributes"],
-        disk_mib=int(_sum_over_roles(total, "disk")),
+        disk_mib=int(sum_over_roles(total, "disk")),
         gres=_gres_of(total),
         used_gres=_gres_of(used),
-        used_gpus=int(_sum_over_roles(used, "gpus")),
+        used_gpus=int(sum_over_roles(used, "gpus")),
+        reason=reason,
+        reason_since_s=since_us // 1_000_000,
     )
+
+
+def _reason(row: HostRow) -> tuple[str, int]:
+    cordon = row["cordon"]
+    if cordon:
+        return cordon.get("reason") or row["mode"] or "cordoned", cordon["since_us"]
+    if row["mode"] == "down":
+        return "Maintenance", 0
+    if row["state"] != "active":
+        return "Not responding", row.get("since_us", 0)
+
+    for condition in row.get("conditions", ()):
+        if condition["blocks_launches"]:
+            return condition["text"], condition["since_us"]
+    return "", 0
 
 
 def _gres_of(amounts: Mapping[str, Any]) -> dict[str, int]:
     numbers = {key: amount for key, amount in amounts.items() if isinstance(amount, int | float)}
     names = {re.split(r"[(\[{<]", key)[0] for key in numbers} - {"cpus", "mem", "disk", "gpus"}
-    return {name: int(_sum_over_roles(numbers, name)) for name in sorted(names)}
+    return {name: int(sum_over_roles(numbers, name)) for name in sorted(names)}
 
 
-def _sum_over_roles(amounts: Mapping[str, Any], resource: str) -> float:
+def sum_over_roles(amounts: Mapping[str, Any], resource: str) -> float:
     """Add up `cpus`, `cpus(eng)` and so on."""
     return float(sum(amount for key, amount in amounts.items() if key.partition("(")[0] == resource))
 
@@ -100,7 +121,8 @@ def _sum_over_roles(amounts: Mapping[str, Any], resource: str) -> float:
 def _node_state(row: HostRow, cpus: int, used_cpus: int) -> str:
     if row["state"] != "active" or row["mode"] == "down":
         return "down"
-    if row["cordon"]:
+    reason, _ = _reason(row)
+    if reason:
         return "draining" if row.get("tasks") else "drained"
     if not used_cpus:
         return "idle"

@@ -6,6 +6,7 @@ pending again. The tasks only add hosts and times.
 
 from __future__ import annotations
 
+import copy
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -17,15 +18,20 @@ import msgspec
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
+from ...protocol.ownership import TRUSTED
 from ..jobs.batch.attempts import InstanceRecord
 from ..jobs.batch.records import CHANGES, END, Records
 from ..jobs.hosting.log import JobLog, chunks_of
 from ..jobs.specs.fields import parse_indexes
 from ..jobs.summary import instance_of
+from .dependencies import REASONS, combine_verdicts, read_verdicts
 from .hostlist import split_items
 from .request import MAX_ARRAY_TASKS, NO_INDEX, Request, array_text, runs_of
 
 QUERY = "slurm/jobs"
+TRIAL_QUERY = "slurm/trial"
+RELEASED = "failed: salloc's command exited with "
+"""With a status, the outcome of such a job."""
 PENDING = "PENDING"
 RUNNING = "RUNNING"
 COMPLETING = "COMPLETING"
@@ -125,6 +131,8 @@ class _Row(msgspec.Struct):
     is_stopping: bool = False
     lacks_log: bool = False
     queue: Place | None = None
+    owner: str = ""
+    asker: str = ""
 
 
 class Entry(NamedTuple):
@@ -141,7 +149,9 @@ class Entry(NamedTuple):
 
     @property
     def id(self) -> str:
-        """`7`, `7_3` or `7_[4-9%2]`."""
+        """`7`, `7_3` or `7_[4-9%2]`; for a component, `7+1`."""
+        if self.job.component is not None:
+            return f"{self.job.number}+{self.job.component}"
         if not self.job.request.array:
             return str(self.job.number)
         if len(self.indexes) > 1:
@@ -165,7 +175,7 @@ class Entry(NamedTuple):
     def instances(self) -> list[str]:
         """Its instances in the batch, one for each node, as from `instance_of`."""
         name, index = self.job.request.instance(self.indexes[0])
-        return [f"{name}.{index + node}" for node in range(len(self.job.request.layout))]
+        return [f"{name}.{index + self.job.first_node + node}" for node in range(len(self.job.request.layout))]
 
     @property
     def runs(self) -> list[Run]:
@@ -178,6 +188,11 @@ class Entry(NamedTuple):
     def place(self) -> Place:
         """Where it stands in the queue."""
         return self.job.place if self.state == PENDING else Place()
+
+    def by_component(self) -> list[Entry]:
+        """Return an entry for each component of a heterogeneous job; of any other job, itself."""
+        numbers = range(len(self.job.request.components))
+        return [self._replace(job=self.job.only_component(number)) for number in numbers] or [self]
 
     def one_by_one(self) -> Iterator[Entry]:
         """Yield an entry for each of its indexes."""
@@ -193,6 +208,15 @@ class Job:
         if request is None:
             raise ValueError("its label is no request")
 
+        #: The name of its key, and that of the key which has asked. Both are empty under a leader of 0.2.0.
+        self.owner = row.owner
+        self.asker = row.asker
+        if is_personal(row.owner):  # the label may claim any user
+            request = request._replace(user=row.owner, login=request.login or request.user)
+
+        #: See `only_component`.
+        self.component: int | None = None
+        self.first_node = 0
         self._row = row
         self.request = request
         self.framework_id = row.framework_id
@@ -219,6 +243,15 @@ class Job:
         self.max_running = changes.get("max_running", request.max_running)
         self.limit_s = duration_ms(changes.get("time_limit", request.limit_s), "time_limit") // 1_000
         self._records = Records(request.row(), self._stored)
+        self._verdicts = read_verdicts(request, self._stored)
+
+    def only_component(self, number: int) -> Job:
+        """Return a copy with the request and the nodes of one component, for its line in a listing."""
+        part = copy.copy(self)
+        part.request, nodes = self.request.component(number)
+        part.component = number
+        part.first_node = nodes.start
+        return part
 
     def add_runs(self, runs: Iterable[Run]) -> None:
         """Keep the latest attempt of each instance. A later report about it wins, if it has the end."""
@@ -243,14 +276,27 @@ class Job:
                 waiting += entry.indexes
             else:
                 entries.append(entry)
-        if waiting:
-            entries.append(Entry(self, waiting, PENDING))
 
-        reason = self._pending_reason(running=sum(entry.state == RUNNING for entry in entries))
+        running = sum(entry.state == RUNNING for entry in entries)
         for position, entry in enumerate(entries):
-            if entry.state == PENDING:
-                entries[position] = entry._replace(reason=reason)
+            if entry.state == PENDING:  # it was requeued
+                entries[position] = entry._replace(reason=self._pending_reason(running, dependency_reason=""))
+        if waiting:
+            for dependency_reason, indexes in self._by_dependency_reason(waiting).items():
+                entries.append(Entry(self, indexes, PENDING, self._pending_reason(running, dependency_reason)))
         return entries
+
+    def _by_dependency_reason(self, waiting: list[int]) -> dict[str, list[int]]:
+        outcomes = self._dependency_outcomes()
+        if not self._verdicts:
+            return {self.request.dependency_reason(outcomes): waiting}
+
+        combined = combine_verdicts(self.request, self._verdicts, outcomes)
+        verdicts = dict(zip(self.request.indexes(), combined, strict=True))
+        groups: dict[str, list[int]] = {}
+        for index in waiting:
+            groups.setdefault(REASONS[verdicts[index]], []).append(index)
+        return groups
 
     def _recorded_entries(self) -> Iterator[Entry]:
         """Yield an entry for each range of equal records. Running tasks get one each: their hosts and times differ."""
@@ -280,9 +326,7 @@ class Job:
 
         # The record has no end. If the whole job has one, the instance was cancelled with it.
         if self._row.outcome is not None:
-            if self._row.is_stopping and not record.awaits_retry:
-                return entry._replace(state=COMPLETING)
-            return entry._replace(state=CANCELLED, has_started=not record.awaits_retry)
+            return self._ended_with_job(entry._replace(has_started=not record.awaits_retry), self._row.outcome)
 
         if record.awaits_retry:
             return entry._replace(state=PENDING, has_started=False)
@@ -292,7 +336,15 @@ class Job:
             return entry._replace(state=COMPLETING)
         return entry
 
-    def _pending_reason(self, running: int) -> str:
+    def _ended_with_job(self, entry: Entry, outcome: str) -> Entry:
+        status = outcome.removeprefix(RELEASED)
+        if self.request.is_allocation and status.isdecimal():
+            return entry._replace(state="FAILED", reason=_REASONS["FAILED"], exit_code=f"{status}:0")
+        if self._row.is_stopping and entry.has_started:
+            return entry._replace(state=COMPLETING)
+        return entry._replace(state=CANCELLED)
+
+    def _pending_reason(self, running: int, dependency_reason: str) -> str:
         """Return Slurm's word for why the job's waiting tasks do not start."""
         if self._row.outcome is not None:
             return ""
@@ -300,8 +352,6 @@ class Job:
             return "StatesUnknown"
         if self.is_held:
             return "JobHeldUser"
-
-        dependency_reason = self.request.dependency_reason(self._dependency_outcomes())
         if dependency_reason:
             return dependency_reason
         if self.begin_s > self.now_s:
@@ -320,6 +370,11 @@ class Job:
         }
 
 
+def is_personal(principal: str) -> bool:
+    """Whether a key's name tells who its holder is."""
+    return bool(principal) and principal not in TRUSTED
+
+
 def checked_request(text: str) -> Request | None:
     """Return the request in a label or a variable; None if that is anything else."""
     try:
@@ -330,6 +385,10 @@ def checked_request(text: str) -> Request | None:
 
     is_well_formed = request.layout and len(request.files) == 3 and all(request.ranges())
     if not is_well_formed or count > MAX_ARRAY_TASKS:
+        return None
+
+    node_counts = [component.node_count for component in request.components]
+    if node_counts and (min(node_counts) < 1 or sum(node_counts) != len(request.layout)):
         return None
     return request
 
@@ -382,6 +441,8 @@ def parse_ids(text: str) -> list[JobId]:
     ids = []
     for word in split_items(text):
         match = re.fullmatch(r"(?P<number>[0-9]{1,18})(?:_(?:\*|\[?(?P<indexes>[0-9,:-]+)(?:%\d+)?\]?))?", word)
+        if re.fullmatch(r"[0-9]+\+[0-9]+", word):
+            raise InvalidInput(f"{word}: single components of a heterogeneous job are not supported; leave out the +")
         if match is None:
             raise InvalidInput(f"Invalid job id {word}; write 7, 7_3 or 7_[1-4]")
 

@@ -15,6 +15,7 @@ from ..jobs.specs.fields import parse_indexes
 from . import hostlist
 from .allocation import ARRAY_INDEX, REQUEST
 from .hosts import MAIN, Host, partitions_of
+from .mail import parse_mail_types
 from .options import (
     INVALID_GRES,
     BadOption,
@@ -73,6 +74,7 @@ class Origin(NamedTuple):
     submit_dir: str
     submitted_s: int
     command: str
+    login: str = ""
 
 
 class Shape(NamedTuple):
@@ -170,6 +172,8 @@ def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 
         tmp_mib=tmp_mib,
         gres=gres,
         nice=read_nice(options),
+        mail_types=parse_mail_types(options.get("mail-type", "")),
+        mail_user=options.get("mail-user", ""),
     )
     return Plan(request, group, shape.fits(suitable_hosts))
 
@@ -391,29 +395,6 @@ def _variables(options: Options, shape: Shape) -> dict[str, str]:
     if shape.gpus:
         variables["SLURM_GPUS_ON_NODE"] = str(shape.gpus)
     return variables
-
-
-def parse_dependencies(text: str) -> list[tuple[str, str]]:
-    """Return the kind and the job's id of each item of `--dependency`; `singleton` has no id. Raises BadOption."""
-    if "," in text and "?" in text:
-        raise BadOption("--dependency: join all items by ',' or all by '?'")
-
-    dependencies = []
-    for item in filter(None, re.split("[,?]", text)):
-        if item == "singleton":
-            dependencies.append((item, ""))
-            continue
-        if item.partition(":")[0].isdigit():
-            item = f"afterany:{item}"
-
-        kind, *ids = item.split(":")
-        names_whole_jobs = bool(ids) and all(map(str.isdecimal, ids))
-        if kind not in ("afterok", "afternotok", "afterany") or not names_whole_jobs:
-            raise BadOption(
-                f"--dependency={item} is not supported; use afterok, afternotok or afterany with whole jobs"
-            )
-        dependencies += [(kind, job_id) for job_id in ids]
-    return dependencies
 
 
 def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequence[str]) -> dict[str, Any]:

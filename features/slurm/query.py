@@ -2,7 +2,7 @@
 
 The leader reads neither request nor log, which come from users; `listing` does that in the client. The keys of `match`:
 `ids`, raw ids with commas; `age_s`, how long ago a job may have ended; `ended_tasks`, present to list those too;
-`queue`, present to add the places of waiting jobs.
+`queue`, present to add the places of waiting jobs; `no_tasks`, present to list no tasks.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_place
 from ...actors.inspection.queue import queue_row_of
 from ...actors.leader_term import LeaderTerm
+from ...actors.tables.cluster_state import ClusterState
 from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import id_number
@@ -59,7 +60,7 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
     def candidate(job: FrameworkEntry | FrameworkRecord) -> Candidate:
         number = id_number(job.framework_id)
         framework = view.cluster.frameworks.get(job.framework_id) or completed.get(job.framework_id)
-        tasks = _tasks_of(framework, with_ended="ended_tasks" in match)
+        tasks = [] if "no_tasks" in match else tasks_of(framework, with_ended="ended_tasks" in match)
         cost = 1 + len(tasks) // TASKS_PER_CANDIDATE
         return str(number), partial(_row, view, job, tasks, with_place="queue" in match), cost
 
@@ -73,7 +74,8 @@ def _is_listed(framework: FrameworkEntry | FrameworkRecord, since_us: int) -> bo
     return framework.job is not None and LABEL in framework.info.labels
 
 
-def _tasks_of(framework: FrameworkEntry | None, *, with_ended: bool) -> list[TaskEntry]:
+def tasks_of(framework: FrameworkEntry | None, *, with_ended: bool) -> list[TaskEntry]:
+    """Return the tasks that a job's row lists."""
     if framework is None:  # only its record in the registry is left
         return []
 
@@ -83,19 +85,31 @@ def _tasks_of(framework: FrameworkEntry | None, *, with_ended: bool) -> list[Tas
     return list(islice(tasks, MAX_TASKS))
 
 
-def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry], *, with_place: bool) -> JsonObject:
+def job_row(
+    cluster: ClusterState, now_us: int, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry]
+) -> JsonObject:
+    """Return the part of a job's row that is the same for every asker."""
     assert job.job is not None
     log = job.job.chunks[job.job.submitted_chunks :]
-    row: JsonObject = {"framework_id": job.framework_id, "request": job.info.labels[LABEL], "now_us": view.now_us}
+    row: JsonObject = {"framework_id": job.framework_id, "request": job.info.labels[LABEL], "now_us": now_us}
+    row["owner"] = job.info.principal
     if sum(map(len, log)) <= MAX_LOG_BYTES:
         row["log"] = log
     else:
         row["log"] = ()
         row["lacks_log"] = True
 
-    row["tasks"] = [_task(view, task) for task in tasks]
+    row["tasks"] = [_task(cluster, task) for task in tasks]
+    if isinstance(job, FrameworkRecord) and job.removed:
+        row |= {"outcome": job.outcome, "ended_us": job.since_us}
+    return row
+
+
+def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry], *, with_place: bool) -> JsonObject:
+    row = job_row(view.cluster, view.now_us, job, tasks)
+    row["asker"] = view.viewer.principal
     if isinstance(job, FrameworkRecord):
-        row |= {"outcome": job.outcome, "ended_us": job.since_us, "is_stopping": is_stopping(view, job)}
+        row["is_stopping"] = is_stopping(view, job)
     elif with_place and job.time_refusal:
         row["queue"] = {"reason": "time-limit"}  # it has no place
     elif with_place:
@@ -103,9 +117,9 @@ def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntr
     return row
 
 
-def _task(view: View, task: TaskEntry) -> tuple[object, ...]:
+def _task(cluster: ClusterState, task: TaskEntry) -> tuple[object, ...]:
     """The fields of `listing.Run`."""
-    agent = view.cluster.agents.get(task.agent_id) or view.cluster.inactive_agents.get(task.agent_id)
+    agent = cluster.agents.get(task.agent_id) or cluster.inactive_agents.get(task.agent_id)
     host = agent.info.hostname if agent else ""
     ended_us = 0 if task.is_live else task.updated_us
     started_us = next((time_us for time_us, state, _, _ in task.history if state == "RUNNING"), task.launched_us)

@@ -23,11 +23,37 @@ WAITS = "Dependency"
 NEVER = "DependencyNeverSatisfied"
 
 
+class TaskDependency(NamedTuple):
+    """A dependency on the start of the job `number`, or on tasks of that array. Without an index, on all of them."""
+
+    kind: str
+    number: int
+    array_index: int | None = None
+    delay_s: int = 0
+
+    def __str__(self) -> str:
+        text = f"{self.kind}:{self.number}"
+        if self.array_index is not None:
+            text += f"_{self.array_index}"
+        if self.delay_s:
+            text += f"+{self.delay_s // 60}"
+        return text
+
+
+class Component(NamedTuple):
+    """A part of a heterogeneous job."""
+
+    name: str
+    node_count: int
+    variables: dict[str, str]
+
+
 class Request(NamedTuple):
     """A job as it was submitted. Whoever sees the job can read this, so it has no script, arguments or variables."""
 
     name: str
     user: str
+    """The name of the submitter's key. Several people may hold the cluster's own key, so then it is the login name."""
     directory: str
     submit_dir: str
     submit_host: str
@@ -69,6 +95,22 @@ class Request(NamedTuple):
     gres: dict[str, int] = {}
     """The generic resources of each node, other than GPUs."""
     nice: int = 0
+    login: str = ""
+    """The submitter's Unix name. 0.2.0 has it in `user`."""
+    task_dependencies: list[TaskDependency] = []
+    mail_types: list[str] = []
+    mail_user: str = ""
+    components: list[Component] = []
+    """Of a heterogeneous job, in the order of their nodes."""
+    is_allocation: bool = False
+    """The job is that of `salloc`, and its script only waits."""
+
+    def component(self, number: int) -> tuple[Request, slice]:
+        """Return a component as a job of its own, and which of the whole job's nodes it has."""
+        name, node_count, variables = self.components[number]
+        start = sum(count for _, count, _ in self.components[:number])
+        nodes = slice(start, start + node_count)
+        return self._replace(name=name, layout=self.layout[nodes], variables=variables, components=[]), nodes
 
     @property
     def is_plain(self) -> bool:

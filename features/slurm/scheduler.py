@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.clients import QueryResult
-from ...protocol.messages.values import Launch, Offer, Status, Task
+from ...protocol.messages.values import Demand, Launch, Offer, Status, Task
 from ...protocol.task_state import Reason, TaskState
 from ...protocol.validation.task_queue import MAX_QUEUED_INDEXES
 from ..jobs.batch.attempts import End, InstanceRecord, counts_as_loss
@@ -27,10 +27,16 @@ from ..jobs.specs.fields import parse_indexes
 from ..jobs.specs.jobs import BatchSpec, batch_spec
 from ..jobs.summary import CANCELLED
 from .allocation import NODES, REQUEST
+from .dependencies import IMPOSSIBLE, MET, REASONS, UNMET, combine_verdicts, encode_verdicts, read_verdicts, record_key
 from .hosts import natural
-from .listing import checked_request
-from .request import NEVER, Request
+from .listing import QUERY, Job, checked_request, jobs_of
+from .request import NEVER, WAITS, Request
+from .verdicts import judge
 
+POLL = "awaited-tasks/"
+"""The timer that polls the jobs of task dependencies. With a job's number, the id of that query."""
+MIN_POLL_S = 1.0
+MAX_POLL_S = 15.0
 _LIMITS = {Reason.MAX_COMPLETION_TIME_REACHED: "TIMEOUT 0:0", Reason.CONTAINER_LIMITATION_MEMORY: "OUT_OF_MEMORY 0:125"}
 
 
@@ -64,7 +70,14 @@ class SlurmState(BatchState):
 
     def dependency_reason(self) -> str:
         """As `Request.dependency_reason`."""
-        return self.request.dependency_reason({id_number(FrameworkId(name)): end for name, end in self.ends.items()})
+        return self.request.dependency_reason(self._outcomes())
+
+    def _outcomes(self) -> dict[int, str]:
+        return {id_number(FrameworkId(name)): end for name, end in self.ends.items()}
+
+    def polled(self) -> list[int]:
+        """The numbers of the jobs whose tasks it still waits for."""
+        return []
 
     def must_wait(self) -> bool:
         reason = self.dependency_reason()
@@ -123,6 +136,88 @@ class SlurmState(BatchState):
         self.pending.update(group)
 
 
+class GatedState(SlurmState):
+    """The state of a job with task dependencies. Its groups open at once, but each task is held back until its own
+    verdict lets it start."""
+
+    def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes], request: Request) -> None:
+        self._each = read_verdicts(request, kept)
+        self._verdicts = bytes([UNMET]) * len(request.indexes())
+        #: The instances that run a script and may start. A gang has only its first rank here.
+        self._released: set[Instance] = set()
+        #: Such an instance -> the indexes that were taken from its group's `ready`.
+        self._held_back: dict[Instance, list[int]] = {}
+        super().__init__(spec, kept, request)
+        self._apply_verdicts()
+
+    def must_wait(self) -> bool:
+        return False
+
+    def dependency_reason(self) -> str:
+        return WAITS if UNMET in self._verdicts else REASONS[min(self._verdicts)]
+
+    def polled(self) -> list[int]:
+        if UNMET not in self._verdicts:
+            return []
+        pairs = zip(self.request.task_dependencies, self._each, strict=True)
+        return sorted({dependency.number for dependency, verdicts in pairs if UNMET in verdicts})
+
+    def _open(self, group: Group) -> None:
+        super()._open(group)
+        opened = group.ready
+        group.ready = deque()
+        for index in opened:
+            script = (group.spec.name, 0 if group.spec.gang else index)
+            if script in self._released:
+                group.ready.append(index)
+            else:
+                self._held_back.setdefault(script, []).append(index)
+        self.pending.update(group)
+
+    def record_outcome_of(self, framework_id: FrameworkId, outcome: str) -> None:
+        super().record_outcome_of(framework_id, outcome)
+        self._apply_verdicts()
+
+    def record_listing(self, number: int, awaited: Job | None) -> bool:
+        """Judge the dependencies on the job `number`. Returns whether any verdict has changed."""
+        has_changed = False
+        for position, dependency in enumerate(self.request.task_dependencies):
+            if dependency.number != number:
+                continue
+
+            pairs = zip(self._each[position], judge(dependency, self.request, awaited), strict=True)
+            verdicts = bytes(new if old == UNMET else old for old, new in pairs)
+            if verdicts != self._each[position]:
+                self._each[position] = verdicts
+                self.changed[record_key(position)] = encode_verdicts(verdicts)
+                has_changed = True
+
+        if has_changed:
+            self._apply_verdicts()
+        return has_changed
+
+    def _apply_verdicts(self) -> None:
+        before = self._verdicts
+        self._verdicts = combine_verdicts(self.request, self._each, self._outcomes())
+
+        impossible = []
+        for index, old, new in zip(self.request.indexes(), before, self._verdicts, strict=True):
+            if old == UNMET and new == MET:
+                self._let_start(self.request.instance(index))
+            elif old == UNMET and new == IMPOSSIBLE:
+                impossible.append(index)
+        if impossible and self.request.ends_if_never:
+            self.cancel_all(impossible)
+
+    def _let_start(self, script: Instance) -> None:
+        name, _ = script
+        self._released.add(script)
+        for index in self._held_back.pop(script, ()):
+            record = self.instances.get((name, index))
+            if record is None or record.state != "cancelled":
+                self._make_ready(self.groups[name], index)
+
+
 class SlurmJob(Batch):
     """Runs the spec that `planning.batch_of` returns. Raises InvalidInput for any other."""
 
@@ -136,16 +231,61 @@ class SlurmJob(Batch):
         if request is None or request.row().keys() != {group.name for group in spec.task}:
             raise InvalidInput("this is no job of sbatch or srun; submit it with those")
         self.request = request
+        self._poll_s = MIN_POLL_S
 
     def _make_state(self, kept: Mapping[str, bytes]) -> SlurmState:
+        if self.request.task_dependencies:
+            return GatedState(self.spec, kept, self.request)
         return SlurmState(self.spec, kept, self.request)
+
+    def on_registered(self, framework_id: FrameworkId) -> None:
+        super().on_registered(framework_id)
+        if not self.state.outcome:
+            self._poll_awaited_tasks()
+
+    def on_timer(self, name: str) -> None:
+        if name == POLL:
+            self._poll_awaited_tasks()
+        else:
+            super().on_timer(name)
+
+    def _poll_awaited_tasks(self) -> None:
+        """The longer nothing changes, the less often it asks."""
+        needs_starts = any(dependency.kind == "after" for dependency in self.request.task_dependencies)
+        detail = "ended_tasks" if needs_starts else "no_tasks"
+        polled = self.state.polled()
+        for number in polled:
+            self.query(QUERY, {"ids": str(number), detail: ""}, operation_id=f"{POLL}{number}")
+
+        if polled:
+            self.set_timer(POLL, self._poll_s)
+            self._poll_s = min(MAX_POLL_S, self._poll_s * 1.1)
+
+    def _read_awaited_tasks(self, result: QueryResult) -> None:
+        assert isinstance(self.state, GatedState)
+        number = int(result.operation_id.removeprefix(POLL))
+        awaited = next((job for job in jobs_of(map(json.loads, result.rows)) if job.number == number), None)
+        if self.state.record_listing(number, awaited):
+            self._poll_s = MIN_POLL_S
+            self._persist_changes()
+            self._proceed()
+
+    def idle_demands(self, now_s: float) -> list[Demand] | None:
+        """Nothing would wake a dormant job for another's task."""
+        return None if self.state.polled() else super().idle_demands(now_s)
 
     def pause_reason(self) -> str:
         if self.state.dependency_reason() == NEVER:
             return "can never meet its dependency"
+        if self.state.polled() and not (self.state.is_paused or self.state.running or self.state.waiting()):
+            return f"waits for job {self.state.polled()[0]}"
         return super().pause_reason()
 
     def on_rows(self, result: QueryResult) -> None:
+        if result.operation_id.startswith(POLL):
+            self._read_awaited_tasks(result)
+            return
+
         before = set(self.state.awaited())
         super().on_rows(result)
         if set(self.state.awaited()) - before:

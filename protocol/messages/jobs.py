@@ -372,3 +372,16 @@ class ReportWait(Message, frozen=True):
     next_index: int
     """The end of the log from which the wait follows."""
     wait: JobWait
+
+
+class SendMail(Message, frozen=True):
+    """The leader asks its port `mail` to tell users about their Slurm jobs. Answer: MailSent."""
+
+    changes: Few[bytes]
+    """For each job, a JSON list of its rows of the query `slurm/jobs` before and after a change."""
+
+
+class MailSent(Message, frozen=True):
+    """The end of a SendMail."""
+
+    error: Id[str] = ""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import getpass
 import os
+import pwd
 import re
 import sys
 from collections.abc import Sequence
@@ -21,9 +23,11 @@ from ....runtime.connection import Connection
 from ...jobs.shell import orders
 from ...jobs.shell.time_limits import ask_time_limit, read_time_limits
 from ...jobs.summary import has_ended, instance_of
+from ..allocation import REQUEST
 from ..hosts import Host, hosts_of, hosts_to_come
-from ..listing import QUERY, Entry, Job, JobId, jobs_of
+from ..listing import QUERY, Entry, Job, JobId, is_personal, jobs_of
 from ..options import BadOption
+from ..request import Request
 
 if TYPE_CHECKING:
     from ....protocol.rows import JsonObject
@@ -50,12 +54,38 @@ def connection(is_patient: bool = False) -> Connection:
     return Connection(insecure=insecure, timeout_s=TIMEOUT_S, failover_timeout_s=failover_timeout_s)
 
 
+@functools.cache
 def user_name() -> str:
-    """Return who `--me` is. A job may run as another Unix user than the one who has submitted it."""
+    """Return the caller's login name; in a job, which may run as another Unix user, that of its submitter."""
+    if REQUEST in os.environ:
+        request = Request.decode(os.environ[REQUEST])
+        return request.login or request.user
     try:
-        return os.environ.get("SLURM_JOB_USER") or getpass.getuser()
+        return getpass.getuser()
     except (KeyError, OSError):
         return str(os.getuid())
+
+
+@functools.cache
+def own_names() -> frozenset[str]:
+    """Return the words that mean "me" as a value of `--user`: whatever `$USER`, `whoami` or `id -u` may give."""
+    names = {user_name(), str(os.getuid())}
+    names.update(os.environ[name] for name in ("USER", "LOGNAME") if name in os.environ)
+    with contextlib.suppress(KeyError):  # a container's user may have no name
+        names.add(pwd.getpwuid(os.getuid()).pw_name)
+    return frozenset(names)
+
+
+def is_mine(job: Job) -> bool:
+    """Whether the caller's key owns the job. Holders of the cluster's key are told apart by their login names."""
+    if job.owner != job.asker:
+        return False
+    return is_personal(job.owner) or job.request.user == user_name()
+
+
+def belongs_to(job: Job, user: str) -> bool:
+    """Whether a name in `--user` selects the job."""
+    return is_mine(job) if user in own_names() else job.request.user == user
 
 
 async def read_hosts(client: Client) -> list[Host]:
@@ -96,8 +126,21 @@ async def ask_time_limit_s(
     return (limit_ms or asked_ms or 0) // 1_000
 
 
-async def read_accounts(client: Client) -> list[str]:
-    """Return the roles that `--account` can choose, the default first: the user's own, or else all that are in use."""
+class Identity(NamedTuple):
+    """Who the caller is to the cluster."""
+
+    principal: str
+    accounts: list[str]
+    """The roles that `--account` can choose, the default first: the user's own, or else all that are in use."""
+
+    @property
+    def name(self) -> str:
+        """As `Request.user`."""
+        return self.principal if is_personal(self.principal) else user_name()
+
+
+async def read_identity(client: Client) -> Identity:
+    """Ask the leader whose key this is."""
     (access,) = await client.query("access")
     roles: list[str] = []
     if access["enforced"]:
@@ -108,7 +151,7 @@ async def read_accounts(client: Client) -> list[str]:
     if not roles:
         rows = await client.query("roles")
         roles = ["*", *(row["role"] for row in rows)]
-    return list(dict.fromkeys(roles))
+    return Identity(access["asker"], list(dict.fromkeys(roles)))
 
 
 async def read_jobs(

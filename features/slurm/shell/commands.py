@@ -6,7 +6,20 @@ import contextlib
 import os
 import sys
 
-COMMANDS = ("sbatch", "srun", "squeue", "sacct", "scancel", "scontrol", "sinfo", "sacctmgr")
+COMMANDS = (
+    "sbatch",
+    "srun",
+    "squeue",
+    "sacct",
+    "scancel",
+    "scontrol",
+    "sinfo",
+    "sacctmgr",
+    "salloc",
+    "seff",
+    "sprio",
+    "sshare",
+)
 SLURM_VERSION = "22.05.8"
 """The release that the commands follow. Open MPI and others choose their options by it."""
 _MARK = b"# One of Slurm's commands, for mesos-actor.\n"

@@ -17,6 +17,7 @@ from ..listing import LIVE, PENDING, STATES, Entry
 from ..options import Options
 from ..tables.fields import NULL as NULL
 from ..tables.fields import Constant
+from .cluster import belongs_to
 
 T = TypeVar("T")
 _MAX_TIME_S = 1 << 35
@@ -170,7 +171,8 @@ def dependency(entry: Entry) -> str:
 
     request = entry.job.request
     separator = "?" if request.needs_any else ","
-    return separator.join(f"{kind}:{number}" for kind, number in request.dependencies)
+    on_ends = [f"{kind}:{number}" for kind, number in request.dependencies]
+    return separator.join([*on_ends, *map(str, request.task_dependencies)])
 
 
 def file(entry: Entry, stream: int) -> str:
@@ -182,7 +184,6 @@ def file(entry: Entry, stream: int) -> str:
 
 
 _FILTERS: dict[str, Callable[[Entry], Iterable[str]]] = {
-    "user": lambda entry: [entry.job.request.user],
     "name": lambda entry: [entry.job.request.name],
     "account": lambda entry: [entry.job.request.account],
     "partition": lambda entry: entry.job.request.partition.split(","),
@@ -205,6 +206,10 @@ def filter_entries(entries: Iterable[Entry], options: Options, states: str, expa
         raise InvalidInput(f"Invalid job state specified: {min(unknown)}; give some of {','.join(STATES)}, or all")
 
     filters = {name: set(options[name].split(",")) for name in _FILTERS if name in options}
+    if "user" in options:
+        users = options["user"].split(",")
+        entries = [entry for entry in entries if any(belongs_to(entry.job, user) for user in users)]
+
     selected: list[Entry] = []
     for entry in entries:
         if wanted_states.isdisjoint({entry.state, STATES.get(entry.state), "ALL"}):

@@ -11,7 +11,8 @@ from collections.abc import Callable
 from ....protocol.errors import MesosActorError, Unanswered
 from .commands import COMMANDS, SLURM_VERSION
 
-JOB_COMMANDS = ("sbatch", "srun")
+JOB_COMMANDS = ("sbatch", "srun", "salloc")
+REPORTS = ("seff", "sprio", "sshare")
 _NO_CONTACT = "Unable to contact slurm controller (connect failure)"
 _OUTAGE_LINES = {
     "sbatch": f"sbatch: error: Batch job submission failed: {_NO_CONTACT}",
@@ -27,6 +28,7 @@ INTERNAL = {
     "enter": "srun.enter",
     "bridge": "nodes.bridge.main",
     "keeper": "nodes.keeper.main",
+    "mail": "mail.delivery.main",
     "shepherd": "steps.shepherd.main",
 }
 """The programs that users do not call, each with its module and function."""
@@ -97,7 +99,8 @@ def _run_command(name: str, words: list[str]) -> int:
     from ..options import hint_warnings, parse, read_count, usage, with_variables
 
     gc.set_threshold(100_000)  # nearly all that imports create stays in use
-    command = importlib.import_module(f"{__package__}.{name}")
+    module_name = f"reports.{name}" if name in REPORTS else name
+    command = importlib.import_module(f"{__package__}.{module_name}")
 
     options, arguments = parse(command.OPTIONS, words, is_for_job=name in JOB_COMMANDS)
     if "version" in options:

@@ -200,7 +200,8 @@ def _format_memory(size_bytes: int, unit: str) -> str:
     return f"{amount:.2f}{unit.upper()}"
 
 
-async def _read_jobs(client: Client, ids: Sequence[JobId], age_s: int | None, needs_history: bool) -> list[Job]:
+async def read_jobs(client: Client, ids: Sequence[JobId], age_s: int | None, needs_history: bool) -> list[Job]:
+    """Return the jobs with their ended tasks. Only the history knows what those have used."""
     jobs = await cluster.read_jobs(client, ids, age_s, runs=True)
     if not needs_history:
         return jobs
@@ -238,13 +239,13 @@ def _read_entries(options: Options, ids: Sequence[JobId], needs_history: bool) -
     age_s = None
     if since_s:
         age_s = max(0, int(time.time()) - since_s) + 60
-    jobs = cluster.connection().ask(lambda client: _read_jobs(client, ids, age_s, needs_history))
+    jobs = cluster.connection().ask(lambda client: read_jobs(client, ids, age_s, needs_history))
 
     filters = dict(options)
     if not ids and "allusers" not in options:
         filters.setdefault("user", cluster.user_name())
 
-    entries = cluster.entries_of(jobs, ids)
+    entries = [part for entry in cluster.entries_of(jobs, ids) for part in entry.by_component()]
     entries = formats.filter_entries(entries, filters, options.get("state", "all"), expands="array" in options)
     return [entry for entry in entries if _overlaps(entry, since_s, until_s) and _has_wanted_size(entry, options)]
 
@@ -292,10 +293,11 @@ def main(options: Options, words: list[str]) -> None:
         is_step_wanted = not named_steps or step in named_steps
         if entry.has_started and is_step_wanted and "allocations" not in options:
             lines.append([_step_cell(column.name, entry, step, unit) for column in columns])
-    _print_table(lines, columns, options)
+    print_table(lines, columns, options)
 
 
-def _print_table(lines: list[list[str]], columns: Sequence[Column], options: Options) -> None:
+def print_table(lines: list[list[str]], columns: Sequence[Column], options: Options) -> None:
+    """Print cells in their columns, or with delimiters."""
     has_header = "noheader" not in options
     if "parsable" in options or "parsable2" in options:
         if has_header:

@@ -35,10 +35,10 @@ def _read_format(words: list[str]) -> str:
 
 def _rows(names: list[str]) -> list[tuple[str, ...]]:
     """Return the values of these fields for each account, without repeating a row. Raises InvalidInput."""
-    roles = cluster.connection().ask(cluster.read_accounts)
-    accounts = ["default" if role == "*" else role for role in roles]
+    identity = cluster.connection().ask(cluster.read_identity)
+    accounts = ["default" if role == "*" else role for role in identity.accounts]
     values = {
-        "user": cluster.user_name(),
+        "user": identity.name,
         "defaultaccount": accounts[0],
         "cluster": CLUSTER_NAME,
         "partition": "",

@@ -1,4 +1,4 @@
-"""`sbatch`, and the submission that `srun` shares with it."""
+"""`sbatch`, and the submission that `srun` and `salloc` share with it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import os
 import socket
 import sys
 import time
+from itertools import zip_longest
 from pathlib import Path
+from typing import Any, NamedTuple
 
 from ....protocol import passed_variables
 from ....protocol.errors import InvalidInput
@@ -17,60 +19,49 @@ from ....protocol.messages.bounds import MAX_CARRIED_BYTES
 from ....runtime.client import Client, new_id
 from ...jobs.hosting.submission import Submission
 from ...jobs.summary import is_over
+from .. import heterogeneous, mail
 from ..allocation import PACKED
-from ..hosts import partitions_of
-from ..listing import COMPLETED, LIVE, Entry, JobId
-from ..options import Options, directives, hint_warnings, merged, parse_time_limit
-from ..planning import Origin, Plan, batch_of, parse_dependencies, plan
-from ..request import LABEL
+from ..hosts import Host, partitions_of
+from ..listing import COMPLETED, Entry, JobId
+from ..options import Options, directives, hint_warnings, merged, parse, parse_time_limit, with_variables
+from ..planning import Origin, Plan, batch_of, plan
+from ..request import LABEL, Request
 from ..scheduler import SlurmJob
 from ..tables.jobs import SBATCH
+from ..tables.rows import Table
 from . import cluster, sandbox
+from .awaited import add_dependencies
 from .inherited import passed, refuse_overwritten_input, working_directory
 
 OPTIONS = SBATCH
+_OF_THE_COMMAND = ("wrap", "wait", "parsable", "quiet", "test-only")
+"""These may stand with any component."""
 
 
-async def _resolve_dependencies(client: Client, text: str, job_name: str) -> list[tuple[str, FrameworkId]]:
-    """Return the kind and the framework of each job that a value of `--dependency` waits for."""
-    dependencies = []
-    for kind, job_id in parse_dependencies(text):
-        if kind == "singleton":
-            namesakes = await _live_jobs_named(client, job_name)
-            dependencies += [("afterany", framework_id) for framework_id in namesakes]
-        else:
-            dependencies.append((kind, await _find_framework(client, job_id)))
-    return dependencies
+class Draft(NamedTuple):
+    """A job that is ready to be submitted by the command `program`."""
+
+    program: str
+    options: Options
+    request: Request
+    group: dict[str, Any]
+    role: str
+    awaited_ids: list[FrameworkId]
+    fits: bool
 
 
-async def _live_jobs_named(client: Client, name: str) -> list[FrameworkId]:
-    user = cluster.user_name()
-    jobs = await cluster.read_jobs(client, age_s=cluster.COMPLETING_AGE_S)
-    namesakes = [job for job in jobs if job.request.name == name and job.request.user == user]
-    return [job.framework_id for job in namesakes if any(entry.state in LIVE for entry in job.entries)]
-
-
-async def _find_framework(client: Client, job_id: str) -> FrameworkId:
-    number = int(job_id)
-    for job in await cluster.read_jobs(client, [JobId(number)]):
-        if job.number == number:
-            return job.framework_id
-
-    # It may be a batch of `mesos-actor submit`.
-    rows = await client.query("frameworks", {"number": str(number)})
-    if not rows:
-        raise InvalidInput(f"Job dependency problem: there is no job {job_id}; give an id that sbatch has printed")
-    return FrameworkId(rows[0]["framework_id"])
-
-
-async def _plan_job(client: Client, options: Options, command: str, role: str) -> Plan:
-    origin = Origin(
-        user=cluster.user_name(),
+def _origin(user: str, command: str) -> Origin:
+    return Origin(
+        user=user,
+        login=cluster.user_name(),
         submit_host=socket.gethostname(),
         submit_dir=working_directory({}),
         submitted_s=int(time.time()),
         command=command,
     )
+
+
+async def _plan_component(client: Client, options: Options, origin: Origin, hosts: list[Host], role: str) -> Plan:
     options = options | {"chdir": working_directory(options)}
     refuse_overwritten_input(options)
 
@@ -79,23 +70,28 @@ async def _plan_job(client: Client, options: Options, command: str, role: str) -
         name, _, _ = options["signal"].upper().removeprefix("B:").partition("@")
         signal = cluster.signal_number(name)
 
-    hosts = await cluster.read_hosts(client)
     asked_s = parse_time_limit(options["time"]) if "time" in options else None
     partition = options.get("partition", partitions_of(hosts)[0])
     limit_s = await cluster.ask_time_limit_s(client, asked_s, partition, role=role)
     return plan(options, origin, hosts, signal, limit_s)
 
 
-async def submit(client: Client, options: Options, command: str, script: bytes = b"", packed: str = "") -> FrameworkId:
-    """Submit a job, and return its id. Without a script it is for `srun`. Raises InvalidInput, Unavailable."""
+async def draft_job(client: Client, components: list[Options], command: str, program: str) -> Draft:
+    """Plan a job, which is heterogeneous if it has several components. Raises InvalidInput, Unavailable."""
+    components = heterogeneous.inherit_options(components)
+    options = components[0]
+
     # An account that is no role here is only recorded, and the job gets the default role.
-    accounts = await cluster.read_accounts(client)
-    role = accounts[0]
-    if options.get("account") in accounts:
+    identity = await cluster.read_identity(client)
+    role = identity.accounts[0]
+    if options.get("account") in identity.accounts:
         role = options["account"]
 
-    request, group, fits = await _plan_job(client, options, command, role)
-    dependencies = await _resolve_dependencies(client, options.get("dependency", ""), request.name)
+    origin = _origin(identity.name, command)
+    hosts = await cluster.read_hosts(client)
+    plans = [await _plan_component(client, component, origin, hosts, role) for component in components]
+    request, group, fits = heterogeneous.join_plans(plans, len(hosts))
+    request, awaited_ids = await add_dependencies(client, request, options.get("dependency", ""))
 
     begin_s = 0
     if "begin" in options:
@@ -103,13 +99,38 @@ async def submit(client: Client, options: Options, command: str, script: bytes =
 
     request = request._replace(
         account=request.account or role.strip("*"),
-        dependencies=[(kind, id_number(awaited_id)) for kind, awaited_id in dependencies],
-        needs_any="?" in options.get("dependency", ""),
         begin_s=begin_s,
-        is_attended=not script,
-        may_requeue=request.may_requeue and bool(script),
+        is_attended=program == "srun",
+        is_allocation=program == "salloc",
+        may_requeue=request.may_requeue and program == "sbatch",
     )
+    return Draft(program, options, request, group, role, awaited_ids, fits)
+
+
+async def _mail_obstacle(client: Client, request: Request) -> str:
+    """Return why the job will get no mail, or nothing."""
+    try:
+        await client.query(mail.QUERY)
+    except InvalidInput:
+        return "the cluster has no mail program; its operator can set mail_program on the masters"
+
+    recipients = request.mail_user or request.user
+    if not mail.are_addresses(recipients):
+        return f"{recipients!r} is no address; write --mail-user=NAME@HOST"
+    return ""
+
+
+async def submit(client: Client, draft: Draft, script: bytes = b"", packed: str = "") -> FrameworkId:
+    """Submit a job, and return its id. That of `srun` has no script. Raises InvalidInput, Unavailable."""
+    request = draft.request
+    group = dict(draft.group)
     labels = {LABEL: request.encode()}
+    if request.mail_types:
+        labels[mail.LABEL] = ",".join(request.mail_types)
+        obstacle = await _mail_obstacle(client, request)
+        if obstacle:  # even with --quiet, since somebody would wait for it
+            print(f"{draft.program}: warning: no mail will be sent: {obstacle}", file=sys.stderr)
+
     if script:
         group["files"] = [{"name": sandbox.SCRIPT, "data": base64.b64encode(script).decode(), "executable": True}]
 
@@ -124,19 +145,40 @@ async def submit(client: Client, options: Options, command: str, script: bytes =
     if len(variables) > MAX_SECRET_BYTES:
         raise InvalidInput("the environment and the arguments are too large; choose the variables with --export")
 
-    awaited_ids = list(dict.fromkeys(awaited_id for _, awaited_id in dependencies))
-    spec = batch_of(request, group, role, awaited_ids)
+    spec = batch_of(request, group, draft.role, draft.awaited_ids)
     message = Submission("batch", spec, labels, "slurm").message(new_id(), SlurmJob(spec), len(request.indexes()))
     if "secrets" in group:
-        await client.order(PutSecret(new_id(), Role(role), SecretValue(secret, variables)))
+        await client.order(PutSecret(new_id(), Role(draft.role), SecretValue(secret, variables)))
     result = await client.order(message)
     framework_id = FrameworkId(result.data.decode())
 
-    if not fits and "quiet" not in options:
+    if not draft.fits and "quiet" not in draft.options:
         text = f"job {id_number(framework_id)} waits until the cluster has more or larger hosts; see: sinfo -Nl"
-        program = "sbatch" if script else "srun"
-        print(f"{program}: warning: {text}", file=sys.stderr)
+        print(f"{draft.program}: warning: {text}", file=sys.stderr)
     return framework_id
+
+
+def test_only(components: list[Options], command: str, program: str) -> int:
+    """Say when and where the job would start, without submitting it. Raises InvalidInput, Unavailable."""
+    from .estimate import describe_start
+
+    async def ask(client: Client) -> str:
+        draft = await draft_job(client, components, command, program)
+        if not draft.fits:
+            raise InvalidInput("allocation failure: Requested node configuration is not available; see: sinfo -Nl")
+        return await describe_start(client, draft.request, draft.group, draft.role)
+
+    print(f"{program}: {cluster.connection().ask(ask)}", file=sys.stderr)
+    return 0
+
+
+def split_components(table: Table, first: Options, words: list[str]) -> tuple[list[Options], list[str]]:
+    """Read the rest of a line such as `-n1 : -n1 SCRIPT`. Returns each component's options, and the other words."""
+    components = [first]
+    while words and words[0] == ":":
+        options, words = parse(table, words[1:], is_for_job=True)
+        components.append(with_variables(table, os.environ, options))
+    return components, words
 
 
 def _read_script(options: Options, words: list[str]) -> tuple[str, bytes]:
@@ -192,21 +234,46 @@ def _exit_status(entry: Entry) -> int:
     return int(status) or 1
 
 
+def _add_directives(command_lines: list[Options], script: bytes) -> list[Options]:
+    """Return the options of each component. The command line and the variables override the script's."""
+    first = command_lines[0]
+    in_script: list[Options] = []
+    if "wrap" not in first:
+        sections = heterogeneous.split_script(os.fsdecode(script))
+        in_script = [directives(section, reads_foreign="ignore-pbs" not in first) for section in sections]
+    if any("wrap" in options for options in in_script):
+        raise InvalidInput("--wrap is for the command line; write the command below the directives")
+
+    variables = with_variables(SBATCH, os.environ, {})
+    components = []
+    for options, command_line in zip_longest(in_script, command_lines):
+        overrides = merged(heterogeneous.inherited_from(first), command_line or variables)
+        components.append(merged(options or {}, overrides))
+    return components
+
+
 def main(command_line: Options, words: list[str]) -> int:
     """Submit a script."""
-    command, script = _read_script(command_line, words)
+    command_lines, words = split_components(SBATCH, command_line, words)
+    for later in command_lines[1:]:
+        command_line |= {name: later[name] for name in _OF_THE_COMMAND if name in later}
 
-    in_script: Options = {}
-    if "wrap" not in command_line:
-        in_script = directives(os.fsdecode(script), reads_foreign="ignore-pbs" not in command_line)
-    if "wrap" in in_script:
-        raise InvalidInput("--wrap is for the command line; write the command below the directives")
-    options = merged(in_script, command_line)
-    for warning in hint_warnings(SBATCH, options):
+    command, script = _read_script(command_line, words)
+    components = _add_directives(command_lines, script)
+    options = components[0]
+    for warning in hint_warnings(SBATCH, merged(*components)):
         print(f"sbatch: warning: {warning}", file=sys.stderr)
 
+    if "test-only" in options:
+        return test_only(components, command, "sbatch")
+
     packed = passed(options, words[1:])
-    framework_id = cluster.connection().ask(lambda client: submit(client, options, command, script, packed))
+
+    async def submit_script(client: Client) -> FrameworkId:
+        draft = await draft_job(client, components, command, "sbatch")
+        return await submit(client, draft, script, packed)
+
+    framework_id = cluster.connection().ask(submit_script)
     if "parsable" in options:
         print(id_number(framework_id), flush=True)
     elif "quiet" not in options:

@@ -91,9 +91,10 @@ async def _forward_signals(signals: asyncio.Queue[int], command: RemoteCommand) 
 
 
 async def _run_job(client: Client, options: Options, argv: list[str]) -> int:
-    from .sbatch import submit
+    from .sbatch import draft_job, submit
 
-    framework_id = await submit(client, {"job-name": argv[0].rpartition("/")[2]} | options, argv[0])
+    draft = await draft_job(client, [options], argv[0], "srun")
+    framework_id = await submit(client, draft)
     client.failover_timeout_s = cluster.connection(is_patient=True).failover_timeout_s
     number = id_number(framework_id)
     waiting = asyncio.ensure_future(cluster.running_tasks(client, framework_id, ["batch.0"]))

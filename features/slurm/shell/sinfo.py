@@ -11,7 +11,7 @@ from ..hosts import Host, partitions_of
 from ..options import Options
 from ..tables.queries import SINFO
 from . import cluster
-from .formats import NULL, Field, Format, duration
+from .formats import NULL, Field, Format, date, duration
 
 OPTIONS = SINFO
 SHORT_STATES = {"mixed": "mix", "allocated": "alloc", "draining": "drng", "drained": "drain"}
@@ -89,6 +89,10 @@ FIELDS = [
     _host_field("m", "Memory", "MEMORY", lambda host: host.mem_mib),
     _host_field("e", "FreeMem", "FREE_MEM", lambda host: host.mem_mib - host.used_mib),
     _host_field("", "AllocMem", "ALLOCMEM", lambda host: host.used_mib),
+    _host_field("E", "Reason", "REASON", lambda host: host.reason or "none"),
+    _host_field("H", "TimeStamp", "TIMESTAMP", lambda host: date(host.reason_since_s)),
+    _host_field("u", "User", "USER", lambda _: "Unknown"),  # only the audit log says who has cordoned a host
+    _host_field("U", "UserLong", "USER", lambda _: "Unknown"),
     _host_field("G", "Gres", "GRES", gres),
     _host_field("f", "Features", "AVAIL_FEATURES", lambda host: host.attributes.get("features", NULL)),
 ]
@@ -99,6 +103,8 @@ def _default_format(options: Options, hosts: list[Host]) -> str:
     name_width = max([9, *(len(host.name) for host in hosts)])
     partition_width = max([9, *(len(f"{name}*") for name in partitions_of(hosts))])
 
+    if "list-reasons" in options:
+        return "%20E %12U %19H %6t %N" if "long" in options else "%20E %9u %19H %N"
     if "Node" in options and "long" in options:
         return f"%{name_width}N %.6D %.{partition_width}P %.11T %.4c %.6m %f"
     if "Node" in options:
@@ -117,6 +123,8 @@ def _filter_hosts(hosts: list[Host], options: Options) -> list[Host]:
     if "states" in options:
         prefixes = tuple(options["states"].lower().split(","))
         hosts = [host for host in hosts if host.state.startswith(prefixes)]
+    if "list-reasons" in options:
+        hosts = [host for host in hosts if host.reason]
     if "responding" in options:
         hosts = [host for host in hosts if host.state != "down"]
     return hosts

@@ -217,6 +217,7 @@ def main(options: Options, words: list[str]) -> None:
 
     if "me" in options:
         options["user"] = cluster.user_name()
+    entries = [part for entry in entries for part in entry.by_component()]
     entries = formats.filter_entries(entries, options, _wanted_states(options), expands="array" in options)
 
     has_header = "noheader" not in options

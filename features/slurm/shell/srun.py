@@ -267,6 +267,11 @@ def main(options: Options, argv: list[str]) -> int:
     if options.get("mpi", "none") != "none":
         raise BadOption(f"--mpi={options['mpi']} is not supported; start MPI programs with mpirun in the job's script")
 
+    if "test-only" in options:
+        from .sbatch import test_only
+
+        return test_only([options], argv[0], "srun")
+
     enclosing_id = ""
     if REQUEST in os.environ:
         enclosing_id = str(Allocation.of(os.environ).job_id)

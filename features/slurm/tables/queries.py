@@ -72,6 +72,27 @@ SINFO = Table(
     variables="SINFO_ALL SINFO_FEDERATION SINFO_FORMAT SINFO_LOCAL SINFO_PARTITION SINFO_SORT SLURM_CLUSTERS",
 )
 
+SSHARE = Table(
+    done(
+        """accounts|A= all|a format|o= help helpformat|e long|l noheader|n parsable|p parsable2|P usage users|u= Users|U
+        version|V"""
+    ),
+    harmless("clusters,cluster|M=", _ONE_CLUSTER),
+    harmless("partition|m", "shares are the same in all partitions"),
+    _VERBOSE,
+)
+
+SPRIO = Table(
+    done(
+        "format|o= help jobs|j? long|l noheader|h norm|n partition|p= sort|S= usage user,users|u= version|V weights|w"
+    ),
+    harmless("clusters,cluster|M= federation local sibling", _ONE_CLUSTER),
+    _VERBOSE,
+    variables="SLURM_CLUSTERS SPRIO_FEDERATION SPRIO_FORMAT SPRIO_LOCAL SPRIO_SIBLING",
+)
+
+SEFF = Table(done("help|h version|v"), harmless("debug|d", "`sacct` has the raw numbers"))
+
 SCONTROL = Table(
     done("help|h oneliner|o quiet|Q usage version|V"),
     harmless("clusters,cluster|M= federation local sibling", _ONE_CLUSTER),

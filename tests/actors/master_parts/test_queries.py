@@ -226,7 +226,8 @@ def test_paging_ends_for_every_question(what: str) -> None:
             "Query.what must be one of status, problems, fit, agents, frameworks, tasks, offers, endpoints, roles,"
             " access, "
             "why, events, audit, secrets, keys, cluster-keys, maintenance, quotas, resources, volumes, "
-            "queue, timeline, shares, demand, time-limits, time-limits/verdict, pools/list, slurm/jobs, not 'moon'",
+            "queue, timeline, shares, demand, time-limits, time-limits/verdict, pools/list, slurm/jobs, "
+            "slurm/trial, not 'moon'",
         ),
         (Query(OperationId("q"), "tasks", limit=0), "Query.limit must be positive, not 0"),
         (Query(OperationId("q"), "agents", after="x"), "Query.after must be the 'next' of a page before, not 'x'"),

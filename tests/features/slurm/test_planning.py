@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.actors.constraints import parse_constraint
-from mesos_actor.features.slurm.planning import batch_of, parse_dependencies
+from mesos_actor.features.slurm.planning import batch_of
 from mesos_actor.features.slurm.scheduler import SlurmJob
 from mesos_actor.protocol.errors import InvalidInput
 from tests.features.slurm.jobs import host, planned
@@ -87,13 +87,6 @@ def test_a_warning_always_falls_within_the_time_limit(signal: str, before_s: int
     request, group, _ = planned(f"-t 2 --signal {signal}")
 
     assert (before_s, (10, signal.startswith("B:"))) == (group["warn_before"], request.warning)
-
-
-def test_dependencies_are_on_whole_jobs() -> None:
-    assert parse_dependencies("afterok:1:2,singleton") == [("afterok", "1"), ("afterok", "2"), ("singleton", "")]
-    for text in ("aftercorr:1", "afterok:1_2", "afterok", "afterok:1,afterany:2?afterok:3"):
-        with pytest.raises(InvalidInput):
-            parse_dependencies(text)
 
 
 def test_a_name_is_never_taken_for_a_variable_of_job_files() -> None:

@@ -4,55 +4,24 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable
 
 import pytest
 from msgspec.structs import replace
 
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.slurm.allocation import Allocation
-from mesos_actor.features.slurm.listing import LIVE, QUERY, Entry, jobs_of
+from mesos_actor.features.slurm.listing import LIVE, QUERY, jobs_of
 from mesos_actor.features.slurm.planning import batch_of
 from mesos_actor.features.slurm.request import LABEL
 from mesos_actor.features.slurm.scheduler import SlurmJob, SlurmState
-from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit
 from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.testing import Run, SimCluster, cluster
+from mesos_actor.testing import Run
 from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, processes, rows
-from tests.features.slurm.jobs import host, planned
+from tests.features.slurm.jobs import planned
+from tests.features.slurm.simulated import FOREVER, SECOND, entries, listed, sbatch, slurm_cluster
 from tests.repetitions import thorough
-
-SECOND = Run(duration_us=1_000_000)
-FOREVER = Run(duration_us=None)
-
-
-def slurm_cluster(script: Callable[[Allocation], Run], masters: int = 1, seed: int = 0) -> SimCluster:
-    """`script` says how a job's script behaves. The other nodes wait."""
-
-    def runs(launch: LaunchContainer) -> Run:
-        job = Allocation.of(launch.command.env | launch.env)
-        return FOREVER if job.node else script(job)
-
-    return cluster(2, seed, resources="cpus:2;mem:1024;ports:[31000-31009]", masters=masters, runs=runs)
-
-
-def sbatch(sim: SimCluster, line: str, *after: tuple[str, FrameworkId], principal: str = "ann") -> FrameworkId:
-    request, group, _ = planned(line, [host("n1", 2), host("n2", 2)])
-    request = request._replace(dependencies=[(kind, id_number(other)) for kind, other in after])
-    spec = batch_of(request, group, "*", [other for _, other in after])
-    job = Submission("batch", spec, {LABEL: request.encode()}, "slurm")
-    message = job.message(f"submit-{len(sim.world.hosts)}", SlurmJob(spec), len(request.indexes()))
-    return FrameworkId(data_of(ask(sim, message, principal)))
-
-
-def entries(sim: SimCluster) -> list[Entry]:
-    return [one for job in jobs_of(rows(sim, QUERY)) for entry in job.entries for one in entry.one_by_one()]
-
-
-def listed(sim: SimCluster) -> dict[str, str]:
-    return {one.id: f"{one.state} {one.reason if one.state in LIVE else one.exit_code}" for one in entries(sim)}
 
 
 def test_each_ending_has_its_state_and_stops_no_other_task() -> None:
@@ -223,3 +192,11 @@ def test_waiting_jobs_have_slurms_words_for_their_reasons() -> None:
 
     reasons = [job.entries[0].reason for job in jobs_of(rows(sim, QUERY, queue=""))]
     assert reasons == ["None", "None", "PartitionTimeLimit", "Resources", "Priority"]
+
+
+def test_a_job_belongs_to_its_key_whatever_its_request_claims() -> None:
+    sim = slurm_cluster(lambda _: FOREVER)
+    for principal in ("bob", "cluster"):
+        sbatch(sim, "--hold", principal=principal, user="ann")
+
+    assert [entry.job.request.user for entry in entries(sim)] == ["bob", "ann"]

@@ -117,7 +117,8 @@ def _read_job(env: Mapping[str, str]) -> Allocation:
     job = Allocation.of(env)
     request = msgspec.convert(list(job.request), Request)
     msgspec.convert(job.nodes, tuple[Node])
-    if not request.is_plain or max(map(len, (request.name, request.user, *request.files))) > MAX_NAME_BYTES:
+    names = (request.name, request.user, request.login, *request.files)
+    if not request.is_plain or request.components or max(map(len, names)) > MAX_NAME_BYTES:
         raise ValueError("the job is not plain")
     return job
 

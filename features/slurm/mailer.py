@@ -1,0 +1,129 @@
+"""The leader's part in mail. It notes which jobs that want mail have changed, and gives its port `mail` their rows of
+`query` from before and after. A process of the port reads them, so a user's log cannot delay the leader.
+
+Nothing is stored. A new leader begins with the jobs as they are, so a change of leader can lose mails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from ...actors.actor import SECOND_US, Context, handles
+from ...actors.composition import on_event, timer
+from ...actors.inspection.queries import Candidate, View, number_place
+from ...actors.leader_term import LeaderTerm
+from ...actors.tables.entries import FrameworkEntry
+from ...protocol.ids import Address, FrameworkId, local
+from ...protocol.messages.bounds import MAX_FEW
+from ...protocol.messages.jobs import MailSent, SendMail
+from ...protocol.messages.registry import ClusterRecords, Command, FrameworkRecord
+from ...protocol.senders import Sender
+from . import mail, request
+from .query import job_row, tasks_of
+
+PORT = local("mail")
+COLLECT_US = SECOND_US
+CLOCK_US = 30 * SECOND_US
+"""How often running jobs are looked at for TIME_LIMIT_50 and the like."""
+MAX_BATCH_BYTES = 4 << 20
+MAX_WATCHED = 200_000
+"""Ended jobs stay until their turn, so a mail program that is too slow would let them add up."""
+
+
+class Mailer:
+    """A part only of masters that have a mail program. Keeps at most one SendMail in flight."""
+
+    def __init__(self, term: LeaderTerm) -> None:
+        self._cluster = term.cluster
+        self._timers = term.tables.timers
+        #: Each job that wants mail -> its row at the last look, as JSON.
+        self._rows: dict[FrameworkId, bytes] = {}
+        #: Those that may have changed since.
+        self._changed: dict[FrameworkId, None] = {}
+        self._is_sending = False
+
+        term.operators.sources[mail.QUERY] = (self._answer, number_place)
+        term.registry.commit_listeners.append(self._committed)
+
+    def _answer(self, _view: View, _match: Mapping[str, str], after: int) -> list[Candidate]:
+        return [("1", {"enabled": True}.copy, 1)] if after < 1 else []
+
+    @on_event("framework_loaded")
+    def recover(self, ctx: Context, framework: FrameworkEntry) -> None:
+        if _wants_mail(framework):
+            self._watch(ctx, framework)
+
+    def _committed(self, ctx: Context, _command: Command, records: ClusterRecords) -> None:
+        for record in records:
+            if not isinstance(record, FrameworkRecord):
+                continue
+            if record.framework_id in self._rows:
+                self._note_change(ctx, record.framework_id)
+            elif _wants_mail(record) and not record.removed:
+                self._watch(ctx, record)
+
+    def _watch(self, ctx: Context, job: FrameworkEntry | FrameworkRecord) -> None:
+        if len(self._rows) >= MAX_WATCHED:
+            ctx.warn("mail_failed", text=f"{MAX_WATCHED} jobs wait for mail, so {job.framework_id} gets none")
+            return
+        self._rows[job.framework_id] = msgspec.json.encode(job_row(self._cluster, ctx.now_us, job, []))
+        self._timers.arm(ctx, "mail-clock", CLOCK_US)
+
+    def _note_change(self, ctx: Context, framework_id: FrameworkId) -> None:
+        self._changed[framework_id] = None
+        self._timers.arm(ctx, "mail", COLLECT_US)
+
+    @timer("mail-clock")
+    def note_time(self, ctx: Context, _rest: str) -> None:
+        for framework in filter(None, map(self._cluster.frameworks.get, self._rows)):
+            if framework.tasks and "TIME_LIMIT_" in framework.info.labels.get(mail.LABEL, ""):
+                self._note_change(ctx, framework.framework_id)
+        if self._rows:
+            self._timers.arm(ctx, "mail-clock", CLOCK_US)
+
+    @timer("mail")
+    def send_changes(self, ctx: Context, _rest: str) -> None:
+        if self._is_sending:
+            return
+
+        changes: list[bytes] = []
+        size_bytes = 0
+        while self._changed and size_bytes < MAX_BATCH_BYTES and len(changes) < MAX_FEW:
+            change = self._take_change(ctx, next(iter(self._changed)))
+            if change:
+                changes.append(change)
+                size_bytes += len(change)
+
+        if changes:
+            self._is_sending = True
+            ctx.send(PORT, SendMail(tuple(changes)))
+
+    def _take_change(self, ctx: Context, framework_id: FrameworkId) -> bytes:
+        """Return an item of `SendMail.changes`; nothing if the job is forgotten."""
+        cluster = self._cluster
+        del self._changed[framework_id]
+        before = self._rows.pop(framework_id)
+        job = cluster.removed.get(framework_id) or cluster.frameworks.get(framework_id)
+        if job is None or not _wants_mail(job):
+            return b""
+
+        completed = (framework for framework in cluster.completed if framework.framework_id == framework_id)
+        framework = cluster.frameworks.get(framework_id) or next(completed, None)
+        after = msgspec.json.encode(job_row(cluster, ctx.now_us, job, tasks_of(framework, with_ended=True)))
+        if isinstance(job, FrameworkEntry):
+            self._rows[framework_id] = after
+        return b"[%b,%b]" % (before, after)
+
+    @handles(MailSent, sender=Sender.PORT)
+    def on_sent(self, ctx: Context, _sender: Address, message: MailSent) -> None:
+        self._is_sending = False
+        if message.error:
+            ctx.warn("mail_failed", text=message.error)
+        if self._changed:
+            self._timers.arm(ctx, "mail", COLLECT_US)
+
+
+def _wants_mail(job: FrameworkEntry | FrameworkRecord) -> bool:
+    return job.job is not None and mail.LABEL in job.info.labels and request.LABEL in job.info.labels

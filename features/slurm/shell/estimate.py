@@ -1,0 +1,48 @@
+"""The client's side of `--test-only`; trial.py has the leader's."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from ....protocol.errors import Unavailable
+from ....runtime.client import Client
+from .. import hostlist
+from ..hosts import natural
+from ..listing import TRIAL_QUERY, Place
+from ..planning import batch_of
+from ..request import Request
+from ..scheduler import SlurmJob
+from .formats import date
+
+MAX_TRIES = 100
+PAUSE_S = 0.2
+
+
+async def _ask_place(client: Client, request: Request, group: dict[str, Any], role: str) -> Place:
+    unhindered = request._replace(array=[], dependencies=[], task_dependencies=[])
+    demands = SlurmJob(batch_of(unhindered, group, role, after=())).idle_demands(now_s=0)
+    assert demands, "a new batch waits for its first task"
+
+    match = {"demand": msgspec.json.encode(demands[0]).decode(), "nice": str(request.nice)}
+    for _ in range(MAX_TRIES):
+        rows = await client.query(TRIAL_QUERY, match)
+        if rows:
+            return msgspec.convert(rows[0], Place)
+        await client.sleep(PAUSE_S)
+    raise Unavailable("the leader is busy with other estimates; try again later")
+
+
+async def describe_start(client: Client, request: Request, group: dict[str, Any], role: str) -> str:
+    """Return Slurm's line for the job, or for the first task of an array. It uses up no id, and has 0 in its place."""
+    place = await _ask_place(client, request, group, role)
+    start_s = 0
+    if place.start_us and not (request.is_held or request.dependencies or request.task_dependencies):
+        start_s = max(place.start_us // 1_000_000, request.begin_s)
+
+    cpus = request.cpus * len(request.layout)
+    nodes = hostlist.compress(sorted(place.hosts, key=natural)) or "(null)"
+    return (
+        f"Job 0 to start at {date(start_s)} using {cpus} processors on nodes {nodes} in partition {request.partition}"
+    )

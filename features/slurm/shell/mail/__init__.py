@@ -1,0 +1,1 @@
+"""Runs the mail program of the operator on the leading master."""

@@ -1,0 +1,114 @@
+"""Calls the mail program as Slurm calls its MailProg: `PROGRAM -s SUBJECT RECIPIENTS`, with an empty body."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from itertools import islice
+
+from ...allocation import CLUSTER_NAME
+from ...listing import CANCELLED, COMPLETING, Job, jobs_of
+from ...mail import Mail, are_addresses, mails_due
+from .. import formats
+
+TIMEOUT_S = 30
+MAX_MAILS = 1_000
+"""For one change of one job, so that a large array does not hold up the mail of others."""
+MAX_NAME_CHARS = 200
+
+
+def _state(mail: Mail) -> str:
+    return CANCELLED if mail.entry.state == COMPLETING else mail.entry.state
+
+
+def subject_of(mail: Mail) -> str:
+    """Return the subject in Slurm's form, which programs such as Slurm-Mail parse."""
+    entry = mail.entry
+    job = entry.job
+    if mail.is_summary:
+        title = f"Array Summary Job_id={job.number}_* ({job.number})"
+    elif job.request.array:
+        title = f"Array Task Job_id={entry.id} ({entry.raw_id})"
+    else:
+        title = f"Job_id={job.number}"
+
+    name = formats.text_of(job.request.name)[:MAX_NAME_CHARS]
+    details = _summary_details(mail) if mail.is_summary else _details(mail)
+    return ", ".join([f"Slurm {title} Name={name} {mail.event}", *details])
+
+
+def _details(mail: Mail) -> list[str]:
+    entry = mail.entry
+    if mail.event == "Invalid dependency":
+        return []
+    if mail.event == "Began":
+        queued_s = (formats.started_s(entry) or entry.job.now_s) - entry.job.request.submitted_s
+        return [f"Queued time {formats.duration(max(0, queued_s))}"]
+
+    details = [f"Run time {formats.duration(formats.elapsed_s(entry))}"]
+    if mail.event in ("Ended", "Failed"):
+        details += [_state(mail), f"ExitCode {entry.exit_code.partition(':')[0]}"]
+    return details
+
+
+def _summary_details(mail: Mail) -> list[str]:
+    if mail.event not in ("Ended", "Failed"):
+        return []
+
+    entries = mail.entry.job.entries
+    is_mixed = any(entry.state != mail.entry.state for entry in entries)
+    codes = [int(entry.exit_code.partition(":")[0]) for entry in entries]
+    return ["Mixed" if is_mixed else _state(mail), f"ExitCode [{min(codes)}-{max(codes)}]"]
+
+
+def _variables(mail: Mail) -> dict[str, str]:
+    """Nothing of the master's own environment is passed on but what finds programs and their settings."""
+    job = mail.entry.job
+    job_id = job.number if mail.is_summary else mail.entry.raw_id
+    values: dict[str, object] = {
+        "SLURM_CLUSTER_NAME": CLUSTER_NAME,
+        "SLURM_JOB_ID": job_id,
+        "SLURM_JOBID": job_id,
+        "SLURM_JOB_NAME": job.request.name,
+        "SLURM_JOB_USER": job.request.user,
+        "SLURM_JOB_STATE": _state(mail),
+        "SLURM_JOB_MAIL_TYPE": mail.event,
+    }
+    values |= {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ}
+    return {name: formats.text_of(value) for name, value in values.items()}
+
+
+def _send_mails(program: str, before: Job, after: Job) -> None:
+    """Raises OSError, SubprocessError, ValueError."""
+    recipients = after.request.mail_user or after.request.user
+    if not are_addresses(recipients):
+        raise ValueError("its --mail-user is no list of addresses")
+
+    due = mails_due(before, after)
+    for mail in islice(due, MAX_MAILS):
+        command = [program, "-s", formats.text_of(subject_of(mail)), recipients]
+        # A mailer that goes on in the background must not keep the port's pipes open.
+        quiet = subprocess.DEVNULL
+        subprocess.run(
+            command, env=_variables(mail), stdin=quiet, stdout=quiet, stderr=quiet, timeout=TIMEOUT_S, check=True
+        )
+
+    if next(due, None):
+        raise ValueError(f"only {MAX_MAILS} of its mails were sent")
+
+
+def main() -> int:
+    """Send the mails for `SendMail.changes`, which are the lines of the input. The last argument is the program."""
+    for line in sys.stdin.buffer:
+        listings = list(jobs_of(json.loads(line)))
+        if len(listings) != 2:  # no job of sbatch
+            continue
+
+        before, after = listings
+        try:
+            _send_mails(sys.argv[-1], before, after)
+        except (OSError, subprocess.SubprocessError, ValueError) as error:
+            print(f"job {after.number}: {error}", file=sys.stderr)
+    return 0

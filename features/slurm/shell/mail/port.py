@@ -1,0 +1,55 @@
+"""The `mail` port of a master. Each SendMail gets a process of `delivery`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping
+
+from .....protocol.ids import Address, Principal
+from .....protocol.messages.base import Message
+from .....protocol.messages.bounds import MAX_ID_CHARS
+from .....protocol.messages.jobs import MailSent, SendMail
+from .....protocol.messages.scheduler import Refused
+from .....protocol.ports import Outlet
+from .....protocol.senders import Sender, may_send
+
+ACCEPTS: Mapping[type[Message], Sender] = {SendMail: Sender.PORT}
+TIMEOUT_S = 900
+
+
+class MailPort:
+    """`program` is the setting `mail_program`."""
+
+    def __init__(self, program: str) -> None:
+        self._program = program
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if may_send(ACCEPTS, principal, message) and isinstance(message, SendMail):
+            arguments = (asyncio.get_running_loop(), sender, message)
+            threading.Thread(target=self._deliver, args=arguments, name="mail", daemon=True).start()
+        elif not isinstance(message, Refused):  # a master that has ceased to lead refuses our answer
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+
+    def close(self) -> None:
+        """A delivery that has begun goes on."""
+
+    def _deliver(self, loop: asyncio.AbstractEventLoop, sender: Address, message: SendMail) -> None:
+        command = [sys.executable, "-P", "-m", "mesos_actor.slurm", "mail", self._program]
+        lines = b"\n".join(message.changes)
+        try:
+            ended = subprocess.run(command, input=lines, capture_output=True, timeout=TIMEOUT_S, check=False)
+            problem = ended.stderr.decode(errors="replace").strip()
+            if ended.returncode and not problem:
+                problem = f"the delivery has ended with status {ended.returncode}"
+        except (OSError, subprocess.TimeoutExpired) as error:
+            problem = str(error)
+
+        with contextlib.suppress(RuntimeError):  # the process is ending, and its loop is closed
+            loop.call_soon_threadsafe(self._outlet.send, sender, MailSent(problem[-MAX_ID_CHARS:]))

@@ -1,0 +1,70 @@
+"""`sprio`. The queue is an order and not a sum of factors, so all of a job's priority is listed as fair share."""
+
+from __future__ import annotations
+
+from .....protocol.errors import NotFound
+from ...allocation import CLUSTER_NAME
+from ...listing import PENDING, Entry, parse_ids
+from ...options import Options
+from ...tables.queries import SPRIO
+from .. import cluster, formats
+from ..formats import Field, Format
+from ..squeue import priority
+
+OPTIONS = SPRIO
+SHORT = "%.15i %9r %.10Y %.10S %.10F"
+LONG = "%.15i %9r %.8u %.10Y %.10S %.10A %.10B %.10F %.10J %.10P %.10Q %.11N %.20T"
+NORMALIZED_SHORT = "%.15i %9r %10y %10f"
+NORMALIZED_LONG = "%.15i %9r %.8u %10y %10a %10b %10f %10j %10p %10q %20t"
+_UNUSED_FACTORS = {"A": "AGE", "B": "ASSOC", "J": "JOBSIZE", "P": "PARTITION", "Q": "QOS", "S": "SITE"}
+
+
+def _normalized(entry: Entry) -> str:
+    """1 for the first in the queue."""
+    return f"{priority(entry) / (entry.place.length + 1):.7f}"
+
+
+FIELDS = [
+    Field[Entry]("i", "", "JOBID", lambda entry: entry.job.number),
+    Field[Entry]("r", "", "PARTITION", lambda entry: entry.job.request.partition),
+    Field[Entry]("u", "", "USER", lambda entry: entry.job.request.user),
+    Field[Entry]("o", "", "ACCOUNT", lambda entry: entry.job.request.account),
+    Field[Entry]("n", "", "QOSNAME", lambda entry: entry.job.request.variables.get("SLURM_JOB_QOS", "normal")),
+    Field[Entry]("c", "", "CLUSTER", lambda _: CLUSTER_NAME),
+    Field[Entry]("N", "", "NICE", lambda entry: entry.job.nice),
+    Field[Entry]("Y", "", "PRIORITY", priority),
+    Field[Entry]("y", "", "PRIORITY", _normalized),
+    Field[Entry]("F", "", "FAIRSHARE", priority),
+    Field[Entry]("f", "", "FAIRSHARE", _normalized),
+    *(Field[Entry](letter, "", "TRES", lambda _: "") for letter in "Tt"),
+    *(Field[Entry](letter, "", header, lambda _: 0) for letter, header in _UNUSED_FACTORS.items()),
+    *(Field[Entry](letter.lower(), "", header, lambda _: "0.0000000") for letter, header in _UNUSED_FACTORS.items()),
+]
+
+
+def _default_format(options: Options) -> str:
+    if "norm" in options:
+        return NORMALIZED_LONG if "long" in options else NORMALIZED_SHORT
+    return LONG if "long" in options else SHORT
+
+
+def _weight_field(field: Field[Entry]) -> Field[None]:
+    weights = {"I": "Weights", "F": "1", **dict.fromkeys(_UNUSED_FACTORS, "0")}
+    return Field[None](field.letter, "", field.header, lambda _: weights.get(field.letter.upper(), ""))
+
+
+def main(options: Options, words: list[str]) -> None:
+    """List the priorities of the jobs in the queue. As in Slurm, those that are held or wait for others have none."""
+    has_header = "noheader" not in options
+    if "weights" in options:
+        Format([_weight_field(field) for field in FIELDS], options, _default_format(options)).print([None], has_header)
+        return
+
+    table = Format(FIELDS, options, _default_format(options))
+    ids = parse_ids(" ".join([options.get("jobs", ""), *words]))
+    jobs = cluster.connection().ask(lambda client: cluster.read_jobs(client, ids, age_s=0, places=True))
+    entries = formats.filter_entries(cluster.entries_of(jobs, ids), options, PENDING)
+    queued = {entry.job: entry for entry in entries if entry.place.place}
+    if ids and not jobs:
+        raise NotFound("Unable to find jobs matching user/id(s) specified")
+    table.print(table.sorted(queued.values(), options.get("sort", "i")), has_header)

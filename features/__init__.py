@@ -11,6 +11,7 @@ A feature is pure, like `actors/`, except for its `shell/`. It may import the fe
     user_actors   `Actor`: users' own actors
     commands      `Commands`: single commands as futures
     dns           names of services
+    pmi           makes an MPI world of a gang or a step
     slurm         `sbatch`, `srun` and Slurm's other commands
 
 `extensions.py` lists what features add to a master, and `optional.py` those that can be deleted.

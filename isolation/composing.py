@@ -47,6 +47,7 @@ def _process(config: ContainerizerConfig) -> Containerizer:
         sources=config.sources,
         settings=config.settings,
         find_shortcut=config.find_shortcut,
+        rank_wrapper=config.rank_wrapper,
     )
 
 

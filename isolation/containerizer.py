@@ -84,3 +84,5 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Devices, or directories of them, that every task may use."""
     find_shortcut: FindShortcut | None = None
     """Returns a cheaper way to run a command with these variables. A containerizer is free to ignore it."""
+    rank_wrapper: tuple[str, ...] = ()
+    """Starts the ranks of a gang that are offered PMI; see `Program.wrapper`."""

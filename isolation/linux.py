@@ -59,6 +59,7 @@ class LinuxContainerizer(ProcessContainerizer):
             config.sources,
             config.settings,
             config.find_shortcut,
+            config.rank_wrapper,
         )
 
 

@@ -104,6 +104,25 @@ GANG_HOSTS = "MESOS_ACTOR_GANG_HOSTS"
 GANG_PORTS = "MESOS_ACTOR_GANG_PORTS"
 """For each rank, separated by commas: its agent's IP address or name, and its lowest port if every rank has one."""
 
+GANG_KEY = "MESOS_ACTOR_GANG_KEY"
+"""`NAME:KEY`, the two secrets of a gang's MPI world. The rank's wrapper removes it before the command runs."""
+
+MPI = "MESOS_ACTOR_MPI"
+"""Set by the user: with `none`, the ranks of a gang are offered no PMI."""
+
+LIBPMIX = "MESOS_ACTOR_LIBPMIX"
+"""Set by the user: the file of the libpmix that serves a step or a gang."""
+
+OF_AN_MPI_RANK = r"PMI_(FD|RANK|SIZE)|PMIX_(NAMESPACE|RANK|HOSTNAME|SERVER_URI\d*)"
+"""Not a variable: the pattern of those that lead a rank to its PMI server. What the rank submits must not get them."""
+
+NO_MPI_BINDING = {
+    "OMPI_MCA_hwloc_base_binding_policy": "none",
+    "PRTE_MCA_hwloc_default_binding_policy": "none",
+    "I_MPI_PIN": "off",
+}
+"""For Open MPI 4, Open MPI 5 and Intel MPI. A task sees all cores, so each task's `mpirun` would bind to the first."""
+
 RESERVED = frozenset(
     {
         AGENT_ADDRESS,

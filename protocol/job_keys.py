@@ -7,7 +7,10 @@ from .messages.base import Message
 from .ownership import JOB_PRINCIPAL
 
 SECRET_PREFIX = "credential/"
-"""Marks the credential's files among the secrets of a launch. No other secret's name has a slash."""
+"""Marks the credential's files among the secrets of a launch. No user's secret has a slash in its name."""
+
+GANG_SECRET = "gang/key"
+"""The name of `environment.GANG_KEY` among the secrets of a launch."""
 
 DELEGATED = frozenset(
     name

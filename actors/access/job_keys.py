@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import hashlib
 
+from ...protocol.environment import GANG_HOSTS, GANG_PORTS
 from ...protocol.ids import FrameworkId
-from ...protocol.job_keys import SECRET_PREFIX
+from ...protocol.job_keys import GANG_SECRET, SECRET_PREFIX
 from ...protocol.keys import key_id
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.registry import AddJobKey, KeyRecord, RemoveKeys
+from ...protocol.messages.values import Command
 from ...protocol.ownership import TRUSTED
 from ..actor import SECOND_US, Context
 from ..composition import timer
@@ -52,6 +54,13 @@ class JobKeys(TermPart):
             self.timers.reset(ctx, "job-keys", 0)
         files = {"client.key": _z85(seed), "cluster.pub": self.table.files.published.text}
         return tuple(SecretValue(SECRET_PREFIX + file, text.encode()) for file, text in files.items())
+
+    def issue_for_gang(self, framework: FrameworkEntry, rank: Command) -> SecretValue:
+        """Return the secret by which the ranks of a gang know each other. It gives no rights in the cluster."""
+        cluster_key = next(iter(self.cluster.secrets.keys()), b"")
+        gang = (framework.framework_id, framework.info.principal, rank.env.get(GANG_HOSTS), rank.env.get(GANG_PORTS))
+        digits = hashlib.blake2b(repr(gang).encode(), digest_size=48, key=cluster_key, person=b"gang key").hexdigest()
+        return SecretValue(GANG_SECRET, f"{digits[:32]}:{digits[32:]}".encode())
 
     def watch(self, ctx: Context) -> None:
         """Check the keys from now on, until none is left."""

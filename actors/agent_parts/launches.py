@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ...protocol import environment
 from ...protocol.access import Access
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local
-from ...protocol.job_keys import SECRET_PREFIX
+from ...protocol.job_keys import GANG_SECRET, SECRET_PREFIX
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from ...protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
@@ -130,6 +130,14 @@ def with_access(
         segment = access.segment_of(owner)
         return replace(launch, private=True, secrets=named, segment=segment)
     return replace(launch, prefers_private=owner not in TRUSTED, secrets=named)
+
+
+def with_gang_key(launch: LaunchContainer, secrets: Sequence[SecretValue]) -> LaunchContainer:
+    """Add the secret of the rank's MPI world. A master of 0.2.0 sends none."""
+    for secret in secrets:
+        if secret.name == GANG_SECRET:
+            return replace(launch, env=launch.env | {environment.GANG_KEY: secret.data.decode()})
+    return launch
 
 
 def _off_host_network(launch: LaunchContainer) -> LaunchContainer:

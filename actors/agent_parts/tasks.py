@@ -45,6 +45,7 @@ from .launches import (
     task_error,
     volume_refusal,
     with_access,
+    with_gang_key,
     with_mesos_environment,
 )
 from .registration import Registration
@@ -336,6 +337,8 @@ class Tasks:
         endpoint = self._settings.http_endpoint
         if endpoint and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, endpoint, task.task_id, order.role, task.kill_grace_ms)
+        if order.secrets and command.is_offered_pmi:
+            launch = with_gang_key(launch, order.secrets)
         has_secrets = command.needed_secrets or command.credential
         if has_secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:
             owner = framework.info.principal

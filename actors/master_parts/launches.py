@@ -554,6 +554,10 @@ class Launches(TermPart):
         term = self.term.number
         if any(command_of(task).credential for task in tasks):
             secrets += self.job_keys.issue(ctx, framework)
+        for task in tasks:
+            if task.command is not None and task.command.is_offered_pmi:
+                secrets += (self.job_keys.issue_for_gang(framework, task.command),)
+                break
 
         agent.send_access(ctx, term, self.cluster.access)
         agent.send_keys(ctx, term, self.cluster.keys)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from mesos_actor import with_pmi
 from mesos_actor._version import __version__
 
 from ...actors.agent import Agent
@@ -237,6 +238,7 @@ class AgentAssembly:
             settings=settings,
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
             find_shortcut=_load_shortcuts(settings.hostname),
+            rank_wrapper=(sys.executable, "-E", "-P", with_pmi.__file__),
         )
         names = self._containerizer_names(isolation)
         try:

@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from ...protocol.environment import MPI
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.clients import QueryResult
@@ -326,5 +327,7 @@ def _with_nodes(launch: Launch, offer: Offer, gang_nodes: list[tuple[str, int]])
         assert task.command is not None
         nodes = gang_nodes or [_node_of(offer, task)]
         env = task.command.env | {NODES: json.dumps(nodes)}
+        if gang_nodes:
+            env[MPI] = "none"  # its steps are MPI worlds, but its nodes are not
         tasks.append(replace(task, command=replace(task.command, env=env)))
     return replace(launch, tasks=tuple(tasks))

@@ -86,6 +86,8 @@ class Program:
         self.reuse = _text(fields, "reuse", "")
         self.max_reused = int(fields.get("max_reused", 0))
         self.shortcut = _read_shortcut(fields)
+        #: An interpreter, its options and a script, which gets the program's file and `argv`, and executes that.
+        self.wrapper: list[str] = fields.get("wrapper") or []
         self.fields = fields
         self.stdin = -1
 
@@ -145,7 +147,8 @@ def resolve(name: str, path: str) -> str:
 
 def needs_fork(program: Program) -> bool:
     """Whether posix_spawn cannot start `program`, whatever its user is."""
-    return bool(program.confine or program.cgroup or program.limits or program.output_files or program.shortcut)
+    is_indirect = program.shortcut or program.wrapper
+    return bool(program.confine or program.cgroup or program.limits or program.output_files or is_indirect)
 
 
 def spawn(program: Program) -> tuple[int, int]:
@@ -398,6 +401,20 @@ def _execute_shortcut(shortcut: Shortcut | None) -> None:
             os.execve(shortcut.argv[0], shortcut.argv, env)
 
 
+def _execute_wrapper(program: Program, file: str) -> None:
+    """Returns if the program must start directly. So it does if it cannot, since only we can fail the launch."""
+    if not program.wrapper or not os.access(file, os.X_OK):
+        return
+
+    script = program.wrapper[-1]
+    try:
+        os.close(os.open(script, os.O_RDONLY))
+        os.execve(program.wrapper[0], [*program.wrapper, file, *program.argv], program.env)
+    except OSError as error:
+        advice = "install mesos-actor where the task's user can read it"
+        os.write(2, os.fsencode(f"mesos-actor: this task runs without {script}: {error_text(error)}; {advice}\n"))
+
+
 def _become(program: Program, path: str, identity: tuple[int, int, str] | None, writer: int) -> NoReturn:
     """The forked child: everything up to the exec. Never returns."""
     try:
@@ -436,6 +453,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
 
             redirect(program.output_files, redirect_stream)
         _execute_shortcut(program.shortcut)
+        _execute_wrapper(program, file)
         try:
             execute(file, program.argv, program.env)
         except OSError as error:

@@ -4,8 +4,8 @@ The key `k` holds the message kind. The launcher may be an older version than th
 ever added. An incompatible change needs a new `VERSION`, and a mismatch is reported as an error.
 
 To the launcher: `hello` version · `launch` id argv env cwd out err [user] [limits] [cgroup] [confine] [input] [chdir]
-[team] [stop_signal] [shortcut] [reuse max_reused] · `input` id offset data end operation · `kill` id grace_ms ·
-`forget` ids · `ping` · `shutdown` (once nothing runs).
+[team] [stop_signal] [shortcut] [wrapper] [reuse max_reused] · `input` id offset data end operation ·
+`kill` id grace_ms · `forget` ids · `ping` · `shutdown` (once nothing runs).
 
 From the launcher: `welcome` version pid [damage] [revision] · `refused` text · `listed` containers [more] ·
 `started` id pid · `failed` id reason text · `exited` id code killed text used ·

@@ -88,7 +88,7 @@ def directory_of(command: Command, sandbox: str) -> str:
 @functools.lru_cache(maxsize=1_000)
 def _inherited(user: str, has_image: bool) -> dict[str, str]:
     # The sandbox's path is too long for the Unix sockets that programs create below TMPDIR.
-    kept = {"PATH": DEFAULT_PATH, "TMPDIR": "/tmp"}
+    kept = {"PATH": DEFAULT_PATH, "TMPDIR": "/tmp", **environment.NO_MPI_BINDING}
     if has_image:  # it has its own programs, locales and users
         return kept
 

@@ -17,6 +17,7 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from ...protocol.container_settings import ContainerSettings
+from ...protocol.environment import GANG_KEY
 from ...protocol.fair_bounds import is_full_for
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
 from ...protocol.messages.base import Message
@@ -80,6 +81,7 @@ class ProcessContainerizer:
         sources: Sources = DEFAULT_SOURCES,
         settings: ContainerSettings = ContainerSettings(),  # noqa: B008 - frozen
         find_shortcut: FindShortcut | None = None,
+        rank_wrapper: Sequence[str] = (),
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._isolation = Isolation(isolators, self._work_dir)
@@ -87,6 +89,7 @@ class ProcessContainerizer:
         self._preparation = Preparation(self._work_dir, self._isolation, executor_environment, sources, self._homes)
         self._max_reused = settings.max_reused_containers
         self._find_shortcut = find_shortcut
+        self._rank_wrapper = list(rank_wrapper)
         self._exit_repeat_us = exit_repeat_us
         self._table = ContainerTable(self._work_dir, self._isolation, launcher_idle_s)
         self._client = self._table.client
@@ -185,6 +188,8 @@ class ProcessContainerizer:
         try:
             fields = self._preparation.fields(message, sandbox, contribution)
             self._add_shortcut(message, fields)
+            if GANG_KEY in message.env:
+                fields["wrapper"] = self._rank_wrapper
             if self._max_reused and may_reuse_container(message):
                 fields["reuse"] = f"{message.framework_id!r} of {message.principal!r}"
                 fields["max_reused"] = self._max_reused

@@ -85,7 +85,7 @@ def key_of(program: Program) -> bytes:
 
 def _is_supported(program: Program) -> bool:
     confine = program.confine
-    if program.input or program.limits or (program.shortcut and has_pid_namespace(program)):
+    if program.input or program.limits or program.wrapper or (program.shortcut and has_pid_namespace(program)):
         return False
     if not confine:  # the others start faster without a runner
         return (needs_fork(program) or bool(program.user)) and not has_zygote(program)

@@ -40,6 +40,7 @@ FEATURES = (
     "user_actors",
     "commands",
     "dns",
+    "pmi",
     "slurm",
 )
 """The features, lowest first. Each may import those before it."""

@@ -235,7 +235,8 @@ class Commands:
 
         Args:
             commands: From 1 to 500 commands, each as for `start`.
-            **options: Arguments of `start` other than `retries`. They apply to each command.
+            **options: Arguments of `start` other than `retries`. They apply to each command. An MPI program needs
+                `ports=1`.
 
         Returns:
             The handles, in the order of `commands`.

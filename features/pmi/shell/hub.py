@@ -1,0 +1,101 @@
+"""The hub of a world: it admits the nodes, and runs the coordinator on their messages."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable
+
+from ..coordinator import Abort, Coordinator, Exited, Message
+from ..world import World
+from .link import Link
+
+MAX_STRANGERS = 64
+"""Connections in their handshake, beside one for each node. A further one displaces the oldest."""
+
+
+def open_listener(port: int = 0) -> socket.socket:
+    """Listen on all addresses, since the one that other hosts know may be that of a NAT. Raises OSError."""
+    if socket.has_dualstack_ipv6():
+        return socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True)
+    return socket.create_server(("", port))
+
+
+class Hub:
+    """Lives as long as its event loop. `on_abort` is called at most once."""
+
+    def __init__(self, world: World, on_abort: Callable[[Abort], None]) -> None:
+        self._world = world
+        self._on_abort = on_abort
+        self._coordinator = Coordinator(world)
+        self._listener: asyncio.Server | None = None
+        self._absent = set(range(len(world.hosts)))
+        self._strangers: list[Link] = []
+        self._links: dict[int, Link] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def listen(self, listener: socket.socket) -> None:
+        """Accept connections from now on. The port is given up when all nodes have joined."""
+        self._listener = await asyncio.start_server(self.accept, sock=listener, backlog=socket.SOMAXCONN)
+
+    def accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve a new connection."""
+        task = asyncio.create_task(self._serve(Link(reader, writer)))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def end_node(self, node: int, status: int) -> None:
+        """Note that a node's ranks have ended. One that has joined says so itself, after its other messages."""
+        if node in self._absent:
+            self._mark_present(node)
+            self._end_ranks(node, status)
+
+    async def _serve(self, link: Link) -> None:
+        with contextlib.closing(link.writer):
+            node = await self._admit(link)
+            if node is None or node not in self._absent:
+                return
+
+            self._mark_present(node)
+            self._links[node] = link
+            if self._coordinator.abort is not None:
+                link.send(self._coordinator.abort)
+
+            with contextlib.suppress(OSError):  # the coordinator knows whether it was time to leave
+                while True:
+                    self._handle(node, await link.receive())
+            del self._links[node]
+            self._end_ranks(node, status=0)
+
+    async def _admit(self, link: Link) -> int | None:
+        limit = len(self._world.hosts) + MAX_STRANGERS
+        self._strangers.append(link)
+        for displaced in self._strangers[:-limit]:
+            displaced.writer.close()
+
+        try:
+            return await link.admit(self._world.key)
+        except OSError:
+            return None
+        finally:
+            self._strangers.remove(link)
+
+    def _mark_present(self, node: int) -> None:
+        self._absent.remove(node)
+        if not self._absent and self._listener is not None:
+            self._listener.close()
+
+    def _end_ranks(self, node: int, status: int) -> None:
+        for rank in self._world.ranks_of(node):
+            self._handle(node, Exited(rank, status))
+
+    def _handle(self, node: int, message: Message) -> None:
+        answer = self._coordinator.handle(node, message)
+        if answer is None:
+            return
+
+        for link in self._links.values():
+            link.send(answer)
+        if isinstance(answer, Abort):
+            self._on_abort(answer)

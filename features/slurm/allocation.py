@@ -25,7 +25,10 @@ PACKED = "MESOS_ACTOR_SLURM_PACKED"
 MAX_PADDED_DIGITS = 10
 """Slurm pads a number in a file's name, as in `%4j`, to no more than this."""
 CLUSTER_NAME = "mesos-actor"
-IS_OF_THE_NODE = re.compile(r"MESOS_.*|.*_VISIBLE_DEVICES|ZE_AFFINITY_MASK|GPU_DEVICE_ORDINAL").fullmatch
+IS_OF_THE_NODE = re.compile(
+    rf"(?!{environment.LIBPMIX})MESOS_.*|.*_VISIBLE_DEVICES|ZE_AFFINITY_MASK|GPU_DEVICE_ORDINAL"
+    f"|{environment.OF_AN_MPI_RANK}"
+).fullmatch
 """Tests for the variables whose values are wrong on another host."""
 _IS_OF_A_COMPONENT = re.compile(r"SLURM_(JOB_.*|.*_PER_.*|NTASKS|NPROCS|GPUS)").fullmatch
 

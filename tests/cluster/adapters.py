@@ -1,4 +1,4 @@
-"""Runs each adapter's example on separate hosts, also behind NAT. Needs root, Open MPI and Java; installs the rest.
+"""Runs each adapter's example on separate hosts, also behind NAT. Needs root and Java; installs the rest.
 
     python -m tests.cluster.adapters [NAME...]
 
@@ -56,7 +56,6 @@ EXAMPLES = {
         f"jupyter kernelspec install --user {ROOT}/integrations/jupyter/cluster; python example.py",
         "on a",
     ),
-    "mpi": ("", "mesos-actor-mpirun -n 2 --nodes 2 -- --allow-run-as-root python -m mpi4py.bench helloworld", "on a2"),
     "parsl": (page("parsl"), "python example.py", "Hello World (Bash)"),
     "snakemake": (
         SNAKEFILE,

@@ -11,7 +11,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
-from ctypes import CFUNCTYPE, POINTER, byref, c_bool, c_char_p, c_int, c_size_t, c_uint16, c_uint32, c_void_p
+from ctypes import CFUNCTYPE, POINTER, byref, c_char_p, c_int, c_size_t, c_uint16, c_uint32, c_void_p
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -29,7 +29,6 @@ _NOT_SUPPORTED = -47
 _DONE_AT_ONCE = -157
 
 # Types of values.
-_BOOL = 1
 _STRING = 3
 _UINT16 = 13
 _UINT32 = 14
@@ -76,7 +75,7 @@ def _text(key: str, value: str) -> _Info:
 
 
 def _number(key: str, value: int, kind: int = _UINT32) -> _Info:
-    c_type = {_BOOL: c_bool, _UINT16: c_uint16}.get(kind, c_uint32)
+    c_type = c_uint16 if kind == _UINT16 else c_uint32
     return _Info(key, kind, byref(c_type(value)))
 
 

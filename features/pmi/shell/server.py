@@ -1,7 +1,7 @@
 """Serves PMI-1 and PMIx to the ranks of one node, and connects them with the hub.
 
 PMIx's wire format is private to libpmix, so those connections are relayed to the library's own server. Standing in
-between lets us load it only when it is needed, end the world if it is missing, and keep other users away from it.
+between lets us load it only when it is needed, and end the world if it is missing.
 """
 
 from __future__ import annotations

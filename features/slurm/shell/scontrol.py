@@ -34,7 +34,7 @@ CONFIG = {
     "ClusterName": CLUSTER_NAME,
     "KillWait": "30 sec",
     "MaxArraySize": MAX_ARRAY_TASKS + 1,
-    "MpiDefault": "none",
+    "MpiDefault": "pmix",
     "MinJobAge": f"{cluster.MIN_JOB_AGE_S} sec",
     "SLURM_VERSION": SLURM_VERSION,
 }

@@ -8,9 +8,11 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import re
 import sys
 import time
 
+from ....protocol.environment import OF_AN_MPI_RANK
 from ....protocol.errors import InvalidInput
 from .. import hostlist
 from ..allocation import REQUEST, Allocation
@@ -21,9 +23,12 @@ from ..tables.jobs import SRUN
 from . import inherited, sandbox
 from .nodes import step as local
 from .nodes.limits import read_limits
+from .nodes.mpi import create_world
 from .nodes.step import PLAN, Step
 
 OPTIONS = SRUN
+MPI_TYPES = ("none", "pmi2", "pmix", "pmix_v2", "pmix_v3", "pmix_v4", "pmix_v5")
+"""All but the first mean the same: both protocols are offered, and the library takes its own."""
 POLL_INTERVAL_S = 0.05
 STEPS_PER_NODE = 10_000_000
 """Each node numbers the steps that start there, from its position times this."""
@@ -136,6 +141,7 @@ def _step_environment(options: Options, env: dict[str, str]) -> dict[str, str]:
     # A step needs these whatever `--export` says.
     step_env = {name: value for name, value in env.items() if name.startswith(("SLURM", "MESOS_")) or name == "PATH"}
     step_env.update(inherited.exported(options, env))
+    step_env = {name: value for name, value in step_env.items() if not re.fullmatch(OF_AN_MPI_RANK, name)}
 
     if "cpus-per-task" in options:
         step_env["SLURM_CPUS_PER_TASK"] = options["cpus-per-task"]
@@ -216,6 +222,9 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
         task_prolog=options.get("task-prolog", ""),
         task_epilog=options.get("task-epilog", ""),
     )
+    if options.get("mpi", "").lower() != "none":
+        hosts = [job.nodes[position].name for position in step.nodes]
+        step = step._replace(world=create_world(hosts, step.tasks))
 
     record = _describe_step(job, step, shape, options)
     _log_step(record)
@@ -256,6 +265,9 @@ def enter() -> int:
 
 def main(options: Options, argv: list[str]) -> int:
     """Run a command as a step."""
+    if options.get("mpi") == "list":
+        print("MPI plugin types are...", *MPI_TYPES, sep="\n\t")
+        return 0
     if not argv:
         raise InvalidInput("No command given to execute.")
 
@@ -264,8 +276,7 @@ def main(options: Options, argv: list[str]) -> int:
     read_choice(options, "open-mode", "truncate", "append")
     read_count(options, "wait", least=0)
     read_limits(options.get("propagate", "NONE"))
-    if options.get("mpi", "none") != "none":
-        raise BadOption(f"--mpi={options['mpi']} is not supported; start MPI programs with mpirun in the job's script")
+    read_choice(options, "mpi", *MPI_TYPES)
 
     if "test-only" in options:
         from .sbatch import test_only

@@ -18,11 +18,13 @@ from collections.abc import Callable, MutableMapping, Sequence
 from typing import NamedTuple
 
 from .....protocol.environment import SANDBOX, VISIBLE_GPUS
+from ....pmi.world import World
 from ... import hostlist
 from ...allocation import IS_OF_THE_NODE, NODES, PACKED, Allocation, counts_text
 from ...step_log import TaskExit
 from .. import sandbox
 from .limits import set_limits
+from .mpi import NodePmi
 
 PLAN = "MESOS_ACTOR_SLURM_STEP"
 """The variable in which a node gets its part of a step."""
@@ -63,6 +65,8 @@ class Step(NamedTuple):
     """The command of each rank, if that is not `argv`."""
     task_prolog: str = ""
     task_epilog: str = ""
+    world: World | None = None
+    """The MPI world that its tasks can form."""
 
     def pack(self) -> dict[str, str]:
         """Return the variables for `main`."""
@@ -77,6 +81,8 @@ class Step(NamedTuple):
             return step
 
         newer = sandbox.unpack(env.pop(_NEWER_FIELDS))
+        if newer.get("world"):
+            newer["world"] = World(*newer["world"])
         return step._replace(**{name: value for name, value in newer.items() if name in cls._fields})
 
     def describe_wait(self) -> str:
@@ -174,6 +180,9 @@ class _Tasks:
         self.pipes: dict[int, tuple[int, Lines]] = {}
         self._files: dict[str, int] = {}
         self.is_terminated = False
+        self.pmi: NodePmi | None = None
+        if step.world is not None:
+            self.pmi = NodePmi(step.world, self.position, step.env)
 
     def _variables(self, rank: int, local_rank: int) -> dict[str, str]:
         job = self.job
@@ -236,16 +245,28 @@ class _Tasks:
                     to_close.callback(os.close, source)
                 out, err = (self._output(stream, rank, to_close) for stream in (1, 2))
                 try:
-                    self.running[rank] = self._spawn(rank, source, out, err)
+                    self.running[rank] = self._spawn(rank, source, out, err, to_close)
                 except OSError as error:
                     write_all(err, os.fsencode(f"slurmstepd: error: execve(): {error.filename}: {error.strerror}\n"))
                     self._record_exit(TaskExit(rank, self.node_name, error.errno or 1))
 
-    def _spawn(self, rank: int, source: int, out: int, err: int) -> subprocess.Popen[bytes]:
+        if self.pmi is not None:
+            self.pmi.start()
+
+    def _spawn(
+        self, rank: int, source: int, out: int, err: int, to_close: contextlib.ExitStack
+    ) -> subprocess.Popen[bytes]:
         step = self.step
         env = self._variables(rank, rank - self.first_rank)
         if step.task_prolog:
             _run_prolog(step.task_prolog, env, out, err)
+
+        inherited = []
+        if self.pmi is not None:
+            descriptor = self.pmi.endpoints.open_rank(rank)
+            to_close.callback(os.close, descriptor)
+            inherited.append(descriptor)
+            env = self.pmi.endpoints.add_variables(env, rank, descriptor)
 
         argv = step.programs[rank] if step.programs else step.argv
         return subprocess.Popen(
@@ -255,6 +276,7 @@ class _Tasks:
             stdin=source,
             stdout=out,
             stderr=err,
+            pass_fds=inherited,
             start_new_session="pty" not in step.flags,
         )
 
@@ -279,8 +301,18 @@ class _Tasks:
                     os.killpg(process.pid, signal.SIGKILL)  # while it is a zombie, the id is still its own
                 self._record_exit(self._collect(rank))
                 self._run_epilog(rank)
-        if self.status and "kill-on-bad-exit" in self.step.flags:
+
+        is_aborted = self.pmi is not None and self.pmi.abort_status is not None
+        if is_aborted or (self.status and "kill-on-bad-exit" in self.step.flags):
             self.signal(signal.SIGTERM)
+
+    def finish(self) -> int:
+        """Return the status of the tasks, which have ended. An abort's goes before that of the tasks that it killed."""
+        if self.pmi is not None:
+            self.pmi.finish()
+            if self.pmi.abort_status is not None:
+                return self.pmi.abort_status
+        return self.status
 
     def _collect(self, rank: int) -> TaskExit:
         process = self.running.pop(rank)
@@ -310,14 +342,16 @@ class _Tasks:
         self.first_exit_s = min(self.first_exit_s, time.monotonic())
         self._report(task)
         code = task.code
+        status = code if code >= 0 else 128 - code
+        self.status = max(self.status, status)
+        if self.pmi is not None:
+            self.pmi.endpoints.report_exit(task.rank, status)
         if code == 0:
             return
 
         if code > 0:
-            self.status = max(self.status, code)
             how = f"Exited with exit code {code}"
         else:
-            self.status = max(self.status, 128 - code)
             how = str(signal.strsignal(-code))
 
         self.copy_output(0)  # its last words come before our report
@@ -401,7 +435,7 @@ def run(job: Allocation, step: Step, report: Callable[[TaskExit], None], *, is_b
             pass
         for target, lines in tasks.pipes.values():
             write_all(target, lines.feed(b""))
-        return tasks.status
+        return tasks.finish()
     finally:
         tasks.signal(signal.SIGKILL)
         os.unlink(sandbox.path_of(name))

@@ -10,9 +10,12 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from .....protocol.environment import HOST_IP
 from .....protocol.errors import Unanswered
 from .....runtime.client import Client
 from .....runtime.loop_signals import loop_signals
+from ....pmi.coordinator import Abort
+from ....pmi.shell.hub import Hub, open_listener
 from ...allocation import Allocation
 from ...link import Start
 from ...step_log import TaskExit
@@ -34,9 +37,12 @@ class _Parts:
         self._commands: list[RemoteCommand] = []
         self._has_exits = False
         self._has_failed = False
+        self._hub: Hub | None = None
+        self._abort: Abort | None = None
 
     async def run(self, client: Client, tasks: Sequence[TaskRow], new_options: list[str]) -> int:
-        """Run a part in each of the tasks, and return the highest exit status."""
+        """Run a part in each of the tasks, and return the highest exit status, or that of an MPI abort."""
+        await self._start_hub()
         start = Start("step", self._step._replace(wait_s=0).pack())  # only we see the first exit of all
         sources = copy_input(len(tasks))
         for task, source in zip(tasks, sources, strict=True):
@@ -51,16 +57,37 @@ class _Parts:
             shepherd.guard([command.attachment for command in self._commands]),
             loop_signals((*sandbox.FORWARDED, sandbox.ABORT), self._on_signal),
         ):
-            parts = [asyncio.create_task(self._run_part(*part)) for part in zip(self._commands, sources, strict=True)]
+            parts = [asyncio.create_task(self._run_part(position, source)) for position, source in enumerate(sources)]
             try:
-                return max(await asyncio.gather(*parts))
+                statuses = await asyncio.gather(*parts)
             finally:
                 for part in parts:
                     part.cancel()
                 await asyncio.wait(parts)
 
-    async def _run_part(self, command: RemoteCommand, source: int) -> int:
-        status = await command.run()
+        if self._abort is not None:
+            return self._abort.status
+        return max(statuses)
+
+    async def _start_hub(self) -> None:
+        world = self._step.world
+        if world is None or len(world.hosts) == 1:
+            return
+
+        listener = open_listener()
+        world = world._replace(hub_host=os.environ[HOST_IP], hub_port=listener.getsockname()[1])
+        self._step = self._step._replace(world=world)
+        self._hub = Hub(world, self._on_abort)
+        await self._hub.listen(listener)
+
+    def _on_abort(self, abort: Abort) -> None:
+        self._abort = abort
+        self._signal_all(signal.SIGTERM)  # the hub reaches only the nodes where a task has called MPI_Init
+
+    async def _run_part(self, position: int, source: int) -> int:
+        status = await self._commands[position].run()
+        if self._hub is not None:
+            self._hub.end_node(position, status)
         os.close(source)  # or the other nodes would wait for this one to read its input
         self._apply_exit(status)  # it may have started no task
         return status

@@ -1,0 +1,44 @@
+"""Makes an MPI world of a step's tasks. On several nodes, `srun` has its hub."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import threading
+from collections.abc import Mapping
+
+from ....pmi.shell.endpoints import Endpoints
+from ....pmi.world import World
+
+
+def create_world(hosts: list[str], task_counts: list[int]) -> World:
+    """Return a world with new secrets, and as yet without a hub."""
+    return World(os.urandom(16).hex(), os.urandom(32).hex(), hosts, task_counts)
+
+
+class NodePmi:
+    """Serves this node's tasks in a thread."""
+
+    def __init__(self, world: World, node: int, env: Mapping[str, str]) -> None:
+        self.endpoints = Endpoints(world, node)
+        #: Once this is set, the tasks must be ended.
+        self.abort_status: int | None = None
+        self._thread = threading.Thread(target=self.endpoints.serve, args=(env, self._on_abort), daemon=True)
+
+    def start(self) -> None:
+        """Call this when all tasks have been started."""
+        self._thread.start()
+
+    def finish(self) -> None:
+        """Call this when all have ended. `abort_status` is final afterwards."""
+        self.endpoints.stop()
+        self._thread.join()
+
+    def _on_abort(self, status: int, reason: str) -> None:
+        host = self.endpoints.world.hosts[self.endpoints.node]
+        with contextlib.suppress(OSError):  # the step must end all the same
+            os.write(2, os.fsencode(f"srun: error: {host}: {reason}\n"))
+
+        self.abort_status = status
+        os.kill(os.getpid(), signal.SIGCHLD)  # makes the main thread look at its tasks

@@ -1,0 +1,88 @@
+"""A member's steps and gangs form MPI worlds. The ranks are a shell script; libraries.py tries real ones."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.runtime.local_processes import free_ports
+from tests.cluster.members import become_member
+from tests.cluster.real_cluster import Cluster
+from tests.patience import PATIENCE_S
+
+RANK = ("bash", "-c", Path(__file__).with_name("rank.sh").read_text(), "rank")
+
+
+@pytest.fixture(scope="module")
+def two_hosts(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterator[Cluster]:
+    cluster = Cluster(tmp_path_factory.mktemp("mpi") / "cluster", cluster_keys)
+    try:
+        cluster.start_master()
+        for name in ("n1", "n2"):
+            ports = ",".join(f"{port}-{port}" for port in free_ports(2))
+            cluster.start_agent(name, resources=f"cpus:2;mem:4096;disk:1024;ports:[{ports}]")
+        cluster.ok("slurm", "install", str(cluster.directory / "bin"))
+        become_member(cluster)
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def srun(cluster: Cluster, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [str(cluster.directory / "bin/srun"), "--chdir=/", *arguments]
+    env = cluster.environment() | {"MESOS_ACTOR_LIBPMIX": "/missing/libpmix.so.2"}
+    return subprocess.run(command, env=env, input="", capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+
+
+def test_the_tasks_of_a_step_on_uneven_nodes_are_one_world(two_hosts: Cluster) -> None:
+    ended = srun(two_hosts, "-N2", "-n3", *RANK)
+
+    assert ended.returncode == 0, ended.stderr
+    assert sorted(ended.stdout.splitlines()) == [f"{rank}/3 3 (vector,(0,1,2),(1,1,1))" for rank in range(3)]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "fault", "status", "reason"),
+    [
+        (2, "abort", 7, "rank 1 called MPI_Abort"),
+        (1, "pmix", 1, "has no libpmix 4.2 or later (/missing/"),
+        pytest.param(2, "absent", 5, "rank 1 ended without MPI_Init", marks=pytest.mark.thorough),
+        pytest.param(1, "absent", 5, "rank 1 ended without MPI_Init", marks=pytest.mark.thorough),
+        pytest.param(2, "leave", 1, "rank 1 ended without MPI_Finalize", marks=pytest.mark.thorough),
+    ],
+)
+def test_a_rank_that_fails_ends_the_step(two_hosts: Cluster, nodes: int, fault: str, status: int, reason: str) -> None:
+    ended = srun(two_hosts, f"-N{nodes}", "-n2", *RANK, fault)
+
+    assert (ended.returncode, ended.stdout) == (status, ""), ended.stderr
+    assert reason in ended.stderr
+    assert "Traceback" not in ended.stderr
+
+
+def test_a_step_without_mpi_does_not_inherit_the_world_around_it_and_mpirun_binds_nothing(two_hosts: Cluster) -> None:
+    line = "echo ${PMI_FD-no} ${PMIX_NAMESPACE-no} $OMPI_MCA_hwloc_base_binding_policy"
+
+    assert srun(two_hosts, "--mpi=pmix", "srun", "--mpi=none", "sh", "-c", line).stdout == "no no none\n"
+
+
+def test_the_ranks_of_a_gang_are_one_world(two_hosts: Cluster) -> None:
+    output = two_hosts.ok("run", "--gang", "--instances", "3", "--", *RANK)
+
+    lines = sorted(line.partition("] ")[2] for line in output.splitlines())
+    assert lines == [f"{rank}/3 3 (vector,(0,3,1))" for rank in range(3)]
+
+
+def test_a_rank_of_a_gang_differs_only_by_the_variables_of_pmi(two_hosts: Cluster) -> None:
+    report = "grep -E 'Sig(Ign|Blk)' /proc/self/status; wc -w </proc/$$/task/$$/children; env | cut -d= -f1"
+
+    def describe(choice: str) -> set[str]:
+        options = ("--gang", "--env", "LANG=C", "--env", f"MESOS_ACTOR_MPI={choice}")
+        return set(two_hosts.ok("run", *options, "--", "sh", "-c", report).splitlines())
+
+    difference = describe("") ^ describe("none")
+
+    assert "PMI_FD" in difference
+    assert [line for line in difference if not line.startswith(("PMI", "OMPI_", "MPIR_"))] == []

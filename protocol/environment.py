@@ -6,6 +6,11 @@ same as in Mesos keep their `MESOS_` names (Mesos: docs/executor-http-api.md).
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from .messages.values import Command
+
 AGENT_ADDRESS = "MESOS_ACTOR_AGENT"
 """The mailbox of the agent that launched this process: `tcp://host:port/agent`. Executors only."""
 
@@ -141,3 +146,8 @@ RESERVED = frozenset(
     }
 )
 """A command's own environment cannot override these."""
+
+
+def is_offered_pmi(command: Command) -> bool:
+    """Whether this is a rank of a gang that can form an MPI world. An image lacks the Python that serves it."""
+    return GANG_RANK in command.env and command.env.get(MPI) != "none" and not command.image

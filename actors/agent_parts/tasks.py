@@ -11,6 +11,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from ...protocol.arrays import indexes_in, queued_ids, task_ids
+from ...protocol.environment import is_offered_pmi
 from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error, run_id
 from ...protocol.messages.agents import RunTasks, Vacate
 from ...protocol.messages.containers import (
@@ -337,7 +338,7 @@ class Tasks:
         endpoint = self._settings.http_endpoint
         if endpoint and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, endpoint, task.task_id, order.role, task.kill_grace_ms)
-        if order.secrets and command.is_offered_pmi:
+        if order.secrets and is_offered_pmi(command):
             launch = with_gang_key(launch, order.secrets)
         has_secrets = command.needed_secrets or command.credential
         if has_secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from ...protocol.access import command_of
 from ...protocol.arrays import indexes_in, instance, queued_ids
+from ...protocol.environment import is_offered_pmi
 from ...protocol.ids import AgentId, ExecutorId, Role, TaskId, id_error
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import RunTasks
@@ -555,7 +556,7 @@ class Launches(TermPart):
         if any(command_of(task).credential for task in tasks):
             secrets += self.job_keys.issue(ctx, framework)
         for task in tasks:
-            if task.command is not None and task.command.is_offered_pmi:
+            if task.command is not None and is_offered_pmi(task.command):
                 secrets += (self.job_keys.issue_for_gang(framework, task.command),)
                 break
 

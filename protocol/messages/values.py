@@ -8,7 +8,6 @@ from typing import Literal
 
 import msgspec
 
-from ..environment import GANG_RANK, MPI
 from ..ids import (
     Address,
     AgentId,
@@ -392,11 +391,6 @@ class Command(Value, frozen=True):
         if self.pull_secret:
             return (*self.secrets, self.pull_secret)
         return self.secrets
-
-    @property
-    def is_offered_pmi(self) -> bool:
-        """Whether it is a rank of a gang that can form an MPI world. An image lacks the Python that serves it."""
-        return GANG_RANK in self.env and self.env.get(MPI) != "none" and not self.image
 
     @property
     def is_on_host_network(self) -> bool:

@@ -51,6 +51,13 @@ class Hub:
             self._mark_present(node)
             self._end_ranks(node, status)
 
+    def stop_waiting(self) -> None:
+        """Abort the world unless all nodes have joined. In a gang, nobody calls `end_node`."""
+        if self._absent:
+            node = min(self._absent)
+            rank = self._world.ranks_of(node)[0]
+            self._handle(node, Abort(1, f"rank {rank} has not called MPI_Init in time, or cannot reach the last rank"))
+
     async def _serve(self, link: Link) -> None:
         with contextlib.closing(link.writer):
             node = await self._admit(link)

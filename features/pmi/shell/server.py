@@ -156,6 +156,7 @@ class NodeServer:
             except OSError as error:
                 cause = f"MPI_Init needs the last rank's port {self._world.hub_port}: {error.strerror}"
                 raise OSError(f"{cause}; call it before you use that port") from None
+            asyncio.get_running_loop().call_later(JOIN_WITHIN_S, hub.stop_waiting)
 
         ours, theirs = socket.socketpair()
         hub.accept(*await asyncio.open_connection(sock=theirs))

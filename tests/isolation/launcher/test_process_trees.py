@@ -17,6 +17,7 @@ from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.container import ENDED_WITH_LAUNCHER
 from mesos_actor.isolation.launcher.exit_log import HEAD_BYTES, ExitLog
 from mesos_actor.isolation.launcher.wire import LOG_NAME
+from mesos_actor.protocol.environment import NO_MPI_BINDING
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import (
     STDIN,
@@ -392,7 +393,7 @@ def test_task_gets_a_clean_process(real: RealBench, make_launch: Launch, monkeyp
         str(sandbox),
         A,
     )
-    assert set(told) - {"USER", "LOGNAME", "TMPDIR"} <= {
+    assert set(told) - {"USER", "LOGNAME", "TMPDIR", *NO_MPI_BINDING} <= {
         "MINE",
         "BOTH",
         "MESOS_SANDBOX",

@@ -91,3 +91,19 @@ def test_a_node_that_vanishes_aborts_the_world_also_for_one_that_joins_later() -
             assert "rank 0 ended without MPI_Finalize" in bench.aborts[0].reason
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("nodes", "aborts"), [(1, 1), (2, 0)])
+def test_the_end_of_the_wait_aborts_only_a_world_that_lacks_a_node(nodes: int, aborts: int) -> None:
+    async def scenario() -> None:
+        async with open_bench() as bench:
+            for node in range(nodes):
+                await bench.join(node)
+
+            bench.hub.stop_waiting()
+            assert len(bench.aborts) == aborts
+
+            bench.hub.end_node(1, status=0)
+            assert bench.listener.fileno() == -1
+
+    asyncio.run(scenario())

@@ -12,7 +12,16 @@ from . import hostlist
 from .allocation import Allocation
 from .options import Options, parse_count, read_count, read_gpus, read_gpus_per_node, read_node_range
 
-_NEW_OPTIONS = ("multi-prog", "preserve-env", "propagate", "relative", "task-epilog", "task-prolog", "wait")
+_NEW_OPTIONS = (
+    "het-group",
+    "multi-prog",
+    "preserve-env",
+    "propagate",
+    "relative",
+    "task-epilog",
+    "task-prolog",
+    "wait",
+)
 
 
 class StepShape(NamedTuple):

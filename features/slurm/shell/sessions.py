@@ -92,8 +92,9 @@ async def _forward_signals(signals: asyncio.Queue[int], command: RemoteCommand) 
 
 async def _run_job(client: Client, options: Options, argv: list[str]) -> int:
     from .sbatch import draft_job, submit
+    from .steps.components import job_components
 
-    draft = await draft_job(client, [options], argv[0], "srun")
+    draft = await draft_job(client, *job_components(options, argv), "srun")
     framework_id = await submit(client, draft)
     client.failover_timeout_s = cluster.connection(is_patient=True).failover_timeout_s
     number = id_number(framework_id)

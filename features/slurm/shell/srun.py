@@ -11,6 +11,7 @@ import os
 import re
 import sys
 import time
+from typing import TYPE_CHECKING
 
 from ....protocol.environment import OF_AN_MPI_RANK
 from ....protocol.errors import InvalidInput
@@ -24,7 +25,10 @@ from . import inherited, sandbox
 from .nodes import step as local
 from .nodes.limits import read_limits
 from .nodes.mpi import create_world
-from .nodes.step import PLAN, Step
+from .nodes.step import PLAN, Step, StepComponent
+
+if TYPE_CHECKING:
+    from .steps.components import Part
 
 OPTIONS = SRUN
 MPI_TYPES = ("none", "pmi2", "pmix", "pmix_v2", "pmix_v3", "pmix_v4", "pmix_v5")
@@ -112,15 +116,19 @@ def _begin_step(job: Allocation, shape: StepShape, overlaps: bool) -> tuple[int,
     return job.node * STEPS_PER_NODE + number, nodes
 
 
-def _redirect_streams(job: Allocation, options: Options, number: int, appends: bool) -> list[str]:
-    """Return `Step.files`. A file that all tasks share becomes this process's own stream instead."""
+def _file_patterns(options: Options) -> list[str]:
     words = [options.get("input", ""), options.get("output", ""), options.get("error") or options.get("output", "")]
     for word in words:
         if word.isdigit():
             raise BadOption(f"the task number {word} in place of a file is not supported; give all, none or a file")
 
     keywords = {"none": os.devnull, "all": ""}
-    patterns = [keywords.get(word.lower(), word) for word in words]
+    return [keywords.get(word.lower(), word) for word in words]
+
+
+def _redirect_streams(job: Allocation, options: Options, number: int, appends: bool) -> list[str]:
+    """Return `Step.files`. A file that all tasks share becomes this process's own stream instead."""
+    patterns = _file_patterns(options)
     outputs: dict[str, int] = {}
     for stream, pattern in enumerate(patterns):
         if not pattern or local.is_per_task(pattern):
@@ -148,6 +156,32 @@ def _step_environment(options: Options, env: dict[str, str]) -> dict[str, str]:
     if "job-name" in options:
         step_env["SLURM_JOB_NAME"] = options["job-name"]
     return step_env
+
+
+def _step_component(job: Allocation, step: Step, part: Part) -> StepComponent:
+    options = part.section.options
+    directory = inherited.working_directory(options)
+    files = _file_patterns(options)
+
+    # Several nodes may write to such a file, so it is emptied once, here, and they append.
+    shared = [pattern for pattern in files[1:] if pattern and not local.is_per_task(pattern)]
+    for pattern in shared:
+        path = os.path.join(directory, job.file_name(pattern, step.number))  # noqa: PTH118 - a slow import
+        os.close(sandbox.open_output(path, step.appends))
+
+    # As in Slurm, the tasks see one job. They find the first rank by its list of nodes.
+    env = _step_environment(options, part.env)
+    env["SLURM_NODELIST"] = env["SLURM_JOB_NODELIST"] = hostlist.compress(job.nodes[node].name for node in step.nodes)
+    env["SLURM_JOB_NUM_NODES"] = str(len(step.nodes))
+    return StepComponent(
+        nodes=part.shape.candidates,
+        argv=part.section.argv,
+        directory=directory,
+        files=files,
+        appends=step.appends or bool(shared),
+        set_env={name: value for name, value in env.items() if step.env.get(name) != value},
+        unset_env=[name for name in step.env if name not in env],
+    )
 
 
 def _read_programs(options: Options, argv: list[str], tasks: int) -> list[list[str]]:
@@ -191,7 +225,17 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
     if "pty" in options:
         options = options | {"ntasks": "1", "nodes": "1", "overcommit": "", "overlap": ""}
 
-    shape = step_shape(job, options, env)
+    parts: list[Part] = []
+    if job.request.components or ":" in argv or options.get("het-group", "0") != "0":
+        from .steps.components import join_shapes, plan_parts
+
+        parts = plan_parts(job, options, argv, env)
+        shape = join_shapes(parts)
+        argv = parts[0].section.argv
+        env = parts[0].env
+    else:
+        shape = step_shape(job, options, env)
+
     if "pty" in options:
         if job.node not in shape.candidates:
             raise InvalidInput("--pty works on this node only; use: mesos-actor exec -it TASK -- bash")
@@ -211,7 +255,7 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
         tasks=shape.tasks,
         gpus=list(nodes.values()),
         gpus_per_task=shape.gpus_per_task,
-        files=_redirect_streams(job, options, number, appends),
+        files=[],
         appends=appends,
         flags=flags,
         limit_s=parse_time_limit(options.get("time", "0")),
@@ -226,7 +270,20 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
         hosts = [job.nodes[position].name for position in step.nodes]
         step = step._replace(world=create_world(hosts, step.tasks))
 
+    new_options = find_new_options(options)
+    if len(parts) > 1:
+        step = step._replace(components=[_step_component(job, step, part) for part in parts])
+        new_options.append("het-group")
+    else:
+        step = step._replace(files=_redirect_streams(job, options, number, appends))
+
     record = _describe_step(job, step, shape, options)
+    return _run_and_log(job, step, record, new_options, is_below_script=is_below_script)
+
+
+def _run_and_log(
+    job: Allocation, step: Step, record: StepRecord, new_options: list[str], *, is_below_script: bool
+) -> int:
     _log_step(record)
     exits: list[TaskExit] = []
     status = 1  # that of any error
@@ -236,7 +293,7 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
         else:
             from .steps.parts import run_on_nodes
 
-            status = run_on_nodes(job, step, exits.append, find_new_options(options))
+            status = run_on_nodes(job, step, exits.append, new_options)
         return status
     finally:
         _log_step(record.ended(int(time.time()), status, exits))
@@ -280,8 +337,9 @@ def main(options: Options, argv: list[str]) -> int:
 
     if "test-only" in options:
         from .sbatch import test_only
+        from .steps.components import job_components
 
-        return test_only([options], argv[0], "srun")
+        return test_only(*job_components(options, argv), "srun")
 
     enclosing_id = ""
     if REQUEST in os.environ:

@@ -139,3 +139,39 @@ scancel --me
 @pytest.mark.thorough
 def test_a_task_of_an_array_is_awaited_by_either_id(run: Run) -> None:
     assert run(TASKS) == ["after one task", "Dependency:aftercorr:FIRST", "status 1"]
+
+
+HETEROGENEOUS = """
+script <<'END'
+#SBATCH -J a -n2
+#SBATCH hetjob
+#SBATCH -J b -n1 -c2
+show HET_SIZE JOB_NODELIST JOB_NODELIST_HET_GROUP_1
+say='echo $0$WHO $SLURMD_NODENAME $SLURM_PROCID/$SLURM_NTASKS'
+srun sh -c "$say" plain | sort
+srun -o a.out sh -c "$say" a : -o b.out --export=ALL,WHO=ee sh -c "$say" b
+END
+id=$(submit -W -o out job)
+cat out; sort a.out; cat b.out
+sacct -nXP -j $id -o JobID,JobName,NodeList,State | sed s/^$id//
+"""
+
+
+def test_a_heterogeneous_step_is_one_world_with_a_command_for_each_component(run: Run) -> None:
+    assert run(HETEROGENEOUS) == [
+        *("HET_SIZE=2 JOB_NODELIST=n1 JOB_NODELIST_HET_GROUP_1=n2", "plain n1 0/2", "plain n1 1/2"),
+        *("a n1 0/3", "a n1 1/3", "bee n2 2/3", "+0|a|n1|COMPLETED", "+1|b|n2|COMPLETED"),
+    ]
+
+
+COLONS = """
+srun -Q -l -n1 : -n1 printenv SLURMD_NODENAME | sort
+salloc -Q -n1 : -n1 srun --het-group=1 printenv SLURMD_NODENAME
+run -n1 : -n1 --wrap 'srun --het-group=0-1 printenv SLURM_PROCID | sort'
+run --wrap 'srun true : true' | grep -o 'not heterogeneous'
+"""
+
+
+@pytest.mark.thorough
+def test_all_three_commands_take_components_between_colons(run: Run) -> None:
+    assert run(COLONS) == ["0: n1", "1: n2", "n2", "0", "1", "not heterogeneous"]

@@ -37,6 +37,18 @@ MAX_POLL_S = 3_600
 _IS_PER_TASK = re.compile(r"%\d*[tnN]").search
 
 
+class StepComponent(NamedTuple):
+    """What some nodes of a heterogeneous step have in place of the step's own fields."""
+
+    nodes: list[int]
+    argv: list[str]
+    directory: str
+    files: list[str]
+    appends: bool
+    set_env: dict[str, str]
+    unset_env: list[str]
+
+
 class Step(NamedTuple):
     """A step, and its part on one node."""
 
@@ -67,6 +79,17 @@ class Step(NamedTuple):
     task_epilog: str = ""
     world: World | None = None
     """The MPI world that its tasks can form."""
+    components: list[StepComponent] = []
+
+    def on_node(self, node: int) -> Step:
+        """Return the step as the node at this position in the job runs it."""
+        for own in map(StepComponent._make, self.components):  # they have travelled as lists
+            if node in own.nodes:
+                env = {name: value for name, value in self.env.items() if name not in own.unset_env} | own.set_env
+                return self._replace(
+                    argv=own.argv, directory=own.directory, files=own.files, appends=own.appends, env=env
+                )
+        return self
 
     def pack(self) -> dict[str, str]:
         """Return the variables for `main`."""
@@ -443,7 +466,7 @@ def run(job: Allocation, step: Step, report: Callable[[TaskExit], None], *, is_b
 
 def main() -> int:
     """Below a keeper or in an exec session: run the part of a step that `srun` has sent."""
-    step = Step.unpack(os.environ)
+    step = Step.unpack(os.environ).on_node(Allocation.of(os.environ).node)
     exits = os.environ.pop(sandbox.EXITS_DESCRIPTOR, None)
 
     def report(task: TaskExit) -> None:

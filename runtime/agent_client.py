@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, TypeVar
 
@@ -11,6 +12,7 @@ from ..actors.file_cursor import PIECE_BYTES, FileCursor
 from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ..protocol.ids import Address, FrameworkId
 from ..protocol.messages.base import Message
+from ..protocol.messages.clients import Query, QueryResult
 from ..protocol.messages.containers import NOT_SAVED, REMOVED, DirectoryEntry, FileData, FileList, ListFiles, ReadFile
 from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
 from ..protocol.messages.scheduler import Refused
@@ -18,6 +20,7 @@ from ..protocol.task_state import TERMINAL, TaskState
 from .client import Client, new_id
 
 if TYPE_CHECKING:
+    from ..protocol.rows import JsonObject
     from ..protocol.rows.tasks import LocatedTask, TaskRow
 
 
@@ -231,14 +234,26 @@ async def read_task(client: Client, task_id: str, framework_id: str) -> TaskRow 
     return max(rows, key=lambda row: row["launched_us"], default=None)
 
 
-class AgentFull(MesosActorError):
-    """The agent has no room for the request now."""
+async def read_usage(client: Client, agent: Address) -> list[JsonObject] | None:
+    """Return what each container of an agent uses; None if the agent does not answer."""
+    rows: list[JsonObject] = []
+    after = ""
+    while True:
+        query = Query(new_id(), "usage", after=after)
+        page = await client.ask(agent, query, query.operation_id, client.timeout_s)
+        if not isinstance(page, QueryResult):
+            return None
+
+        rows += map(json.loads, page.rows)
+        after = page.next
+        if not after:
+            return rows
 
 
 def result_of(answer: Message | None) -> ExecResult | None:
     """Return the agent's result, or None if the answer is none. Raises MesosActorError for a refusal."""
     if isinstance(answer, Refused):
-        raise (AgentFull if answer.reason == "full" else MesosActorError)(f"the agent refused: {answer.text}")
+        raise MesosActorError(f"the agent refused: {answer.text}")
     if not isinstance(answer, ExecResult):
         return None
     if answer.error:

@@ -18,6 +18,7 @@ from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.containers import (
     ASK_LATER,
     REMOVED,
+    STEP_LOG,
     DirectoryEntry,
     FileData,
     FileList,
@@ -34,6 +35,7 @@ Steps: TypeAlias = Generator[ReadFile | ListFiles | SaveResults, Any, T]
 """Yields requests without an id, and is sent their answers."""
 
 STREAMS = ("stdout", "stderr")
+LOGS = (STEP_LOG, *STREAMS)
 LOG_END_BYTES = 64 << 10
 MAX_ENTRIES = 10_000
 """The files and directories of one task."""
@@ -77,14 +79,14 @@ class Upload:
 
     def _save_sandbox(self, sandbox: Sandbox) -> Steps[None]:
         self._directories = {}
-        pending = [*reversed(sandbox.declared), *STREAMS]
+        pending = [*reversed(sandbox.declared), *LOGS]
         seen = set()
         while pending and sandbox.container_id not in self.problems:
             path = pending.pop()
             if path not in seen:
                 seen.add(path)
                 pending += yield from self._save_path(sandbox, path)
-            if len(seen) + len(pending) > MAX_ENTRIES + 2 * len(STREAMS):
+            if len(seen) + len(pending) > MAX_ENTRIES + len(LOGS) + len(STREAMS):
                 self.problems[sandbox.container_id] = f"it has more than {MAX_ENTRIES:,} files"
 
         for path in sorted(self._directories, reverse=True):  # children first
@@ -118,7 +120,7 @@ class Upload:
         return [normalize(f"{path}/{entry.name}") for entry in copied]
 
     def _save_file(self, sandbox: Sandbox, path: str, listing: FileList) -> Steps[None]:
-        is_log = path in STREAMS and path not in sandbox.declared
+        is_log = path in LOGS and path not in sandbox.declared
         offset_bytes = -LOG_END_BYTES if is_log else 0
         while sandbox.container_id not in self.problems:
             read: FileData = yield ReadFile(sandbox.container_id, sandbox.framework_id, path, offset_bytes, PIECE_BYTES)
@@ -138,7 +140,7 @@ class Upload:
         """What nobody could read on the host is no loss, and its readers get the same error as there."""
         if error.endswith(ASK_LATER):
             self.problems[sandbox.container_id] = error
-        elif error != REMOVED:
+        elif error != REMOVED and path != STEP_LOG:  # most tasks have no steps
             yield from self._add(sandbox, path, 0, FileList(_UNSET, error=error))
 
     def _note_entry(self, path: str, entry: DirectoryEntry) -> None:

@@ -97,7 +97,7 @@ class Place(msgspec.Struct, frozen=True):
 
 
 class Run(NamedTuple):
-    """One task of the batch. It has no CPUs while it is queued behind another. Only the history has the last two."""
+    """One task of the batch. It has no CPUs while it is queued behind another. Only the history has its use."""
 
     task_id: str
     host: str
@@ -106,6 +106,9 @@ class Run(NamedTuple):
     ended_us: int
     cpu_time_ms: int = 0
     memory_peak_bytes: int = 0
+    agent_id: str = ""
+    container_id: str = ""
+    """These two lead to its sandbox. The leader adds them only on request."""
 
     @property
     def is_queued(self) -> bool:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Container, Sequence
 
 from ...protocol.errors import InvalidInput
+
+_WORD = re.compile(r"(?:\\.|'[^']*'|\S)+")
+_SPECIAL = re.compile(r"\\.|'[^']*'|%[to]")
+"""As in Slurm, double quotes are ordinary characters."""
 
 
 def parse_programs(text: str, tasks: int, arguments: Sequence[str]) -> list[list[str]]:
@@ -17,11 +20,11 @@ def parse_programs(text: str, tasks: int, arguments: Sequence[str]) -> list[list
             continue
 
         try:
-            ranks, *words = shlex.split(line)
+            ranks, *words = _WORD.findall(line)
             if not words:
                 raise ValueError("a program must follow the ranks")
             for offset, rank in enumerate(_parse_ranks(ranks, tasks, programs)):
-                command = [word.replace("%t", str(rank)).replace("%o", str(offset)) for word in words]
+                command = [_expand(word, rank, offset) for word in words]
                 programs[rank] = [*command, *arguments]
         except ValueError as error:
             raise InvalidInput(f"--multi-prog: the line {line!r} is invalid: {error}") from None
@@ -30,6 +33,16 @@ def parse_programs(text: str, tasks: int, arguments: Sequence[str]) -> list[list
     if missing:
         raise InvalidInput(f"--multi-prog: no record for task id {min(missing)}; add one, or a last line for *")
     return [programs[rank] for rank in range(tasks)]
+
+
+def _expand(word: str, rank: int, offset: int) -> str:
+    def substitute(match: re.Match[str]) -> str:
+        text = match[0]
+        if text.startswith("'"):
+            return text[1:-1]
+        return {"%t": str(rank), "%o": str(offset)}.get(text, text[1:])
+
+    return _SPECIAL.sub(substitute, word)
 
 
 def _parse_ranks(text: str, tasks: int, taken: Container[int]) -> list[int]:

@@ -2,7 +2,8 @@
 
 The leader reads neither request nor log, which come from users; `listing` does that in the client. The keys of `match`:
 `ids`, raw ids with commas; `age_s`, how long ago a job may have ended; `ended_tasks`, present to list those too;
-`queue`, present to add the places of waiting jobs; `no_tasks`, present to list no tasks.
+`queue`, present to add the places of waiting jobs; `no_tasks`, present to list no tasks; `sandboxes`, present to add
+where the tasks' sandboxes are.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import id_number
 from ...protocol.messages.registry import FrameworkRecord
-from .listing import QUERY
+from .listing import QUERY, Run
 from .request import LABEL
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
         framework = view.cluster.frameworks.get(job.framework_id) or completed.get(job.framework_id)
         tasks = [] if "no_tasks" in match else tasks_of(framework, with_ended="ended_tasks" in match)
         cost = 1 + len(tasks) // TASKS_PER_CANDIDATE
-        return str(number), partial(_row, view, job, tasks, with_place="queue" in match), cost
+        return str(number), partial(_row, view, job, tasks, match), cost
 
     return (candidate(job) for job in view.viewer.numbered_after(after, among) if _is_listed(job, since_us))
 
@@ -105,15 +106,23 @@ def job_row(
     return row
 
 
-def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry], *, with_place: bool) -> JsonObject:
+def _row(
+    view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry], match: Mapping[str, str]
+) -> JsonObject:
     row = job_row(view.cluster, view.now_us, job, tasks)
     row["asker"] = view.viewer.principal
     if isinstance(job, FrameworkRecord):
         row["is_stopping"] = is_stopping(view, job)
-    elif with_place and job.time_refusal:
+    elif "queue" in match and job.time_refusal:
         row["queue"] = {"reason": "time-limit"}  # it has no place
-    elif with_place:
+    elif "queue" in match:
         row["queue"] = queue_row_of(view, job.framework_id)
+
+    if "sandboxes" in match:  # a client of 0.2.0 takes no longer runs
+        runs = zip(row["tasks"], tasks, strict=True)
+        row["tasks"] = [
+            Run(*run)._replace(agent_id=task.agent_id, container_id=task.container_id) for run, task in runs
+        ]
     return row
 
 

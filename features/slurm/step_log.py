@@ -37,6 +37,8 @@ class StepRecord(NamedTuple):
     gpus: int
     limit_s: int
     started_s: int
+    first_node: int = 0
+    """Its position in the job."""
     ended_s: int = 0
     state: str = "RUNNING"
     exit_code: str = "0:0"

@@ -317,6 +317,8 @@ class FileData(Message, frozen=True):
     """In an answer to ReadFile: the host's boot id. A file from an earlier boot may lack its last writes."""
 
 
+STEP_LOG = ".slurm/steps.log"
+"""The file in a sandbox that lists the steps of a Slurm job. It is saved like the standard streams."""
 MAX_LISTINGS = 100
 """Limit on the listings that an agent works on at once."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import signal
 import sys
@@ -12,8 +11,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from ....protocol.errors import Unavailable
-from ....protocol.messages.clients import Query, QueryResult
-from ....runtime.client import Client, new_id
+from ....runtime import agent_client
+from ....runtime.client import Client
 from ....runtime.loop_signals import loop_signals
 from ....runtime.progress import activity
 from ...terminal import screen
@@ -80,18 +79,14 @@ class Sample(NamedTuple):
 
 
 async def read_usage(client: Client, agent: HostRow) -> list[JsonObject] | None:
-    """All pages of an agent's usage; None if the agent does not answer."""
-    rows: list[JsonObject] = []
-    after = ""
-    while agent["state"] == "active":
-        query = Query(new_id(), "usage", after=after)
-        page = await client.ask(agent["address"], query, query.operation_id, client.timeout_s)
-        if not isinstance(page, QueryResult):
-            break
-        rows += (json.loads(row) | {"hostname": agent["hostname"]} for row in page.rows)
-        if not (after := page.next):
-            return rows
-    return None
+    """An agent's usage, with its host's name; None if the agent does not answer."""
+    if agent["state"] != "active":
+        return None
+
+    rows = await agent_client.read_usage(client, agent["address"])
+    if rows is None:
+        return None
+    return [row | {"hostname": agent["hostname"]} for row in rows]
 
 
 def ranked(rows: Sequence[JsonObject], before: Sequence[JsonObject]) -> list[JsonObject]:

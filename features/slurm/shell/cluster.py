@@ -155,10 +155,15 @@ async def read_identity(client: Client) -> Identity:
 
 
 async def read_jobs(
-    client: Client, ids: Sequence[JobId] = (), age_s: int | None = None, runs: bool = False, places: bool = False
+    client: Client,
+    ids: Sequence[JobId] = (),
+    age_s: int | None = None,
+    runs: bool = False,
+    places: bool = False,
+    sandboxes: bool = False,
 ) -> list[Job]:
     """Return the jobs, oldest first. `age_s` leaves out those that ended earlier; `runs` asks for ended tasks too,
-    and `places` for the queue."""
+    `places` for the queue, and `sandboxes` for the way to their steps."""
     match = {}
     if 0 < len(ids) < MAX_QUERIED_IDS:
         match["ids"] = ",".join(str(job_id.number) for job_id in ids)
@@ -166,6 +171,8 @@ async def read_jobs(
         match["age_s"] = str(age_s)
     if runs:
         match["ended_tasks"] = ""
+    if sandboxes:
+        match["sandboxes"] = ""
     if places:
         match["queue"] = ""
 

@@ -19,6 +19,7 @@ COMMANDS = (
     "seff",
     "sprio",
     "sshare",
+    "sstat",
 )
 SLURM_VERSION = "22.05.8"
 """The release that the commands follow. Open MPI and others choose their options by it."""

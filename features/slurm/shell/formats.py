@@ -22,6 +22,7 @@ from .cluster import belongs_to
 T = TypeVar("T")
 _MAX_TIME_S = 1 << 35
 """About the year 3000. A time may come from another user's request, and `localtime` fails on huge ones."""
+_UNIT_BYTES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
 _UNPRINTABLE = re.compile("[\0-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
@@ -83,6 +84,25 @@ def size(mib: int) -> str:
     if mib and mib % 1_024 == 0:
         return f"{mib // 1_024}G"
     return f"{mib}M"
+
+
+def memory(size_bytes: int, unit: str) -> str:
+    """`1536K` or `1.50M`, for a value of `--units`; empty for 0."""
+    if not size_bytes:
+        return ""
+
+    amount = size_bytes / _UNIT_BYTES[unit]
+    if unit == "k":
+        return f"{amount:.0f}K"
+    return f"{amount:.2f}{unit.upper()}"
+
+
+def cpu_time(total_ms: int) -> str:
+    """`01:02.345` below an hour, and otherwise `01:02:03`."""
+    seconds, ms = divmod(total_ms, 1_000)
+    if total_ms and seconds < 3_600:
+        return f"{seconds // 60:02}:{seconds % 60:02}.{ms:03}"
+    return duration(seconds)
 
 
 def started_s(entry: Entry) -> int:

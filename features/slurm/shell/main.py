@@ -29,6 +29,7 @@ INTERNAL = {
     "bridge": "nodes.bridge.main",
     "keeper": "nodes.keeper.main",
     "mail": "mail.delivery.main",
+    "usage": "nodes.usage.main",
     "shepherd": "steps.shepherd.main",
 }
 """The programs that users do not call, each with its module and function."""

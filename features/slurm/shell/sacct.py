@@ -6,19 +6,22 @@ import contextlib
 import math
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.history import QueryHistory
 from ....runtime.client import Client, new_id
 from ..allocation import CLUSTER_NAME
-from ..listing import CANCELLED, COMPLETING, LIVE, Entry, Job, JobId, Run, parse_ids
+from ..hosts import natural
+from ..listing import CANCELLED, COMPLETING, LIVE, Entry, Job, JobId, Run
 from ..options import Options, parse_count, parse_time_limit, read_choice
 from ..tables.fields import SACCT_EMPTY
 from ..tables.queries import SACCT
 from . import cluster, formats
 from .formats import date, duration, elapsed_s, ended_s, started_s
+from .steps.lines import script_cells, step_cells
+from .steps.records import BATCH, JobStep, has_script, parse_step_ids, read_steps
 
 OPTIONS = SACCT
 DEFAULT = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode"
@@ -31,9 +34,18 @@ LONG = """JobID,JobIDRaw,JobName,Partition,MaxVMSize,MaxVMSizeNode,MaxVMSizeTask
     TRESUsageOutTot"""
 MAX_IDS = 100
 """Of one query of the history."""
-_HISTORY_KEYS = ("task_id", "hostname", "cpus_milli", "launched_us", "ended_us", "cpu_time_ms", "memory_peak_bytes")
+_HISTORY_KEYS = (
+    "task_id",
+    "hostname",
+    "cpus_milli",
+    "launched_us",
+    "ended_us",
+    "cpu_time_ms",
+    "memory_peak_bytes",
+    "agent_id",
+    "run_id",
+)
 """The history's names for the fields of a `Run`."""
-_UNIT_BYTES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
 
 
 class Field(NamedTuple):
@@ -61,15 +73,6 @@ class Column(NamedTuple):
 
 def _reserved_s(entry: Entry) -> int:
     return formats.waited_s(entry, formats.eligible_s(entry))
-
-
-def _cpu_time(entry: Entry) -> str:
-    """`01:02.345` below an hour, and otherwise `01:02:03`."""
-    total_ms = sum(run.cpu_time_ms for run in entry.runs)
-    seconds, ms = divmod(total_ms, 1_000)
-    if total_ms and seconds < 3_600:
-        return f"{seconds // 60:02}:{seconds % 60:02}.{ms:03}"
-    return duration(seconds)
 
 
 def _start(entry: Entry) -> str:
@@ -114,11 +117,13 @@ RUN_FIELDS = {
     "ElapsedRaw": Field(10, elapsed_s),
     "CPUTime": Field(10, lambda entry: duration(elapsed_s(entry) * formats.cpus(entry))),
     "CPUTimeRAW": Field(10, lambda entry: elapsed_s(entry) * formats.cpus(entry)),
-    "TotalCPU": Field(10, _cpu_time),
-    "MaxRSS": Field(10, lambda entry: max((run.memory_peak_bytes for run in entry.runs), default=0)),
+    "TotalCPU": Field(10, lambda entry: formats.cpu_time(sum(run.cpu_time_ms for run in entry.runs))),
 }
 """These need the history."""
+STEP_FIELDS = ("AveCPU", "AveRSS", "MaxRSS", "MaxRSSNode", "MaxRSSTask", "SystemCPU", "UserCPU")
+"""Only the lines of steps have these."""
 FIELDS = {
+    **dict.fromkeys(STEP_FIELDS, Field(10, lambda _: "")),
     **{name: Field(width, lambda _: "") for name, width in SACCT_EMPTY.items()},
     **JOB_FIELDS,
     **RUN_FIELDS,
@@ -129,7 +134,7 @@ FIELDS = {
     "Cluster": Field(10, lambda _: CLUSTER_NAME),
     "State": Field(10, _state),
     "ExitCode": Field(8, lambda entry: entry.exit_code),
-    "DerivedExitCode": Field(15, lambda entry: entry.exit_code),
+    "DerivedExitCode": Field(15, lambda _: "0:0"),
     "Submit": Field(19, lambda entry: date(entry.job.request.submitted_s)),
     "NNodes": Field(8, lambda entry: len(entry.job.request.layout)),
     "NTasks": Field(8, lambda entry: sum(entry.job.request.layout)),
@@ -155,54 +160,50 @@ def _columns(options: Options) -> list[Column]:
     text = ",".join(parts) or DEFAULT
     if text.upper() == "ALL":
         text = ",".join(sorted(FIELDS, key=str.lower))
-    return [_parse_column(item.strip()) for item in text.split(",") if item.strip()]
+    widths = {name: field.width for name, field in FIELDS.items()}
+    return [parse_column(item.strip(), widths, "sacct") for item in text.split(",") if item.strip()]
 
 
-def _parse_column(item: str) -> Column:
+def parse_column(item: str, widths: Mapping[str, int], command: str) -> Column:
     """Read `NAME[%[-]WIDTH]`. Any beginning of a name will do, and means the first name that has it."""
     prefix, _, width = item.partition("%")
-    names = [name for name in FIELDS if name.lower().startswith(prefix.lower())]
+    names = [name for name in widths if name.lower().startswith(prefix.lower())]
     if not names or not re.fullmatch(r"(-?\d{1,4})?", width):
-        raise InvalidInput(f'Invalid field requested: "{prefix}"; see: sacct --helpformat')
+        raise InvalidInput(f'Invalid field requested: "{prefix}"; see: {command} --helpformat')
 
     name = min(names, key=str.lower)
-    signed_width = int(width or FIELDS[name].width)
+    signed_width = int(width or widths[name])
     return Column(name, abs(signed_width), aligns_left=signed_width < 0)
 
 
-def _job_cell(name: str, entry: Entry) -> str:
-    if name == "MaxRSS":  # Slurm measures only steps
-        return ""
+def _cells_by_step(
+    entry: Entry, steps: Sequence[JobStep], unit: str, *, with_steps: bool
+) -> dict[str, dict[str, object]]:
+    """Return a job's lines by the ids of their steps, its own by an empty one. Each has the cells that replace those of
+    FIELDS."""
+    lines: dict[str, dict[str, object]] = {"": {}}
+    if steps:
+        lines[""]["DerivedExitCode"] = max((step.record.exit_code for step in steps), key=natural)
+    if not with_steps:
+        return lines
+
+    blanks: dict[str, object] = dict.fromkeys(JOB_FIELDS, "")
+    if entry.has_started and has_script(entry):
+        lines[BATCH] = blanks | script_cells(entry, steps, unit)
+    for step in steps:
+        lines[step.step_id] = blanks | step_cells(step, unit)
+    return lines
+
+
+def _cell(name: str, entry: Entry, cells: Mapping[str, object]) -> str:
+    if name in cells:
+        return formats.text_of(cells[name])
     return formats.text_of(FIELDS[name].value(entry))
-
-
-def _step_cell(name: str, entry: Entry, step: str, unit: str) -> str:
-    if name in JOB_FIELDS:
-        return ""
-    if name == "JobName" and step == "batch":
-        return step
-
-    text = formats.text_of(FIELDS[name].value(entry))
-    if name in ("JobID", "JobIDRaw"):
-        return f"{text}.{step}"
-    if name == "MaxRSS":
-        return _format_memory(int(text), unit)
-    return text
-
-
-def _format_memory(size_bytes: int, unit: str) -> str:
-    if not size_bytes:
-        return ""
-
-    amount = size_bytes / _UNIT_BYTES[unit]
-    if unit == "k":
-        return f"{amount:.0f}K"
-    return f"{amount:.2f}{unit.upper()}"
 
 
 async def read_jobs(client: Client, ids: Sequence[JobId], age_s: int | None, needs_history: bool) -> list[Job]:
     """Return the jobs with their ended tasks. Only the history knows what those have used."""
-    jobs = await cluster.read_jobs(client, ids, age_s, runs=True)
+    jobs = await cluster.read_jobs(client, ids, age_s, runs=True, sandboxes=True)
     if not needs_history:
         return jobs
 
@@ -278,21 +279,22 @@ def main(options: Options, words: list[str]) -> None:
         return
 
     columns = _columns(options)
-    # An id may name a step, as in `7.batch`. Then only the lines of such steps are printed.
-    ids = parse_ids(re.sub(r"\.\w+", "", options.get("jobs", "")))
-    named_steps = set(re.findall(r"\.(\w+)", options.get("jobs", "")))
+    ids = parse_step_ids(options.get("jobs", ""))
     unit = read_choice(options, "units", "k", "m", "g")
-    needs_history = "nodelist" in options or any(column.name in RUN_FIELDS for column in columns)
+    with_steps = "allocations" not in options
+    needs_steps = with_steps or any(column.name == "DerivedExitCode" for column in columns)
+    needs_history = needs_steps or "nodelist" in options or any(column.name in RUN_FIELDS for column in columns)
 
+    entries = _read_entries(options, [named.job for named in ids], needs_history)
+    steps = read_steps(entries) if needs_steps else {}
+
+    # An id may name a step, as in `7.batch`. Then only that line of its job is printed.
+    names_steps = any(named.step_id for named in ids)
     lines = []
-    for entry in _read_entries(options, ids, needs_history):
-        if not named_steps:
-            lines.append([_job_cell(column.name, entry) for column in columns])
-
-        step = "0" if entry.job.request.is_attended else "batch"
-        is_step_wanted = not named_steps or step in named_steps
-        if entry.has_started and is_step_wanted and "allocations" not in options:
-            lines.append([_step_cell(column.name, entry, step, unit) for column in columns])
+    for entry in entries:
+        for step_id, cells in _cells_by_step(entry, steps.get(entry.id, ()), unit, with_steps=with_steps).items():
+            if not names_steps or any(named.names(entry, step_id) for named in ids):
+                lines.append([_cell(column.name, entry, cells) for column in columns])
     print_table(lines, columns, options)
 
 

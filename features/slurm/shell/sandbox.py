@@ -37,6 +37,8 @@ EXITS_DESCRIPTOR = "MESOS_ACTOR_SLURM_EXITS"
 """Set by a keeper: the descriptor to which its command reports the exits of tasks."""
 STEP_LOG = "steps.log"
 """The file of step_log.py."""
+PIDS = "pids-"
+"""With a step's number, the file in which `usage` finds its processes."""
 
 
 def path_of(name: str) -> str:
@@ -66,11 +68,12 @@ def listen(name: str, signals: Iterable[int]) -> int:
     return reader
 
 
-def signal_steps(number: int) -> int:
-    """Send a signal to the tasks of all steps on this node, or with 0 none. Returns how many steps there are."""
+def signal_steps(number: int, only_pid: int = 0) -> int:
+    """Send a signal to the tasks of all steps on this node, or with 0 none. Returns how many steps there are.
+    `only_pid` limits that to the step which this process runs."""
     steps = 0
     for name in os.listdir(path_of("")):
-        if not name.startswith("step-"):
+        if not name.startswith("step-") or (only_pid and not name.endswith(f"-{only_pid}")):
             continue
         try:
             descriptor = os.open(path_of(name), os.O_WRONLY | os.O_NONBLOCK)

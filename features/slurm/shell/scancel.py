@@ -17,12 +17,13 @@ from ....protocol.messages.values import Command
 from ....runtime.agent_client import agent_of, result_of
 from ....runtime.client import Client, new_id
 from ...jobs.summary import CANCELLED
-from ..listing import LIVE, PENDING, RUNNING, Entry, Job, JobId, parse_ids
+from ..listing import LIVE, PENDING, RUNNING, Entry, Job, JobId
 from ..options import Options
 from ..request import array_text, runs_of
 from ..tables.queries import SCANCEL
 from . import cluster, formats
 from .sandbox import SHELL, STEPS, order_command
+from .steps.records import BATCH, JobStep, StepId, parse_step_ids, read_running_steps
 
 if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
@@ -134,17 +135,48 @@ async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> in
     return status
 
 
+async def _signal_steps(client: Client, steps: Sequence[JobStep], number: int) -> None:
+    from .steps.orders import signal_step
+
+    for step in steps:
+        if step.step_id == BATCH:
+            await _signal(client, step.entry.job, [step.entry], SHELL + number)
+        else:
+            await signal_step(client, step, number)
+
+
+def _cancel_steps(options: Options, ids: Sequence[StepId]) -> int:
+    """As in Slurm, a step gets SIGKILL at once, and its job goes on."""
+    number = cluster.signal_number(options.get("signal", "KILL"))
+    running = read_running_steps(ids, options, needs_all=True)
+    steps = [step for step in running if formats.filter_entries([step.entry], {}, options.get("state", RUNNING))]
+    cluster.connection().call(lambda client: _signal_steps(client, steps, number))
+
+    missing = [named for named in ids if not any(named.names(step.entry, step.step_id) for step in running)]
+    if not missing or "quiet" in options:
+        return 0
+    for named in missing:
+        step_id = f"{named.job.number}.{named.step_id}"
+        print(f"scancel: error: Kill job error on job step id {step_id}: {cluster.INVALID_ID}", file=sys.stderr)
+    return 1
+
+
 def main(options: Options, words: list[str]) -> int:
-    """Cancel or signal jobs."""
+    """Cancel or signal jobs and steps."""
     if "me" in options:
         options["user"] = cluster.user_name()
 
-    if any("." in word for word in words):
-        raise InvalidInput("single steps are not supported; signal all steps of the job with: scancel -s TERM JOB")
-
     # An empty word, as from a variable that is not set, must not cancel all that the filters match.
-    ids = parse_ids(" ".join(words))
+    ids = parse_step_ids(" ".join(words))
     has_filter = any(name in options for name in FILTERS)
     if not ids and (words or not has_filter):
         raise InvalidInput("No job identification provided")
-    return cluster.connection().call(lambda client: _scancel(client, options, ids))
+
+    step_ids = [named for named in ids if named.step_id]
+    job_ids = [named.job for named in ids if not named.step_id]
+    status = 0
+    if step_ids:
+        status = _cancel_steps(options, step_ids)
+    if job_ids or not step_ids:
+        status |= cluster.connection().call(lambda client: _scancel(client, options, job_ids))
+    return status

@@ -171,6 +171,10 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
         if not entries:
             print("No jobs in the system")
         _print_records(map(_job_record, entries), is_one_line)
+    elif subject in ("step", "steps"):
+        from .steps.lines import describe_steps
+
+        _print_records(describe_steps(text), is_one_line)
     elif subject in ("node", "nodes"):
         hosts = cluster.connection().ask(cluster.read_hosts)
         records = {host.name: _node_record(host) for host in hosts}
@@ -179,7 +183,7 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
         hosts, times = cluster.connection().ask(cluster.read_partitions)
         _print_records(_select_records(_partition_records(hosts, times), text), is_one_line)
     else:
-        raise InvalidInput(f"show {subject} is not supported; try job, node, partition, config, hostnames or hostlist")
+        raise InvalidInput(f"show {subject} is not supported; try job, step, node, partition, config or hostnames")
 
 
 def _new_time_limit_s(text: str, present_s: int) -> int:

@@ -198,6 +198,14 @@ def _wanted_states(options: Options) -> str:
 
 def main(options: Options, words: list[str]) -> None:
     """List the jobs that wait or run."""
+    if "me" in options:
+        options["user"] = cluster.user_name()
+    if "steps" in options:
+        from .steps.lines import print_queue
+
+        print_queue(options, words)
+        return
+
     cluster.refuse_words(words)
     fields = _UNCONVERTED_FIELDS if "noconvert" in options else FIELDS
     table = Format(fields, options, _default_format(options))
@@ -215,8 +223,6 @@ def main(options: Options, words: list[str]) -> None:
     if not entries and len(ids) == 1:
         raise NotFound(cluster.INVALID_ID)
 
-    if "me" in options:
-        options["user"] = cluster.user_name()
     entries = [part for entry in entries for part in entry.by_component()]
     entries = formats.filter_entries(entries, options, _wanted_states(options), expands="array" in options)
 

@@ -215,6 +215,7 @@ def _describe_step(job: Allocation, step: Step, shape: StepShape, options: Optio
         gpus=sum(len(gpus) or job.request.gpus for gpus in step.gpus),
         limit_s=step.limit_s,
         started_s=int(time.time()),
+        first_node=step.nodes[0],
     )
 
 

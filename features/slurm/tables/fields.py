@@ -90,12 +90,10 @@ SINFO_CONSTANTS = (
 SACCT_EMPTY = {
     "AdminComment": 15,
     "AssocID": 7,
-    "AveCPU": 10,
     "AveCPUFreq": 10,
     "AveDiskRead": 14,
     "AveDiskWrite": 14,
     "AvePages": 10,
-    "AveRSS": 10,
     "AveVMSize": 10,
     "BlockID": 16,
     "ConsumedEnergy": 14,
@@ -115,8 +113,6 @@ SACCT_EMPTY = {
     "MaxPages": 8,
     "MaxPagesNode": 12,
     "MaxPagesTask": 14,
-    "MaxRSSNode": 10,
-    "MaxRSSTask": 10,
     "MaxVMSize": 10,
     "MaxVMSizeNode": 14,
     "MaxVMSizeTask": 14,
@@ -134,7 +130,6 @@ SACCT_EMPTY = {
     "ReservationId": 8,
     "SubmitLine": 20,
     "SystemComment": 15,
-    "SystemCPU": 10,
     "TRESUsageInAve": 14,
     "TRESUsageInMax": 14,
     "TRESUsageInMaxNode": 18,
@@ -152,7 +147,6 @@ SACCT_EMPTY = {
     "TRESUsageOutMinTask": 19,
     "TRESUsageOutTot": 15,
     "UID": 6,
-    "UserCPU": 10,
     "WCKeyID": 10,
 }
 """Each with its width."""

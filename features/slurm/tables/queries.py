@@ -47,6 +47,14 @@ SACCT = Table(
     variables="SACCT_FEDERATION SACCT_FORMAT SACCT_LOCAL",
 )
 
+SSTAT = Table(
+    done(
+        """allsteps|a format,fields|o= help|h helpformat|e jobs|j= noconvert noheader|n parsable|p parsable2|P
+        pidformat|i usage version|V"""
+    ),
+    _VERBOSE,
+)
+
 SCANCEL = Table(
     done(
         """account|A= batch|b full|f help me name,jobname|n= nodelist|w= partition|p= qos|q= quiet|Q reservation|R=

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.actors.agent_parts.exec_sessions import MAX_SESSIONS_PER_PRINCIPAL
+from mesos_actor.actors.agent_parts.exec_sessions import MAX_SESSIONS_PER_PRINCIPAL, STEPS_PER_CPU
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.actors.registry_client import MAX_REQUESTS
@@ -137,6 +137,21 @@ def test_forwards_have_the_rights_of_exec_and_a_bound_of_their_own() -> None:
 
     change_table(sim, *ALICE_MOVES)
     assert not port.sessions
+
+
+@pytest.mark.parametrize("steps_first", [True, False])
+def test_steps_count_against_their_task_and_only_beyond_that_against_the_team(steps_first: bool) -> None:
+    sim = teams()
+    task = task_of(sim, "ads")
+    address = sim.leader.cluster.agents[task.agent_id].address
+
+    def start(name: str, is_step: bool) -> Any:
+        request = StartExec(ID, name, task.container_id, Command(("cat",), input=True), is_step=is_step)
+        return ask(sim, "alice", request, address)
+
+    kinds = sorted([True] * STEPS_PER_CPU + [False] * MAX_SESSIONS_PER_PRINCIPAL, reverse=steps_first)
+    assert not any(start(str(number), is_step).error for number, is_step in enumerate(kinds))
+    assert start("step", is_step=True).reason == start("exec", is_step=False).reason == "full"
 
 
 def test_a_former_member_does_not_dispute_her_old_teams_names() -> None:

@@ -77,11 +77,16 @@ class _Command:
         os.environ[sandbox.EXITS_DESCRIPTOR] = str(len(streams) - 1)
 
     def signal(self, number: int) -> None:
-        """SIGKILL is for the tasks. The command must live to kill those on other nodes, and to report."""
+        """A signal is for the tasks. The command must live to pass it on, also to other nodes, and to report."""
+        if self.status is not None:
+            return
+
         if number == signal.SIGKILL:
-            number = sandbox.ABORT
-        if self.status is None:
+            os.kill(self._pid, sandbox.ABORT)
+        elif number in sandbox.FORWARDED:
             os.kill(self._pid, number)
+        else:
+            sandbox.signal_steps(number, only_pid=self._pid)
 
     def close_input(self) -> None:
         """A terminal stays open, since it also carries the output."""

@@ -449,9 +449,12 @@ def run(job: Allocation, step: Step, report: Callable[[TaskExit], None], *, is_b
     name = f"step-{step.number}-{os.getpid()}"
     control = sandbox.listen(name, (*sandbox.FORWARDED, sandbox.ABORT, signal.SIGCHLD))
 
+    pids_path = sandbox.path_of(f"{sandbox.PIDS}{step.number}")
     tasks = _Tasks(job, step, report)
     try:
         tasks.start()
+        with contextlib.suppress(OSError), open(pids_path, "w") as file:  # a full disk must cost only `sstat`
+            json.dump([os.getpid(), {rank: process.pid for rank, process in tasks.running.items()}], file)
         _supervise(tasks, control, is_below_script=is_below_script)
 
         while tasks.copy_output(0):  # a daemon that a task has left may hold a pipe open
@@ -462,6 +465,8 @@ def run(job: Allocation, step: Step, report: Callable[[TaskExit], None], *, is_b
     finally:
         tasks.signal(signal.SIGKILL)
         os.unlink(sandbox.path_of(name))
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(pids_path)
 
 
 def main() -> int:

@@ -8,6 +8,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .....protocol.environment import HOST_IP
@@ -40,8 +41,9 @@ class _Parts:
         self._hub: Hub | None = None
         self._abort: Abort | None = None
 
-    async def run(self, client: Client, tasks: Sequence[TaskRow], new_options: list[str]) -> int:
-        """Run a part in each of the tasks, and return the highest exit status, or that of an MPI abort."""
+    async def run(self, client: Client, tasks: Sequence[TaskRow], orders: int, new_options: list[str]) -> int:
+        """Run a part in each of the tasks, and return the highest exit status, or that of an MPI abort. `orders` reads
+        the FIFO of `scancel`."""
         await self._start_hub()
         start = Start("step", self._step._replace(wait_s=0).pack())  # only we see the first exit of all
         sources = copy_input(len(tasks))
@@ -53,6 +55,7 @@ class _Parts:
                 command.lines = {1: Lines(), 2: Lines()}
             self._commands.append(command)
 
+        asyncio.get_running_loop().add_reader(orders, self._obey, orders)
         with (
             shepherd.guard([command.attachment for command in self._commands]),
             loop_signals((*sandbox.FORWARDED, sandbox.ABORT), self._on_signal),
@@ -109,6 +112,10 @@ class _Parts:
         print(self._step.describe_wait(), file=sys.stderr)
         self._signal_all(signal.SIGKILL)
 
+    def _obey(self, orders: int) -> None:
+        for order in os.read(orders, 256):
+            self._signal_all(order % sandbox.STEPS)
+
     def _on_signal(self, number: int) -> None:
         if number == signal.SIGTERM:
             for command in self._commands:
@@ -130,9 +137,14 @@ async def _find_tasks(client: Client, job: Allocation, step: Step) -> list[TaskR
 def run_on_nodes(job: Allocation, step: Step, report: Callable[[TaskExit], None], new_options: list[str]) -> int:
     """Run a step from inside its job, and return the highest exit status. `report` gets the exit of each task. For
     `new_options`, see `RemoteCommand`. Raises MesosActorError."""
+    fifo = Path(sandbox.fifo(f"srun-{step.number}"))  # for `scancel`
+    orders = os.open(fifo, os.O_RDWR)
 
     async def run(client: Client) -> int:
         tasks = await _find_tasks(client, job, step)
-        return await _Parts(step, report).run(client, tasks, new_options)
+        return await _Parts(step, report).run(client, tasks, orders, new_options)
 
-    return cluster.connection(is_patient=True).call(run)
+    try:
+        return cluster.connection(is_patient=True).call(run)
+    finally:
+        fifo.unlink()

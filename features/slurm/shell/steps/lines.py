@@ -1,0 +1,141 @@
+"""The lines of steps in `sacct`, `squeue --steps` and `scontrol show step`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from .....protocol.errors import NotFound
+from ...allocation import CLUSTER_NAME
+from ...listing import Entry
+from ...options import Options
+from .. import formats
+from ..formats import NULL, Field, Format, cpu_time, date, duration, memory
+from .records import JobStep, parse_step_ids, read_running_steps, script_step
+
+SQUEUE_FORMAT = "%.15i %.8j %.9P %.8u %.9M %N"
+
+
+def _resources(step: JobStep) -> str:
+    record = step.record
+    items = [f"cpu={record.cpus}"]
+    if record.gpus:
+        items.append(f"gres/gpu={record.gpus}")
+    items.append(f"mem={formats.size(step.entry.job.request.mem_mib * record.node_count)}")
+    items.append(f"node={record.node_count}")
+    return ",".join(items)
+
+
+def _shape_cells(step: JobStep) -> dict[str, object]:
+    record = step.record
+    return {
+        "JobID": step.id,
+        "JobIDRaw": f"{step.entry.raw_id}.{step.step_id}",
+        "JobName": record.name,
+        "NodeList": record.nodes,
+        "NTasks": record.tasks,
+        **dict.fromkeys(("NNodes", "AllocNodes", "ReqNodes"), record.node_count),
+        **dict.fromkeys(("NCPUS", "AllocCPUS", "ReqCPUS"), record.cpus),
+        **dict.fromkeys(("Submit", "Eligible", "Start"), date(record.started_s)),
+        "AllocTRES": _resources(step),
+        "End": date(record.ended_s),
+        "Elapsed": duration(step.elapsed_s),
+        "ElapsedRaw": step.elapsed_s,
+        "CPUTime": duration(step.elapsed_s * record.cpus),
+        "CPUTimeRAW": step.elapsed_s * record.cpus,
+        "DerivedExitCode": "",
+    }
+
+
+def script_cells(entry: Entry, steps: Sequence[JobStep], unit: str) -> dict[str, object]:
+    """Return the cells of `sacct` in which the line of a job's script differs from the job's."""
+    job_ms = sum(run.cpu_time_ms for run in entry.runs)
+    steps_ms = sum(step.record.user_ms + step.record.system_ms for step in steps)
+    peak_bytes = max((run.memory_peak_bytes for run in entry.runs), default=0)
+    return _shape_cells(script_step(entry)) | {
+        "TotalCPU": cpu_time(max(0, job_ms - steps_ms)),
+        "MaxRSS": memory(peak_bytes, unit),
+        "AveRSS": memory(peak_bytes, unit),
+    }
+
+
+def step_cells(step: JobStep, unit: str) -> dict[str, object]:
+    """The same for a numbered step."""
+    record = step.record
+    total_ms = record.user_ms + record.system_ms
+    cells = _shape_cells(step) | {
+        "State": record.state,
+        "ExitCode": record.exit_code,
+        "TotalCPU": cpu_time(total_ms),
+        "UserCPU": cpu_time(record.user_ms),
+        "SystemCPU": cpu_time(record.system_ms),
+    }
+    if not record.max_rss_bytes:  # it has not ended, or no task has reported
+        return cells
+
+    return cells | {
+        "AveCPU": duration(total_ms // max(1, record.tasks) // 1_000),
+        "AveRSS": memory(record.average_rss_bytes, unit),
+        "MaxRSS": memory(record.max_rss_bytes, unit),
+        "MaxRSSNode": record.max_rss_node,
+        "MaxRSSTask": record.max_rss_task,
+    }
+
+
+def _limit(step: JobStep, *, is_short: bool = True) -> str:
+    if not step.record.limit_s:
+        return "UNLIMITED"
+    return duration(step.record.limit_s, is_short)
+
+
+def _gres(step: JobStep) -> str:
+    if not step.record.gpus:
+        return NULL
+    return f"gres:gpu:{step.record.gpus}"
+
+
+SQUEUE_FIELDS = [
+    Field[JobStep]("i", "StepID", "STEPID", lambda step: step.id),
+    Field[JobStep]("j", "StepName Name", "NAME", lambda step: step.record.name),
+    Field[JobStep]("P", "Partition", "PARTITION", lambda step: step.entry.job.request.partition),
+    Field[JobStep]("u", "UserName", "USER", lambda step: step.entry.job.request.user),
+    Field[JobStep]("U", "UserID", "UID", lambda _: "N/A"),
+    Field[JobStep]("M", "TimeUsed", "TIME", lambda step: duration(step.elapsed_s, is_short=True)),
+    Field[JobStep]("l", "TimeLimit", "TIME_LIMIT", _limit),
+    Field[JobStep]("S", "StartTime", "START_TIME", lambda step: date(step.record.started_s)),
+    Field[JobStep]("N", "Nodes NodeList", "NODELIST", lambda step: step.record.nodes),
+    Field[JobStep]("A", "NumTasks", "TASKS", lambda step: step.record.tasks),
+    Field[JobStep]("b", "tres-per-step Gres", "TRES_PER_JOB", _gres),
+    Field[JobStep]("", "NumCPUs", "NUM_CPUS", lambda step: step.record.cpus),
+    Field[JobStep]("", "JobID", "JOB_ID", lambda step: step.entry.raw_id),
+    Field[JobStep]("", "ArrayJobID", "ARRAY_JOB_ID", lambda step: step.entry.job.number),
+    Field[JobStep]("", "StepState", "STATE", lambda step: step.record.state),
+    Field[JobStep]("", "Cluster", "CLUSTER", lambda _: CLUSTER_NAME),
+]
+
+
+def print_queue(options: Options, words: Sequence[str]) -> None:
+    """List the running steps, as `squeue --steps` does. Ids may also follow that option as words."""
+    table = Format(SQUEUE_FIELDS, options, SQUEUE_FORMAT)
+    ids = parse_step_ids(" ".join([options["steps"], *words]).strip() or options.get("jobs", ""))
+    steps = read_running_steps(ids, options)
+    table.print(table.sorted(steps, options.get("sort", "P,i")), has_header="noheader" not in options)
+
+
+def describe_steps(text: str) -> list[list[dict[str, object]]]:
+    """Return the records of `scontrol show step` for a list of ids. Raises NotFound."""
+    steps = read_running_steps(parse_step_ids(text), {}, needs_all=True)
+    if text and not steps:
+        raise NotFound(f"Job step {text} not found")
+    return [_describe_step(step) for step in steps]
+
+
+def _describe_step(step: JobStep) -> list[dict[str, object]]:
+    record = step.record
+    request = step.entry.job.request
+    limit = _limit(step, is_short=False)
+    return [
+        {"StepId": step.id, "UserId": request.user, "StartTime": date(record.started_s), "TimeLimit": limit},
+        {"State": record.state, "Partition": request.partition, "NodeList": record.nodes},
+        {"Nodes": record.node_count, "CPUs": record.cpus, "Tasks": record.tasks, "Name": record.name},
+        {"TRES": _resources(step)},
+    ]

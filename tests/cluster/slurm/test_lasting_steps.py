@@ -1,0 +1,178 @@
+"""A member's steps on two nodes, while agents, the master and `srun` itself come and go."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.features.slurm.link import WINDOW_BYTES
+from tests.cluster.members import become_member, can_have_members
+from tests.cluster.real_cluster import Cluster, until
+from tests.cluster.slurm.table import read_table, run_case
+
+FUNCTIONS, _ = read_table()
+RESOURCES = "cpus:2;mem:1024;disk:1024"
+
+
+class Scene:
+    """Runs one script beside the test. The two wait for each other's files."""
+
+    def __init__(self, cluster: Cluster, directory: Path, threads: ThreadPoolExecutor) -> None:
+        self.cluster = cluster
+        self.directory = directory
+        self._threads = threads
+        self._env = cluster.environment()
+        self._env["PATH"] = f"{cluster.directory}/bin:{self._env['PATH']}"
+        self._script: Future[tuple[str, str]] = Future()
+
+    def begin(self, script: str) -> None:
+        self._script = self._threads.submit(run_case, f"{FUNCTIONS}chmod 777 .\n{script}", self.directory, self._env)
+
+    def await_files(self, *names: str) -> None:
+        until(lambda: all((self.directory / name).exists() for name in names), f"there are {names}")
+
+    def touch(self, name: str) -> None:
+        (self.directory / name).touch()
+
+    def finish(self) -> list[str]:
+        output, errors = self._script.result()
+        assert not errors, output
+        return output.splitlines()
+
+
+@pytest.fixture
+def scene(make_cluster: Callable[[], Cluster]) -> Iterator[Scene]:
+    cluster = make_cluster()
+    cluster.start_master()
+    for name in ("n1", "n2"):
+        cluster.start_agent(name, resources=RESOURCES)
+    cluster.ok("slurm", "install", str(cluster.directory / "bin"))
+    become_member(cluster)
+
+    # A member's task has its own /tmp.
+    with (
+        tempfile.TemporaryDirectory(dir="/run" if can_have_members() else None) as shared,
+        ThreadPoolExecutor() as threads,
+    ):
+        Path(shared).chmod(0o755)
+        scene = Scene(cluster, Path(shared, "case"), threads)
+        cluster.user_env = {}  # the test itself is the operator
+        yield scene
+
+
+ENDS_UNSEEN = """
+script task <<'END'
+echo before $(ulimit -s); touch begun.$SLURM_PROCID; await away
+echo meanwhile; touch ended.$SLURM_PROCID; exit $((3 * SLURM_PROCID))
+END
+script <<<'ulimit -S -s 4096; srun -l ./task; true'
+id=$(submit -W -N2 -o out job)
+sort out
+sacct -nP -j $id -o JobID,State,ExitCode
+"""
+
+
+def test_a_step_ends_while_its_agent_is_down(scene: Scene) -> None:
+    scene.begin(ENDS_UNSEEN)
+    scene.await_files("begun.0", "begun.1")
+    scene.cluster.agents[1].crash()
+    scene.touch("away")
+    scene.await_files("ended.1")
+    scene.cluster.agents[1].start()
+
+    assert scene.finish() == [
+        *("0: before 4096", "0: meanwhile", "1: before 4096", "1: meanwhile"),
+        "srun: error: n2: task 1: Exited with exit code 3",
+        *("1|COMPLETED|0:0", "1.batch|COMPLETED|0:0", "1.0|FAILED|3:0"),
+    ]
+
+
+STREAMS = """
+script task <<<'touch begun.$SLURM_PROCID; await away; seq $COUNT; cat'
+{ seq 50000; await back; seq 50000; } | srun -Q -N2 -l ./task >out
+for rank in 0 1; do sed -n "s/^$rank: //p" out | cmp - <(seq $COUNT; seq 50000; seq 50000) && echo exact; done
+"""
+
+
+@pytest.mark.thorough
+def test_input_and_output_are_exact_through_restarts_of_everything(scene: Scene) -> None:
+    scene.begin(f"export COUNT={WINDOW_BYTES // 3}{STREAMS}")
+    scene.await_files("begun.0", "begun.1")
+    for member in (*reversed(scene.cluster.agents), scene.cluster.master, *scene.cluster.agents):
+        member.crash()
+        scene.touch("away")
+        member.start()
+    scene.touch("back")
+
+    assert scene.finish() == ["exact", "exact"]
+
+
+KILLED = """
+script task <<<'exec 9>lock.$SLURM_PROCID; flock 9; touch begun.$SLURM_PROCID; sleep 900'
+script <<'END'
+srun "$@" ./task & disown; await begun.{0,1}; kill -KILL $!
+flock lock.0 flock lock.1 echo ended
+END
+run -N2 job; rm begun.*
+id=$(submit -N2 --wrap 'sleep 900'); eventually R squeue -h -j $id -o %t
+./job --jobid=$id; rm begun.*; scancel $id
+./job -Q -N2
+eventually 0 sh -c 'squeue -h | wc -l'
+"""
+
+
+@pytest.mark.thorough
+def test_the_tasks_end_with_a_killed_srun(scene: Scene) -> None:
+    scene.begin(KILLED)
+
+    assert scene.finish() == ["ended"] * 3
+
+
+LOST = """
+script task <<<'touch begun.$SLURM_PROCID; [ "$SLURM_RESTART_COUNT" ] || sleep 900'
+script <<<'srun ./task; echo "$? in run ${SLURM_RESTART_COUNT:-0}" >>results'
+status sbatch -W -N2 job
+cat results
+"""
+
+
+@pytest.mark.thorough
+def test_the_job_is_requeued_when_the_master_gives_a_node_up(scene: Scene) -> None:
+    scene.begin(LOST)
+    scene.await_files("begun.0", "begun.1")
+    scene.cluster.agents[1].crash()
+    scene.cluster.start_agent("n3", resources=RESOURCES)
+    scene.cluster.ok("gone", "n2", "--lose", "results")
+
+    assert scene.finish() == ["status 0", "0 in run 1"]
+
+
+MEASURED = """
+script task <<<'[ $SLURM_PROCID = 0 ] || big=$(seq 5000000); touch begun.$SLURM_PROCID; sleep 900; true'
+script <<<'srun ./task'
+id=$(submit -N2 job)
+await begun.{0,1}
+sstat -nP -j $id -o NTasks,MaxRSSNode,MaxRSSTask,MaxRSS
+sstat -nP -j $id.batch -o MaxRSS
+scancel $id.0; ended $id; touch ended; await drained
+eventually '.*CANCELLED.*' sacct -nP -j $id.0 -o State
+sacct -nP -j $id.0 -o NTasks,MaxRSSNode,MaxRSSTask,MaxRSS
+"""
+
+
+@pytest.mark.thorough
+def test_a_step_is_measured_and_still_listed_when_its_host_has_left(scene: Scene) -> None:
+    scene.begin(MEASURED)
+    scene.await_files("ended")
+    scene.cluster.ok("drain", "n1", "--mark-gone")
+    until(lambda: any(host["state"] == "gone" for host in scene.cluster.rows("agents")), "n1 has left")
+    scene.touch("drained")
+    running, script, ended = scene.finish()
+
+    assert int(script.removesuffix("K")) > 0
+    for line in (running, ended):
+        assert int(line.removeprefix("2|n2|1|").removesuffix("K")) > 35_000

@@ -1,0 +1,101 @@
+"""Both ends of a link, over simulated connections that are cut at random bytes."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from mesos_actor.features.slurm.link import WINDOW_BYTES, Frame, Kind, Link
+
+
+class Direction:
+    def __init__(self, sender: Link, receiver: Link) -> None:
+        self.sender = sender
+        self.receiver = receiver
+        self.in_flight = b""
+        self.sent: list[bytes] = []
+        self.received: list[bytes] = []
+
+    def move(self, written_bytes: int, read_bytes: int) -> None:
+        self.in_flight += self.sender.take(written_bytes)
+        self.received += [frame.data for frame in self.receiver.feed(self.in_flight[:read_bytes])]
+        self.in_flight = self.in_flight[read_bytes:]
+        assert self.received == self.sent[: len(self.received)]
+
+
+def simulate(kind: type[Link], seed: int) -> None:
+    """What has arrived is always the beginning of what was sent, and in the end all of it."""
+    chance = random.Random(seed)
+    srun = kind()
+    keeper = kind()
+    directions = [Direction(srun, keeper), Direction(keeper, srun)]
+    for _ in range(300):
+        direction = chance.choice(directions)
+        if chance.random() < 0.3:
+            direction.sent.append(chance.randbytes(chance.randrange(30)))
+            direction.sender.send(Kind.OUTPUT, direction.sent[-1])
+        direction.move(chance.randrange(90), chance.randrange(90))
+
+        if chance.random() < 0.1:
+            for direction in directions:
+                direction.in_flight = b""
+                direction.sender.reconnect()
+
+    for direction in directions:
+        direction.move(WINDOW_BYTES, WINDOW_BYTES)
+        assert direction.received == direction.sent
+
+
+def test_nothing_is_lost_or_doubled() -> None:
+    for seed in range(30):
+        simulate(Link, seed)
+
+
+class DoesNotRepeat(Link):
+    def reconnect(self) -> None:
+        super().reconnect()
+        self._unsent.clear()
+
+
+class KeepsHalfAFrame(Link):
+    def reconnect(self) -> None:
+        half = self._incoming.copy()
+        super().reconnect()
+        self._incoming = half
+
+
+class TakesRepeats(Link):
+    def reconnect(self) -> None:
+        super().reconnect()
+        self._received = max(0, self._received - 1)
+
+
+@pytest.mark.parametrize("bug", [DoesNotRepeat, KeepsHalfAFrame, TakesRepeats])
+def test_a_planted_bug_is_noticed(bug: type[Link]) -> None:
+    with pytest.raises(AssertionError):
+        simulate(bug, seed=0)
+
+
+def test_the_window_opens_when_its_acknowledgement_is_repeated() -> None:
+    keeper = Link()
+    srun = Link()
+    keeper.send(Kind.OUTPUT, bytes(WINDOW_BYTES))
+    srun.feed(keeper.take(2 * WINDOW_BYTES))
+    srun.take(100)
+    was_full = keeper.is_full
+
+    srun.reconnect()
+    keeper.feed(srun.take(100))
+
+    assert (was_full, keeper.is_full) == (True, False)
+
+
+def test_a_link_can_be_closed_without_its_state() -> None:
+    keeper = Link()
+    keeper.feed(Frame(Kind.START, number=1).encode())
+    shepherd = Link()
+    shepherd.close()
+    shepherd.reconnect()
+
+    assert keeper.feed(shepherd.take(100)) == [Frame(Kind.CLOSE)]

@@ -115,8 +115,8 @@ class Request(NamedTuple):
     @property
     def is_plain(self) -> bool:
         """Whether the script can run without a process of ours beside it. `--signal` needs one, to turn the agent's
-        warning into the job's signal."""
-        return len(self.layout) == 1 and self.warning is None and not self.is_attended
+        warning into the job's signal. So do steps that come from outside, to outlast the agent."""
+        return len(self.layout) == 1 and self.warning is None and not self.is_attended and not self.is_allocation
 
     def encode(self) -> str:
         """Return JSON without `{{`, which would begin a variable of a job file."""

@@ -81,7 +81,8 @@ def parse_step_ids(text: str) -> list[StepId]:
 
 def has_script(entry: Entry) -> bool:
     """Whether it has the step BATCH. Of a heterogeneous job, the first component does."""
-    return not entry.job.request.is_attended and not entry.job.component
+    request = entry.job.request
+    return not (request.is_attended or request.is_allocation or entry.job.component)
 
 
 def script_step(entry: Entry) -> JobStep:

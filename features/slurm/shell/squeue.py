@@ -27,6 +27,10 @@ def _time_left(entry: Entry) -> str:
     return duration(max(0, entry.job.limit_s - elapsed_s(entry)), is_short=True)
 
 
+def _of_component(entry: Entry, value: object) -> object:
+    return "N/A" if entry.job.component is None else value
+
+
 def _array_task_id(entry: Entry) -> str:
     if not entry.job.request.array:
         return "N/A"
@@ -143,6 +147,9 @@ FIELDS = [
     Field[Entry]("S", "StartTime", "START_TIME", lambda entry: date(start_s(entry), "N/A")),
     Field[Entry]("e", "EndTime", "END_TIME", lambda entry: date(end_s(entry), "N/A")),
     Field[Entry]("", "exit_code", "EXIT_CODE", lambda entry: entry.exit_code),
+    Field[Entry]("", "HetJobID", "HET_JOB_ID", lambda entry: _of_component(entry, entry.job.number)),
+    Field[Entry]("", "HetJobIDSet", "HET_JOB_ID_SET", lambda entry: _of_component(entry, entry.job.number)),
+    Field[Entry]("", "HetJobOffset", "HET_JOB_OFFSET", lambda entry: _of_component(entry, entry.job.component)),
     Field[Entry]("", "RestartCnt", "RESTART_COUNT", lambda entry: entry.restarts),
     Field[Entry]("", "StdOut", "STDOUT", lambda entry: formats.file(entry, 1)),
     Field[Entry]("", "StdErr", "STDERR", lambda entry: formats.file(entry, 2)),

@@ -119,3 +119,9 @@ def test_what_the_launcher_cannot_or_must_not_do_is_left_to_the_node(run: Run) -
         "through a pipe",
         "slurm_node",
     ]
+
+
+def test_a_request_for_mail_warns_that_there_is_no_program(run: Run) -> None:
+    (line,) = run("sbatch -Q -W --mail-type=END --wrap true 2>&1")
+
+    assert line.startswith("sbatch: warning: no mail will be sent: the cluster has no mail program")

@@ -8,8 +8,9 @@ import subprocess
 import sys
 from itertools import islice
 
+from .....protocol.ids import id_number
 from ...allocation import CLUSTER_NAME
-from ...listing import CANCELLED, COMPLETING, Job, jobs_of
+from ...listing import CANCELLED, COMPLETING, Job
 from ...mail import Mail, are_addresses, mails_due
 from .. import formats
 
@@ -102,13 +103,9 @@ def _send_mails(program: str, before: Job, after: Job) -> None:
 def main() -> int:
     """Send the mails for `SendMail.changes`, which are the lines of the input. The last argument is the program."""
     for line in sys.stdin.buffer:
-        listings = list(jobs_of(json.loads(line)))
-        if len(listings) != 2:  # no job of sbatch
-            continue
-
-        before, after = listings
+        before, after = json.loads(line)
         try:
-            _send_mails(sys.argv[-1], before, after)
-        except (OSError, subprocess.SubprocessError, ValueError) as error:
-            print(f"job {after.number}: {error}", file=sys.stderr)
+            _send_mails(sys.argv[-1], Job(before), Job(after))
+        except Exception as error:  # noqa: BLE001 - whatever one user's job holds, the others must get their mail
+            print(f"job {id_number(after['framework_id'])}: {error}", file=sys.stderr)
     return 0

@@ -16,7 +16,7 @@ from ...actors.inspection.queries import Candidate, View, number_place
 from ...actors.leader_term import LeaderTerm
 from ...actors.tables.entries import FrameworkEntry
 from ...protocol.ids import Address, FrameworkId, local
-from ...protocol.messages.bounds import MAX_FEW
+from ...protocol.messages.bounds import MAX_DATA_BYTES, MAX_FEW
 from ...protocol.messages.jobs import MailSent, SendMail
 from ...protocol.messages.registry import ClusterRecords, Command, FrameworkRecord
 from ...protocol.senders import Sender
@@ -91,8 +91,11 @@ class Mailer:
         changes: list[bytes] = []
         size_bytes = 0
         while self._changed and size_bytes < MAX_BATCH_BYTES and len(changes) < MAX_FEW:
-            change = self._take_change(ctx, next(iter(self._changed)))
-            if change:
+            framework_id = next(iter(self._changed))
+            change = self._take_change(ctx, framework_id)
+            if len(change) > MAX_DATA_BYTES:
+                ctx.warn("mail_failed", text=f"job {framework_id} is too large to tell its states")
+            elif change:
                 changes.append(change)
                 size_bytes += len(change)
 

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 from ..ids import FrameworkId, OperationId, Principal
 from ..resources.bundle import Resources
 from .base import Message, Value
-from .bounds import Few, Id, Many
+from .bounds import Data, Few, Id, Many
 from .values import Demand, FrameworkInfo
 
 if TYPE_CHECKING:
@@ -377,7 +377,7 @@ class ReportWait(Message, frozen=True):
 class SendMail(Message, frozen=True):
     """The leader asks its port `mail` to tell users about their Slurm jobs. Answer: MailSent."""
 
-    changes: Few[bytes]
+    changes: Few[Data]
     """For each job, a JSON list of its rows of the query `slurm/jobs` before and after a change."""
 
 

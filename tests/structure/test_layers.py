@@ -76,6 +76,7 @@ PURE_STANDARD_LIBRARY = {
     "textwrap",
     "types",
     "typing",
+    "zlib",
     "urllib.parse",
 }
 

@@ -116,6 +116,7 @@ $OPERATOR mesos-actor host uncordon n2 >/dev/null
 """
 
 
+@pytest.mark.thorough
 def test_the_reports_tell_of_starts_use_nodes_and_the_queue(run: Run) -> None:
     assert run(REPORTS) == [
         "sbatch: Job 0 to start at <DATE> using 2 processors on nodes n[1-2] in partition main",

@@ -10,6 +10,7 @@ import select
 import socket
 from collections.abc import Callable, Mapping
 
+from ....protocol import environment
 from ..world import World
 
 _URI_VERSIONS = ("2", "21", "3", "4", "41")
@@ -34,13 +35,25 @@ class Endpoints:
 
     def add_variables(self, env: Mapping[str, str], rank: int, descriptor: int) -> dict[str, str]:
         """Return the whole environment of a rank."""
-        defaults = {
+        return {**self._library_settings(env), **env, **self._rank_variables(rank, descriptor)}
+
+    def _library_settings(self, env: Mapping[str, str]) -> dict[str, str]:
+        settings = {
             "MPIR_CVAR_PMI_VERSION": "1",  # MPICH 5 refuses to choose between two offers
             "OMPI_MCA_schizo": "^orte",  # with this part, Open MPI 4 runs alone under a launcher that it does not know
         }
-        if self.world.hub_host.startswith("127."):  # all nodes are on this host, which may have no other interface
-            defaults["OMPI_MCA_btl_tcp_if_include"] = "lo"
+        is_on_loopback = self.world.hub_host.startswith("127.")
+        if is_on_loopback:  # all nodes are on this host, which may have no other interface
+            settings["OMPI_MCA_btl_tcp_if_include"] = "lo"
 
+        # Open MPI 4 names its files in /dev/shm by host and local rank, so those of two nodes on a host would collide.
+        addresses = env.get(environment.GANG_HOSTS, "").split(",")
+        if is_on_loopback or len(set(addresses)) < len(addresses):
+            for component in ("btl_vader", "osc_sm", "osc_rdma"):
+                settings[f"OMPI_MCA_{component}_backing_directory"] = env[environment.SANDBOX]
+        return settings
+
+    def _rank_variables(self, rank: int, descriptor: int) -> dict[str, str]:
         own = {
             "PMI_FD": str(descriptor),
             "PMI_RANK": str(rank),
@@ -57,7 +70,7 @@ class Endpoints:
         port = self._pmix_listener.getsockname()[1]
         for version in _URI_VERSIONS:
             own[f"PMIX_SERVER_URI{version}"] = f"pmix-server.0;tcp4://127.0.0.1:{port}"
-        return {**defaults, **env, **own}
+        return own
 
     def report_exit(self, rank: int, status: int) -> None:
         """Tell `serve` that a rank has ended."""

@@ -104,6 +104,7 @@ def check_worlds(site: Site, library: str) -> None:
         "srun -N3 -n8 ./ranks": uneven,
         "srun -N1 -n2 ./ranks": ["0/2 1 2", "1/2 1 2"],
         "srun ./ranks": ["0/1 0 1"],
+        "srun -N3 -n8 --pty mpirun ./ranks": uneven,
         "sbatch -QW -N3 -n8 -o out -e err --wrap 'mpirun ./ranks' && cat out || cat err": uneven,
         f"{gang} >gang && cut -d' ' -f2- gang": [f"{rank}/8 28 1" for rank in range(8)],
     }

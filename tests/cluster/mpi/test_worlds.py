@@ -68,6 +68,13 @@ def test_a_step_without_mpi_does_not_inherit_the_world_around_it_and_mpirun_bind
     assert srun(two_hosts, "--mpi=pmix", "srun", "--mpi=none", "sh", "-c", line).stdout == "no no none\n"
 
 
+@pytest.mark.thorough
+def test_two_nodes_on_one_host_keep_their_shared_memory_apart(two_hosts: Cluster) -> None:
+    directories = srun(two_hosts, "-N2", "-n4", "printenv", "OMPI_MCA_btl_vader_backing_directory").stdout.split()
+
+    assert (len(directories), len(set(directories))) == (4, 2)
+
+
 def test_the_ranks_of_a_gang_are_one_world(two_hosts: Cluster) -> None:
     output = two_hosts.ok("run", "--gang", "--instances", "3", "--", *RANK)
 

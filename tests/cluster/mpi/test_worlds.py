@@ -82,6 +82,7 @@ def test_the_ranks_of_a_gang_are_one_world(two_hosts: Cluster) -> None:
     assert lines == [f"{rank}/3 3 (vector,(0,3,1))" for rank in range(3)]
 
 
+@pytest.mark.thorough
 def test_a_rank_of_a_gang_differs_only_by_the_variables_of_pmi(two_hosts: Cluster) -> None:
     report = "grep -E 'Sig(Ign|Blk)' /proc/self/status; wc -w </proc/$$/task/$$/children; env | cut -d= -f1"
 

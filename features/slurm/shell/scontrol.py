@@ -19,6 +19,7 @@ from ..hosts import Host, natural, partitions_of
 from ..listing import LIVE, RUNNING, Entry, Job, parse_ids
 from ..options import Options, parse_time_limit, read_count, read_nice
 from ..request import MAX_ARRAY_TASKS
+from ..tables.queries import SCONTROL
 from . import cluster, formats, sinfo, squeue
 from .commands import SLURM_VERSION
 from .formats import NULL, date, duration
@@ -27,13 +28,13 @@ if TYPE_CHECKING:
     from ....protocol.rows import JsonObject
 
 
-OPTIONS = "all|a clusters|M= details|d local oneliner|o quiet|Q"
+OPTIONS = SCONTROL
 VERBS = "show, hold, release, requeue, requeuehold, update, top and ping"
 CONFIG = {
     "ClusterName": CLUSTER_NAME,
     "KillWait": "30 sec",
     "MaxArraySize": MAX_ARRAY_TASKS + 1,
-    "MpiDefault": "none",
+    "MpiDefault": "pmix",
     "MinJobAge": f"{cluster.MIN_JOB_AGE_S} sec",
     "SLURM_VERSION": SLURM_VERSION,
 }
@@ -93,7 +94,7 @@ def _job_record(entry: Entry) -> Record:
         {"StdIn": formats.file(entry, 0)},
         {"StdOut": formats.file(entry, 1)},
     ]
-    if request.gpus:
+    if request.gpus or request.gres:
         lines.append({"TresPerNode": squeue.gres(entry)})
     return lines
 
@@ -170,6 +171,10 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
         if not entries:
             print("No jobs in the system")
         _print_records(map(_job_record, entries), is_one_line)
+    elif subject in ("step", "steps"):
+        from .steps.lines import describe_steps
+
+        _print_records(describe_steps(text), is_one_line)
     elif subject in ("node", "nodes"):
         hosts = cluster.connection().ask(cluster.read_hosts)
         records = {host.name: _node_record(host) for host in hosts}
@@ -178,7 +183,7 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
         hosts, times = cluster.connection().ask(cluster.read_partitions)
         _print_records(_select_records(_partition_records(hosts, times), text), is_one_line)
     else:
-        raise InvalidInput(f"show {subject} is not supported; try job, node, partition, config, hostnames or hostlist")
+        raise InvalidInput(f"show {subject} is not supported; try job, step, node, partition, config or hostnames")
 
 
 def _new_time_limit_s(text: str, present_s: int) -> int:

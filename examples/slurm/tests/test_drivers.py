@@ -15,6 +15,8 @@ from mesos_actor.testing import LocalCluster
 
 HOSTS = ("127.0.0.2", "127.0.0.3")
 """The agents' names. Lightning connects to the first node by its name."""
+USER = "nobody" if os.geteuid() == 0 else None
+"""As on a login node, a program runs as the same Unix user as its jobs. None: as we do."""
 SNAKEMAKE = "snakemake --executor slurm --jobs 2 --slurm-init-seconds-before-status-checks 2"
 TORCHX = "uvx torchx@0.7.0"
 """It needs an older urllib3 than mesos-actor, and so an environment of its own."""
@@ -54,30 +56,29 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 @pytest.fixture
 def directory() -> Iterator[Path]:
     """A copy of the examples, where both the programs and their jobs can write. A team's /tmp is its own."""
-    umask = os.umask(0)
-    with tempfile.TemporaryDirectory(dir="/var/cache" if os.geteuid() == 0 else Path.home()) as name:
+    with tempfile.TemporaryDirectory(dir="/var/cache" if USER else Path.home()) as name:
         shutil.copytree(Path(__file__).parents[1], name, dirs_exist_ok=True)
-        Path(name).chmod(0o777)
+        shutil.chown(name, USER or os.geteuid())
         yield Path(name)
-    os.umask(umask)
 
 
 @pytest.fixture
 def environment(cluster: LocalCluster, directory: Path) -> dict[str, str]:
-    """The variables of a team's member, with Slurm's commands on the PATH. Under root, her jobs run as `nobody`."""
+    """The variables of a team's member, with Slurm's commands on the PATH."""
     operator = cluster.environment()
     member = operator | {
-        "MESOS_ACTOR_KEY_DIR": str(cluster.file("alice")),
+        "MESOS_ACTOR_KEY_DIR": str(directory / "keys"),
         "PATH": f"{directory}/bin:{operator['PATH']}",
         "HOME": str(directory),
     }
-    user = "nobody" if os.geteuid() == 0 else ":agent"
+    if USER:
+        member |= {"USER": USER, "LOGNAME": USER}
 
     join = subprocess.check_output(["mesos-actor", "invite", "user", "alice"], env=operator, text=True)
-    subprocess.run(join.split(), env=member, check=True)
-    team = ["@lab", "--members", "alice", "--roles", "lab", "--users", user]
+    subprocess.run(join.split(), env=member, user=USER, check=True)
+    team = ["@lab", "--members", "alice", "--roles", "lab", "--users", USER or ":agent"]
     subprocess.run(["mesos-actor", "access", "set", *team], env=operator, check=True)
-    subprocess.run(["mesos-actor", "slurm", "install", directory / "bin"], env=member, check=True)
+    subprocess.run(["mesos-actor", "slurm", "install", directory / "bin"], env=member, user=USER, check=True)
     return member
 
 
@@ -85,7 +86,7 @@ def environment(cluster: LocalCluster, directory: Path) -> dict[str, str]:
 def test_example(name: str, environment: dict[str, str], directory: Path, capfd: pytest.CaptureFixture[str]) -> None:
     command, expected = DRIVERS[name]
 
-    subprocess.run(["bash", "-c", command], cwd=directory, env=environment, timeout=300, check=True)
+    subprocess.run(["bash", "-c", command], cwd=directory, env=environment, user=USER, timeout=300, check=True)
 
     output = "".join(capfd.readouterr())
     assert all(part in output for part in expected), output
@@ -96,7 +97,9 @@ def test_batchspawner_keeps_its_job_through_an_outage(
 ) -> None:
     command = ["python", "spawner.py", "MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR"]
     pipe = subprocess.PIPE
-    with subprocess.Popen(command, cwd=directory, env=environment, stdin=pipe, stdout=pipe, text=True) as spawner:
+    with subprocess.Popen(
+        command, cwd=directory, env=environment, user=USER, stdin=pipe, stdout=pipe, text=True
+    ) as spawner:
 
         def poll() -> str:
             assert spawner.stdout is not None

@@ -96,6 +96,7 @@ class Allocation(NamedTuple):
             "SLURM_JOB_USER": request.user,
             "SLURM_JOB_PARTITION": request.partition.partition(",")[0],
             "SLURM_CLUSTER_NAME": CLUSTER_NAME,
+            "SLURM_GTIDS": 0,
             "SLURM_PROCID": 0,
             "SLURM_LOCALID": 0,
             "SLURM_NODEID": self.node,

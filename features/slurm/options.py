@@ -425,6 +425,23 @@ def read_gpus_per_node(options: Options, nodes: int) -> int:
     )
 
 
+def read_gpu_binding(options: Options) -> tuple[str, int]:
+    """Return `none`, `single` with the tasks of a GPU, or `per_task` with the GPUs of a task; without an option that
+    binds, an empty text. Raises BadOption."""
+    if "gpu-bind" not in options and "ntasks-per-gpu" in options:
+        return "single", read_count(options, "ntasks-per-gpu")
+
+    text = options.get("gpu-bind", "").removeprefix("verbose").removeprefix(",")
+    method, _, number = text.partition(":")
+    if not text:
+        return "", 0
+    if text in ("none", "closest"):  # all of a node's GPUs count as equally close
+        return "none", 0
+    if method in ("single", "per_task"):
+        return method, parse_count(number, "gpu-bind")
+    raise BadOption(f"--gpu-bind={text} is not supported; give none, closest, single:TASKS or per_task:GPUS")
+
+
 def usage(command: str, table: Table) -> str:
     """Return the text of `--help`."""
     import textwrap

@@ -25,6 +25,7 @@ from .options import (
     parse_time_limit,
     read_choice,
     read_count,
+    read_gpu_binding,
     read_gpus,
     read_gpus_per_node,
     read_gres,
@@ -48,6 +49,7 @@ _OPTION_VARIABLES = {
     "ntasks-per-node": "SLURM_NTASKS_PER_NODE",
     "ntasks-per-gpu": "SLURM_NTASKS_PER_GPU",
     "open-mode": "SLURM_OPEN_MODE",
+    "gpu-bind": "SLURM_GPU_BIND",
     "gpus": "SLURM_GPUS",
     "gpus-per-node": "SLURM_GPUS_PER_NODE",
     "gpus-per-task": "SLURM_GPUS_PER_TASK",
@@ -104,6 +106,7 @@ class Plan(NamedTuple):
 def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 0, default_limit_s: int = 0) -> Plan:
     """Return the plan for a job, without its dependencies and its start time. `signal` is the number of the one in
     `--signal`. Raises BadOption, and InvalidInput for what this cluster does not have."""
+    read_gpu_binding(options)
     read_choice(options, "exclusive", "")
     read_choice(options, "open-mode", "truncate", "append")
 

@@ -10,11 +10,22 @@ from typing import NamedTuple
 from ...protocol.errors import InvalidInput
 from . import hostlist
 from .allocation import Allocation
-from .options import Options, parse_count, read_count, read_gpus, read_gpus_per_node, read_node_range
+from .options import (
+    Options,
+    check_distribution,
+    parse_count,
+    read_count,
+    read_gpu_binding,
+    read_gpus,
+    read_gpus_per_node,
+    read_node_range,
+)
 
 _NEW_OPTIONS = (
+    "gpu-bind",
     "het-group",
     "multi-prog",
+    "ntasks-per-gpu",
     "preserve-env",
     "propagate",
     "relative",
@@ -33,6 +44,8 @@ class StepShape(NamedTuple):
     gpus_per_task: int
     gpus_per_node: int
     """0, if also `gpus_per_task` is: the step sees all GPUs of the job."""
+    tasks_per_gpu: int = 0
+    """If not 0, this many tasks in a row see the same one GPU."""
 
 
 def find_new_options(options: Options) -> list[str]:
@@ -76,16 +89,38 @@ def step_shape(job: Allocation, options: Options, env: Mapping[str, str]) -> Ste
     if nodes < len(candidates):
         room = sorted(room, reverse=True)[:nodes]
     layout = spread(tasks, room)
+    check_distribution(options, layout)
 
     fits = tasks <= sum(room) and all(room)
     if not fits and "overcommit" not in options and "SLURM_OVERCOMMIT" not in job.request.variables:
         raise _refusal(job, "More processors requested than permitted")
-    if max(gpus_per_node, gpus_per_task * max(layout)) > job.request.gpus:
-        raise _refusal(job, f"it has {job.request.gpus} GPUs on each node; ask sbatch for more")
 
     # The job's own --cpus-per-task counts for what the step reserves, but not for whether it fits.
     cpus_per_task = cpus_per_task or int(job.request.variables.get("SLURM_CPUS_PER_TASK", 1))
-    return StepShape(candidates, layout, cpus_per_task, gpus_per_task, gpus_per_node)
+    shape = _bind_gpus(StepShape(candidates, layout, cpus_per_task, gpus_per_task, gpus_per_node), job, options)
+    if max(shape.gpus_per_node, shape.gpus_per_task * max(layout)) > job.request.gpus:
+        raise _refusal(job, f"it has {job.request.gpus} GPUs on each node; ask sbatch for more")
+    return shape
+
+
+def _bind_gpus(shape: StepShape, job: Allocation, options: Options) -> StepShape:
+    """Apply the step's `--gpu-bind` or `--ntasks-per-gpu`, or else the job's."""
+    method, number = read_gpu_binding(options)
+    if not method and "gpus-per-task" not in options:
+        variables = job.request.variables
+        names = {"gpu-bind": "SLURM_GPU_BIND", "ntasks-per-gpu": "SLURM_NTASKS_PER_GPU"}
+        job_options = {option: variables[name] for option, name in names.items() if name in variables}
+        method, number = read_gpu_binding(job_options)
+
+    if not method:
+        return shape
+    if method == "per_task":
+        return shape._replace(gpus_per_task=number)
+
+    gpus = max(shape.gpus_per_node, shape.gpus_per_task * max(shape.tasks))
+    if method == "single" and not gpus:
+        gpus = min(job.request.gpus, math.ceil(max(shape.tasks) / number))
+    return shape._replace(gpus_per_task=0, gpus_per_node=gpus, tasks_per_gpu=number)
 
 
 def _candidate_nodes(job: Allocation, options: Options) -> list[int]:
@@ -124,6 +159,10 @@ def _count_nodes_and_tasks(
         nodes = min(nodes, math.ceil(tasks / tasks_per_node))
 
     tasks = tasks or nodes * tasks_per_node
+    if not tasks and "ntasks-per-gpu" in options:
+        gpus_per_node = read_gpus_per_node(options, nodes) or job.request.gpus
+        gpus = read_gpus(options, "gpus").number or nodes * gpus_per_node
+        tasks = gpus * read_count(options, "ntasks-per-gpu")
     if not tasks:
         # The step gets its nodes' share of the job's tasks.
         job_tasks = len(job.nodes)

@@ -22,7 +22,7 @@ from .cluster import belongs_to
 T = TypeVar("T")
 _MAX_TIME_S = 1 << 35
 """About the year 3000. A time may come from another user's request, and `localtime` fails on huge ones."""
-_UNIT_BYTES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
+_UNIT_BYTES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "p": 1 << 50}
 _UNPRINTABLE = re.compile("[\0-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
@@ -86,6 +86,17 @@ def size(mib: int) -> str:
     return f"{mib}M"
 
 
+def convert_sizes(text: str, unit: str) -> str:
+    """Return a text in which what `size` has written is in a unit of `--units`."""
+
+    def convert(match: re.Match[str]) -> str:
+        amount = int(match[1]) * _UNIT_BYTES[match[2].lower()] / _UNIT_BYTES[unit]
+        decimals = 0 if amount.is_integer() else 2
+        return f"{amount:.{decimals}f}{unit.upper()}"
+
+    return re.sub(r"\b(\d{1,18})([MG])\b", convert, text)
+
+
 def memory(size_bytes: int, unit: str) -> str:
     """`1536K` or `1.50M`, for a value of `--units`; empty for 0."""
     if not size_bytes:
@@ -143,6 +154,13 @@ def waited_s(entry: Entry, since_s: int) -> int:
         return 0
     until_s = started_s(entry) or ended_s(entry) or entry.job.now_s
     return max(0, until_s - since_s)
+
+
+def array_task_id(entry: Entry) -> str:
+    """Its indexes in its array."""
+    if not entry.job.request.array:
+        return "N/A"
+    return entry.index_text
 
 
 def qos(entry: Entry) -> str:
@@ -265,11 +283,12 @@ class Field(NamedTuple, Generic[T]):
     names: str
     header: str
     value: Callable[[T], object]
+    is_constant: bool = False
 
 
 def constant_field(constant: Constant) -> Field[Any]:
     """Return the field that always has the constant's text."""
-    return Field(constant.letter, constant.name, constant.header, lambda _: constant.text)
+    return Field(constant.letter, constant.name, constant.header, lambda _: constant.text, is_constant=True)
 
 
 class Column(NamedTuple, Generic[T]):

@@ -19,6 +19,22 @@ def working_directory(options: Options) -> str:
     return os.path.abspath(options.get("chdir", "."))  # noqa: PTH100 - links stay as they are
 
 
+def read_node_files(options: Options) -> Options:
+    """Return the options with the names of nodes in place of files that list them. Raises BadOption, OSError."""
+    paths = {name: options[name] for name in ("nodelist", "exclude") if "/" in options.get(name, "")}
+    options = dict(options)
+    if "nodefile" in options:
+        paths["nodelist"] = options.pop("nodefile")
+
+    for name, path in paths.items():
+        with open(path, "rb") as file:
+            nodes = re.sub("#.*", "", os.fsdecode(file.read())).split()
+        if not nodes and name == "nodelist":
+            raise BadOption(f"{path} names no node; write one on each line")
+        options[name] = ",".join(dict.fromkeys(nodes))
+    return options
+
+
 def umask() -> int:
     """Return SLURM_UMASK, or else this process's umask. Raises InvalidInput."""
     chosen = os.environ.get("SLURM_UMASK")

@@ -7,8 +7,9 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from types import ModuleType
 
-from ....protocol.errors import MesosActorError, Unanswered
+from ....protocol.errors import MesosActorError, Unanswered, Unavailable
 from .commands import COMMANDS, SLURM_VERSION
 
 JOB_COMMANDS = ("sbatch", "srun", "salloc")
@@ -18,6 +19,7 @@ _OUTAGE_LINES = {
     "sbatch": f"sbatch: error: Batch job submission failed: {_NO_CONTACT}",
     "srun": f"srun: error: Unable to allocate resources: {_NO_CONTACT}",
     "salloc": f"salloc: error: Job submit/allocate failed: {_NO_CONTACT}",
+    "scancel": f"scancel: error: Kill job error: {_NO_CONTACT}",
     "sinfo": f"slurm_load_partitions: {_NO_CONTACT}",
     "sacct": "sacct: error: Problem talking to the database: Connection refused",
 }
@@ -53,17 +55,18 @@ def _run_and_exit(name: str, *words: str) -> None:
     except BrokenPipeError:
         os._exit(141)  # what a shell reports for SIGPIPE
     except (MesosActorError, OSError) as error:
-        status = _report_error(name, error)
+        status = report_error(name, error)
 
     sys.stderr.flush()
     os._exit(status)  # the interpreter's own exit takes a tenth of a command's time
 
 
-def _report_error(name: str, error: Exception) -> int:
+def report_error(name: str, error: Exception) -> int:
     """Print the error of the command `name`, and return its exit status."""
     from ..options import BadOption
 
-    if isinstance(error, Unanswered):
+    # Tools poll with `squeue`, and must not give a job up because a master is too busy to answer, either.
+    if isinstance(error, Unanswered) or (name == "squeue" and isinstance(error, Unavailable)):
         print(_OUTAGE_LINES.get(name, f"slurm_load_jobs error: {_NO_CONTACT}"), file=sys.stderr)
 
     text = str(error)
@@ -90,6 +93,12 @@ def _run_internal(name: str) -> int:
     return int(function())
 
 
+def load_command(name: str) -> ModuleType:
+    """Return a command's module, which has `OPTIONS` and `main`."""
+    module_name = f"reports.{name}" if name in REPORTS else name
+    return importlib.import_module(f"{__package__}.{module_name}")
+
+
 def _run_command(name: str, words: list[str]) -> int:
     # Imported here, because every task of a job loads this module and needs none of them.
     import gc
@@ -100,8 +109,7 @@ def _run_command(name: str, words: list[str]) -> int:
     from ..options import hint_warnings, parse, read_count, usage, with_variables
 
     gc.set_threshold(100_000)  # nearly all that imports create stays in use
-    module_name = f"reports.{name}" if name in REPORTS else name
-    command = importlib.import_module(f"{__package__}.{module_name}")
+    command = load_command(name)
 
     options, arguments = parse(command.OPTIONS, words, is_for_job=name in JOB_COMMANDS)
     if "version" in options:

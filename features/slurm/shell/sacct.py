@@ -120,11 +120,14 @@ RUN_FIELDS = {
     "TotalCPU": Field(10, lambda entry: formats.cpu_time(sum(run.cpu_time_ms for run in entry.runs))),
 }
 """These need the history."""
-STEP_FIELDS = ("AveCPU", "AveRSS", "MaxRSS", "MaxRSSNode", "MaxRSSTask", "SystemCPU", "UserCPU")
+_STEP_WIDTHS = {
+    **dict.fromkeys(("AveCPU", "AveRSS", "MaxRSS", "MaxRSSNode", "MaxRSSTask", "SystemCPU", "UserCPU"), 10),
+    "TRESUsageInAve": 14,
+    "TRESUsageInTot": 14,
+}
 """Only the lines of steps have these."""
 FIELDS = {
-    **dict.fromkeys(STEP_FIELDS, Field(10, lambda _: "")),
-    **{name: Field(width, lambda _: "") for name, width in SACCT_EMPTY.items()},
+    **{name: Field(width, lambda _: "") for name, width in (SACCT_EMPTY | _STEP_WIDTHS).items()},
     **JOB_FIELDS,
     **RUN_FIELDS,
     "JobID": Field(-12, lambda entry: entry.id),
@@ -195,10 +198,12 @@ def _cells_by_step(
     return lines
 
 
-def _cell(name: str, entry: Entry, cells: Mapping[str, object]) -> str:
-    if name in cells:
-        return formats.text_of(cells[name])
-    return formats.text_of(FIELDS[name].value(entry))
+def _cell(name: str, entry: Entry, cells: Mapping[str, object], options: Options) -> str:
+    value = cells[name] if name in cells else FIELDS[name].value(entry)
+    text = formats.text_of(value)
+    if name in ("ReqMem", "ReqTRES", "AllocTRES") and options.keys() & {"units", "noconvert"}:
+        return formats.convert_sizes(text, options.get("units", "m").lower())
+    return text
 
 
 async def read_jobs(client: Client, ids: Sequence[JobId], age_s: int | None, needs_history: bool) -> list[Job]:
@@ -280,7 +285,7 @@ def main(options: Options, words: list[str]) -> None:
 
     columns = _columns(options)
     ids = parse_step_ids(options.get("jobs", ""))
-    unit = read_choice(options, "units", "k", "m", "g")
+    unit = read_choice(options, "units", "k", "m", "g", "t", "p")
     with_steps = "allocations" not in options
     needs_steps = with_steps or any(column.name == "DerivedExitCode" for column in columns)
     needs_history = needs_steps or "nodelist" in options or any(column.name in RUN_FIELDS for column in columns)
@@ -294,7 +299,7 @@ def main(options: Options, words: list[str]) -> None:
     for entry in entries:
         for step_id, cells in _cells_by_step(entry, steps.get(entry.id, ()), unit, with_steps=with_steps).items():
             if not names_steps or any(named.names(entry, step_id) for named in ids):
-                lines.append([_cell(column.name, entry, cells) for column in columns])
+                lines.append([_cell(column.name, entry, cells, options) for column in columns])
     print_table(lines, columns, options)
 
 

@@ -31,7 +31,7 @@ from ..tables.jobs import SBATCH
 from ..tables.rows import Table
 from . import cluster, sandbox
 from .awaited import add_dependencies
-from .inherited import passed, refuse_overwritten_input, working_directory
+from .inherited import passed, read_node_files, refuse_overwritten_input, working_directory
 
 OPTIONS = SBATCH
 _OF_THE_COMMAND = ("wrap", "wait", "parsable", "quiet", "test-only")
@@ -62,7 +62,7 @@ def _origin(user: str, command: str) -> Origin:
 
 
 async def _plan_component(client: Client, options: Options, origin: Origin, hosts: list[Host], role: str) -> Plan:
-    options = options | {"chdir": working_directory(options)}
+    options = read_node_files(options) | {"chdir": working_directory(options)}
     refuse_overwritten_input(options)
 
     signal = 0

@@ -16,7 +16,7 @@ from ....protocol.messages.scheduler import Teardown
 from ....protocol.messages.values import Command
 from ....runtime.agent_client import agent_of, result_of
 from ....runtime.client import Client, new_id
-from ...jobs.summary import CANCELLED
+from ...jobs.summary import CANCELLED, has_ended
 from ..listing import LIVE, PENDING, RUNNING, Entry, Job, JobId
 from ..options import Options
 from ..request import array_text, runs_of
@@ -108,6 +108,22 @@ async def _cancel_or_signal(
     return True
 
 
+async def _report_other_jobs(client: Client, ids: Sequence[JobId], jobs: Sequence[Job]) -> bool:
+    """Print an error for each id of a live job that Slurm's commands do not list, and return whether there is one.
+    It is not cancelled, because a mistyped id could end a service."""
+    known = {job.number for job in jobs}
+    numbers = [job_id.number for job_id in ids if job_id.number not in known and not cluster.entries_of(jobs, [job_id])]
+
+    has_found = False
+    for number in dict.fromkeys(numbers):
+        rows = await client.query("frameworks", {"number": str(number)})
+        if not all(map(has_ended, rows)):
+            advice = f"it is no job of sbatch, srun or salloc; use: mesos-actor cancel {number}"
+            print(f"scancel: error: Kill job error on job id {number}: {advice}", file=sys.stderr)
+            has_found = True
+    return has_found
+
+
 async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> int:
     order = _signal_order(options)
     age_s = 0
@@ -118,7 +134,9 @@ async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> in
     entries = formats.filter_entries(live, options, options.get("state", "PD,R"))
 
     status = 0
-    if order is not None and ids and not any(entry.state == RUNNING for entry in entries):
+    if await _report_other_jobs(client, ids, jobs):
+        status = 1
+    elif order is not None and ids and not any(entry.state == RUNNING for entry in entries):
         status = 1
         if "quiet" not in options:
             print(f"scancel: error: Kill job error on job id {ids[0].number}: the job does not run", file=sys.stderr)

@@ -3,20 +3,38 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
+from ....protocol.errors import InvalidInput
 from .. import hostlist
 from ..hosts import Host, partitions_of
 from ..options import Options
+from ..tables.fields import SINFO_CONSTANTS
 from ..tables.queries import SINFO
 from . import cluster
-from .formats import NULL, Field, Format, date, duration
+from .commands import SLURM_VERSION
+from .formats import NULL, Field, Format, constant_field, date, duration
 
 OPTIONS = SINFO
 SHORT_STATES = {"mixed": "mix", "allocated": "alloc", "draining": "drng", "drained": "drain"}
 BUSY = ("mixed", "allocated", "draining")
 FREE = ("idle",)
+_ABSENT_STATES = """cloud completing fail future maint npc perfctrs planned power_down powered_down powering_down
+    powering_up reboot reboot^ reboot_issued reboot_requested reserved resv unknown"""
+STATE_FILTERS: dict[str, tuple[str, ...]] = {
+    "allocated": ("allocated", "mixed"),
+    "down": ("down",),
+    "drain": ("draining", "drained"),
+    "drained": ("drained",),
+    "draining": ("draining",),
+    "drng": ("draining",),
+    "idle": ("idle",),
+    "mixed": ("mixed",),
+    "no_respond": ("down",),
+    **dict.fromkeys(_ABSENT_STATES.split(), ()),
+}
+"""What `--states` can name, and the states of the hosts that it then lists."""
 
 
 class NodeGroup(NamedTuple):
@@ -29,14 +47,17 @@ class NodeGroup(NamedTuple):
 
 
 def gres(host: Host) -> str:
-    """`gpu:2` or `gpu:a100:2`."""
-    if not host.gpus:
-        return NULL
+    """`gpu:2` or `gpu:a100:2,fpga:1`."""
+    return _describe_gres(host, {"gpu": host.gpus, **host.gres})
 
-    kind = host.attributes.get("gpu")
-    if kind:
-        return f"gpu:{kind}:{host.gpus}"
-    return f"gpu:{host.gpus}"
+
+def _describe_gres(host: Host, amounts: Mapping[str, int]) -> str:
+    names = ["gpu", *host.gres] if host.gpus else list(host.gres)
+    items = []
+    for name in names:
+        parts = [name, host.attributes.get(name), str(amounts.get(name, 0))]
+        items.append(":".join(filter(None, parts)))
+    return ",".join(items) or NULL
 
 
 def _marked_partition(group: NodeGroup) -> str:
@@ -91,10 +112,20 @@ FIELDS = [
     _host_field("", "AllocMem", "ALLOCMEM", lambda host: host.used_mib),
     _host_field("E", "Reason", "REASON", lambda host: host.reason or "none"),
     _host_field("H", "TimeStamp", "TIMESTAMP", lambda host: date(host.reason_since_s)),
-    _host_field("u", "User", "USER", lambda _: "Unknown"),  # only the audit log says who has cordoned a host
-    _host_field("U", "UserLong", "USER", lambda _: "Unknown"),
     _host_field("G", "Gres", "GRES", gres),
     _host_field("f", "Features", "AVAIL_FEATURES", lambda host: host.attributes.get("features", NULL)),
+    _host_field("b", "features_act", "ACTIVE_FEATURES", lambda host: host.attributes.get("features", NULL)),
+    _host_field(
+        "", "GresUsed", "GRES_USED", lambda host: _describe_gres(host, {"gpu": host.used_gpus, **host.used_gres})
+    ),
+    _host_field("d", "Disk", "TMP_DISK", lambda host: host.disk_mib),
+    _host_field("o", "NodeAddr", "NODE_ADDR", lambda host: host.name),
+    _host_field("", "StateComplete", "STATECOMPLETE", lambda host: host.state),
+    _host_field("v", "Version", "VERSION", lambda _: SLURM_VERSION),
+    # Slurm too counts each CPU as a socket if it is told only their number.
+    _host_field("X", "Sockets", "SOCKETS", lambda host: host.cpus),
+    _host_field("z", "SocketCoreThread", "S:C:T", lambda host: f"{host.cpus}:1:1"),
+    *map(constant_field, SINFO_CONSTANTS),
 ]
 
 
@@ -116,15 +147,31 @@ def _default_format(options: Options, hosts: list[Host]) -> str:
     return f"%{partition_width}P %.5a %.10l %.6D %.6t %N"
 
 
+def _read_states(text: str) -> set[str]:
+    """Return the states that a value of `--states` selects. The beginning of a name will do. Raises InvalidInput."""
+    if text.lower() == "all":
+        text = ",".join(STATE_FILTERS)
+
+    states: set[str] = set()
+    for prefix in text.lower().split(","):
+        names = [name for name in STATE_FILTERS if name.startswith(prefix)]
+        if not names or not prefix:
+            raise InvalidInput(f'Bad state string: "{prefix}"; give some of idle,mixed,allocated,drain,down')
+        states.update(STATE_FILTERS[names[0]])
+    return states
+
+
 def _filter_hosts(hosts: list[Host], options: Options) -> list[Host]:
     names = set(hostlist.expand(options.get("nodes", "")))
     if names:
         hosts = [host for host in hosts if host.name in names]
     if "states" in options:
-        prefixes = tuple(options["states"].lower().split(","))
-        hosts = [host for host in hosts if host.state.startswith(prefixes)]
+        states = _read_states(options["states"])
+        hosts = [host for host in hosts if host.state in states]
     if "list-reasons" in options:
         hosts = [host for host in hosts if host.reason]
+    if "dead" in options:
+        hosts = [host for host in hosts if host.state == "down"]
     if "responding" in options:
         hosts = [host for host in hosts if host.state != "down"]
     return hosts
@@ -163,6 +210,10 @@ def _group_hosts(
 def main(options: Options, words: list[str]) -> None:
     """List the partitions and their nodes."""
     cluster.refuse_words(words)
+    if "reservation" in options:
+        print("No reservations in the system")
+        return
+
     hosts, times = cluster.connection().ask(cluster.read_partitions)
     table = Format(FIELDS, options, _default_format(options, hosts))
     groups = _group_hosts(hosts, times, table, options)

@@ -31,12 +31,6 @@ def _of_component(entry: Entry, value: object) -> object:
     return "N/A" if entry.job.component is None else value
 
 
-def _array_task_id(entry: Entry) -> str:
-    if not entry.job.request.array:
-        return "N/A"
-    return entry.index_text
-
-
 def _real_or_expected_start_s(entry: Entry) -> int:
     return started_s(entry) or (entry.place.start_us or 0) // 1_000_000
 
@@ -114,7 +108,7 @@ FIELDS = [
     Field[Entry]("i", "JobArrayID", "JOBID", lambda entry: entry.id),
     Field[Entry]("A", "JobID", "JOBID", lambda entry: entry.raw_id),
     Field[Entry]("F", "ArrayJobID", "ARRAY_JOB_ID", lambda entry: entry.job.number),
-    Field[Entry]("K", "ArrayTaskID", "ARRAY_TASK_ID", _array_task_id),
+    Field[Entry]("K", "ArrayTaskID", "ARRAY_TASK_ID", formats.array_task_id),
     Field[Entry]("j", "Name", "NAME", lambda entry: entry.job.request.name),
     Field[Entry]("u", "UserName", "USER", lambda entry: entry.job.request.user),
     Field[Entry]("P", "Partition", "PARTITION", lambda entry: entry.job.request.partition),

@@ -13,7 +13,7 @@ import sys
 import time
 from typing import TYPE_CHECKING
 
-from ....protocol.environment import OF_AN_MPI_RANK
+from ....protocol.environment import HOST_IP, OF_AN_MPI_RANK
 from ....protocol.errors import InvalidInput
 from .. import hostlist
 from ..allocation import REQUEST, Allocation
@@ -151,6 +151,8 @@ def _step_environment(options: Options, env: dict[str, str]) -> dict[str, str]:
     step_env.update(inherited.exported(options, env))
     step_env = {name: value for name, value in step_env.items() if not re.fullmatch(OF_AN_MPI_RANK, name)}
 
+    if HOST_IP in env:  # scripts take it for the address at which their ranks meet
+        step_env["SLURM_LAUNCH_NODE_IPADDR"] = step_env["SLURM_SRUN_COMM_HOST"] = env[HOST_IP]
     if "cpus-per-task" in options:
         step_env["SLURM_CPUS_PER_TASK"] = options["cpus-per-task"]
     if "job-name" in options:
@@ -256,6 +258,7 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
         tasks=shape.tasks,
         gpus=list(nodes.values()),
         gpus_per_task=shape.gpus_per_task,
+        tasks_per_gpu=shape.tasks_per_gpu,
         files=[],
         appends=appends,
         flags=flags,
@@ -329,8 +332,8 @@ def main(options: Options, argv: list[str]) -> int:
     if not argv:
         raise InvalidInput("No command given to execute.")
 
+    options = inherited.read_node_files(options)
     inherited.refuse_overwritten_input(options)
-    read_choice(options, "distribution", "block", "block:block")
     read_choice(options, "open-mode", "truncate", "append")
     read_count(options, "wait", least=0)
     read_limits(options.get("propagate", "NONE"))

@@ -66,6 +66,19 @@ SQUEUE_CONSTANTS = (
     Constant("U", "UserID", "UID", "N/A"),
     Constant("", "Wait4Switch", "WAIT4SWITCH", "0:00"),
 )
+STEP_CONSTANTS = (
+    Constant("", "Container", "CONTAINER", NULL),
+    Constant("", "CPUFreq", "CPU_FREQ", "N/A"),
+    Constant("", "Network", "NETWORK", NULL),
+    Constant("", "cpus-per-tres", "CPUS_PER_TRES", "N/A"),
+    Constant("", "mem-per-tres", "MEM_PER_TRES", "N/A"),
+    Constant("", "tres-bind", "TRES_BIND", "N/A"),
+    Constant("", "tres-freq", "TRES_FREQ", "N/A"),
+    Constant("", "tres-per-node", "TRES_PER_NODE", "N/A"),
+    Constant("", "tres-per-socket", "TRES_PER_SOCKET", "N/A"),
+    Constant("", "tres-per-task", "TRES_PER_TASK", "N/A"),
+    Constant("U", "UserID", "UID", "N/A"),
+)
 SINFO_CONSTANTS = (
     Constant("S", "AllocNodes", "ALLOCNODES", "all"),
     Constant("V", "Cluster", "CLUSTER", "N/A"),
@@ -82,6 +95,8 @@ SINFO_CONSTANTS = (
     Constant("r", "Root", "ROOT", "no"),
     Constant("s", "Size", "JOB_SIZE", "1-infinite"),
     Constant("Z", "Threads", "THREADS", "1"),
+    Constant("u", "User", "USER", "Unknown"),  # only the audit log says who has cordoned a host
+    Constant("U", "UserLong", "USER", "Unknown"),
     Constant("w", "Weight", "WEIGHT", "1"),
 )
 SACCT_EMPTY = {
@@ -127,14 +142,12 @@ SACCT_EMPTY = {
     "ReservationId": 8,
     "SubmitLine": 20,
     "SystemComment": 15,
-    "TRESUsageInAve": 14,
     "TRESUsageInMax": 14,
     "TRESUsageInMaxNode": 18,
     "TRESUsageInMaxTask": 18,
     "TRESUsageInMin": 14,
     "TRESUsageInMinNode": 18,
     "TRESUsageInMinTask": 18,
-    "TRESUsageInTot": 14,
     "TRESUsageOutAve": 15,
     "TRESUsageOutMax": 15,
     "TRESUsageOutMaxNode": 19,
@@ -147,3 +160,4 @@ SACCT_EMPTY = {
     "WCKeyID": 10,
 }
 """Each with its width."""
+SSHARE_EMPTY = {"GrpTRESMins": 30, "GrpTRESRaw": 30, "ID": 6, "Partition": 12, "TRESRunMins": 30}

@@ -9,10 +9,10 @@ _NO_BINDING = "tasks are not bound to sockets, cores or threads"
 JOB_ROWS = (
     done(
         """account|A= begin|b= chdir|D= comment= constraint|C= cpus-per-gpu= cpus-per-task|c= dependency|d=
-        distribution|m= exclude|x= exclusive? gpus|G= gpus-per-node= gpus-per-task= gres= help|h hold|H job-name|J=
-        mail-type= mail-user= mem= mem-per-cpu= mem-per-gpu= mincpus= nice? nodefile|F= nodelist|w= nodes|N= ntasks|n=
-        ntasks-per-gpu= ntasks-per-node,tasks-per-node= overcommit|O partition|p= quiet|Q signal= time|t= tmp= usage
-        version|V"""
+        distribution|m= exclude|x= exclusive? gpu-bind= gpus-per-node= gpus-per-task= gpus|G= gres= help|h hold|H
+        job-name|J= mail-type= mail-user= mem-per-cpu= mem-per-gpu= mem= mincpus= nice? nodefile|F= nodelist|w= nodes|N=
+        ntasks-per-gpu= ntasks-per-node,tasks-per-node= ntasks|n= overcommit|O partition|p= quiet|Q signal= time|t= tmp=
+        usage version|V"""
     ),
     harmless("qos|q= wckey=", "only noted, for listings and filters"),
     harmless("clusters,cluster|M= cluster-constraint=", "there is one cluster"),
@@ -29,7 +29,7 @@ JOB_ROWS = (
     hint("acctg-freq= profile=", "`mesos-actor history` has what was measured"),
     hint("no-kill|k?", "a job that loses a node does not go on with the others"),
     refused("cores-per-socket= extra-node-info|B= sockets-per-node=", "ask for --ntasks and --cpus-per-task"),
-    refused("gpu-bind= gpus-per-socket=", "use --gpus-per-task or --ntasks-per-gpu"),
+    refused("gpus-per-socket= ntasks-per-tres=", "use --gpus-per-task or --ntasks-per-gpu"),
     refused("priority=", "use --nice, or `mesos-actor update JOB --priority N` after submitting"),
     refused("deadline=", "use --time, and see `squeue --start`"),
     refused("contiguous reservation=", "use --partition, --nodelist or --constraint"),
@@ -37,7 +37,7 @@ JOB_ROWS = (
     refused("container= container-image=", "use `mesos-actor submit --image`"),
     refused("bb= bbf=", "ask for --tmp, and copy the files in the job"),
     refused("gid= uid=", "submit with that user's key"),
-    refused("mcs-label= reboot", "use --exclusive to have nodes to yourself"),
+    refused("context= mcs-label= reboot", "use --exclusive to have nodes to yourself"),
 )
 """What the three commands share."""
 _TASKS = done("error|e= export= input|i= open-mode= output|o= propagate? test-only")
@@ -73,10 +73,11 @@ SRUN = Table(
     *JOB_ROWS,
     _TASKS,
     done(
-        """exact het-group= jobid= kill-on-bad-exit|K? label|l mpi= multi-prog overlap preserve-env|E pty relative|r=
-        task-epilog= task-prolog= unbuffered|u wait|W="""
+        """exact het-group,pack-group= jobid= kill-on-bad-exit|K? label|l mpi= multi-prog overlap,interactive
+        preserve-env|E pty relative|r= task-epilog= task-prolog= unbuffered|u wait|W="""
     ),
-    harmless("disable-status|X quit-on-interrupt", "the first Ctrl-C always ends a step"),
+    harmless("whole", "the tasks of a step may use all of the job's CPUs on their nodes"),
+    harmless("disable-status|X quit-on-interrupt", "the first Ctrl-C always reaches the tasks"),
     harmless("msg-timeout= slurmd-debug= threads|T=", "they tune Slurm's own messages"),
     harmless("bcast-exclude= compress? send-libs?", "they only tune --bcast"),
     hint("accel-bind=", _NO_BINDING),
@@ -84,6 +85,7 @@ SRUN = Table(
     _X11,
     refused("bcast?", "put the program into a directory that the nodes share"),
     refused("epilog= prolog=", "call it from a script around the command"),
+    refused("debugger-test", "`sstat --pidformat` lists the processes of a step"),
     refused("immediate|I?", "use `salloc --immediate`"),
     refused("no-allocate|Z", "use --nodelist"),
     variables=f"""{_job_variables("SLURM")} SLURM_BCAST SLURM_BCAST_EXCLUDE SLURM_COMPRESS SLURM_CPU_BIND

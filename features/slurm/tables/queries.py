@@ -15,7 +15,7 @@ SQUEUE = Table(
         noconvert noheader|h nodelist,nodes,node|w= partition,partitions|p= qos|q= reservation|R= sort|S= start
         states|t= steps|s? usage user,users|u= version|V"""
     ),
-    harmless("clusters,cluster|M= federation local sibling", _ONE_CLUSTER),
+    harmless("clusters,cluster|M= federation local sibling,sib", _ONE_CLUSTER),
     harmless("array-unique", "the waiting tasks of an array share a line anyway"),
     harmless("priority|P", "a job has one priority in all of its partitions"),
     _NONE_HIDDEN,
@@ -29,9 +29,9 @@ SQUEUE = Table(
 SACCT = Table(
     done(
         """account,accounts|A= allocations|X allusers|a array brief|b constraints|C= delimiter= endtime|E=
-        format,fields|o= help|h helpformat|e jobs|j= long|l name= ncpus|I= nnodes|i= noconvert nodelist|N= noheader|n
-        parsable|p parsable2|P partition|r= qos|q= reason|R= starttime|S= state|s= timelimit-max|K= timelimit-min|k=
-        units= usage user,uid|u= version|V wckey,wckeys|W="""
+        format,fields|o= help|h helpformat,help-fields|e jobs|j= long|l name= ncpus|I= nnodes|i= noconvert nodelist|N=
+        noheader|n parsable|p parsable2|P partition|r= qos|q= reason|R= starttime|S= state|s= timelimit-max|K=
+        timelimit-min|k= units= usage user,uid|u= version|V wckey,wckeys|W="""
     ),
     harmless("allclusters|L clusters,cluster|M= federation local", _ONE_CLUSTER),
     harmless("completion|c", "there is one record of jobs"),
@@ -94,7 +94,7 @@ SPRIO = Table(
     done(
         "format|o= help jobs|j? long|l noheader|h norm|n partition|p= sort|S= usage user,users|u= version|V weights|w"
     ),
-    harmless("clusters,cluster|M= federation local sibling", _ONE_CLUSTER),
+    harmless("clusters,cluster|M= federation local sibling,sib", _ONE_CLUSTER),
     _VERBOSE,
     variables="SLURM_CLUSTERS SPRIO_FEDERATION SPRIO_FORMAT SPRIO_LOCAL SPRIO_SIBLING",
 )
@@ -103,7 +103,7 @@ SEFF = Table(done("help|h version|v"), harmless("debug|d", "`sacct` has the raw 
 
 SCONTROL = Table(
     done("help|h oneliner|o quiet|Q usage version|V"),
-    harmless("clusters,cluster|M= federation local sibling", _ONE_CLUSTER),
+    harmless("clusters,cluster|M= federation local sibling,sib", _ONE_CLUSTER),
     harmless("details|d future|F", "all that is known is shown anyway"),
     _NONE_HIDDEN,
     _VERBOSE,
@@ -113,6 +113,8 @@ SCONTROL = Table(
 
 SACCTMGR = Table(
     done("help|h noheader|n parsable|p parsable2|P usage version|V"),
-    harmless("associations|s immediate|i quiet|Q readonly|r", "it only lists, and always with the associations"),
+    harmless(
+        "associations|s immediate|i oneliner|o quiet|Q readonly|r", "it only lists, with a line for each association"
+    ),
     _VERBOSE,
 )

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from benchmarks.peers.real_slurm import ACCOUNTING_PACKAGES, PACKAGES, real_slurm, unpack
 from tests.cluster.real_cluster import ROOT, Cluster
+from tests.cluster.slurm.names import RealSlurm, find_unclassified, read_record, write_record
 from tests.cluster.slurm.table import CPUS, FIRST_ID, Case, cancel_all, read_table, run_case, start_ours, write_table
 
 SLURM, OURS = "Slurm", "mesos-actor"
@@ -43,10 +44,30 @@ def faults(case: Case, results: dict[str, tuple[str, str]]) -> Iterator[str]:
         yield "the declared difference is none\n"
 
 
+def compare_names(packages: Path, *, records: bool) -> bool:
+    """Print what Slurm has and our tables lack. Return whether they are complete, and the record is up to date."""
+    with tempfile.TemporaryDirectory(prefix="slurm-") as top, ExitStack() as stack:
+        env = start(SLURM, Path(top) / SLURM, packages, stack)
+        names = RealSlurm(packages / "usr", env).names()
+    if records:
+        write_record(names)
+
+    unclassified = find_unclassified(names)
+    for subject, words in unclassified.items():
+        print(f"{subject}: {' '.join(words)}")
+    print(f"{sum(map(len, names.values()))} names, {sum(map(len, unclassified.values()))} not classified")
+
+    is_recorded = names == read_record()
+    if not is_recorded:
+        print("names.txt differs from this Slurm; add --record")
+    return is_recorded and not unclassified
+
+
 def main() -> None:
     parser = argparse.ArgumentParser("scripts/compare-slurm", description=__doc__)
     parser.add_argument("words", nargs="*", metavar="TEXT", help="only the cases with one of these in their titles")
     parser.add_argument("--only", choices=(SLURM, OURS), help="compare one side with the table")
+    parser.add_argument("--names", action="store_true", help="compare options, variables, states and fields instead")
     parser.add_argument("--record", action="store_true", help="write Slurm's output into the table")
     parser.add_argument("--packages", type=Path, default=ROOT / ".venv/peers/debs", help="where Slurm is unpacked")
     options = parser.parse_args()
@@ -55,6 +76,9 @@ def main() -> None:
     if not chosen or (options.record and options.only == OURS):
         parser.error("--record needs Slurm" if chosen else "no case has such a title")
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the clusters are ended
+    if options.names:
+        sys.exit(not compare_names(options.packages.absolute(), records=options.record))
+
     failed = 0
     with ThreadPoolExecutor() as threads, ExitStack() as stack:
         top = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="slurm-")))

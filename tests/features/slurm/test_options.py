@@ -106,3 +106,25 @@ def test_sizes_are_whole_mebibytes() -> None:
     assert sizes == {text: read_mem_mib({"mem": text}, "mem") for text in sizes}
     with pytest.raises(BadOption, match="1500M"):
         read_mem_mib({"mem": "1.5G"}, "mem")
+
+
+@pytest.mark.parametrize(
+    ("line", "name"),
+    [
+        ("#SBATCH-Ja", "a"),
+        ("#SBATCH\t--job-name=a", "a"),
+        ("#SLURM -J a", "a"),
+        ("#SBATCH -J a#b", "a"),
+        ("#SBATCH -J a # it's a comment", "a"),
+        (r"#SBATCH -J a\#b", "a#b"),
+        (r'#SBATCH -J "a\b#c"', "ab#c"),
+        (r"#SBATCH -J 'a\\b'", r"a\b"),
+        ('#SBATCH --job-name=""', ""),
+    ],
+)
+def test_a_directive_is_split_as_slurm_does(line: str, name: str) -> None:
+    assert directives(f"#!/bin/sh\n#SLURM settings\n{line}\n", reads_foreign=True) == {"job-name": name}
+
+
+def test_the_last_word_on_requeueing_counts() -> None:
+    assert directives("#SBATCH --no-requeue\n#SBATCH --requeue\n", reads_foreign=True) == {"requeue": ""}

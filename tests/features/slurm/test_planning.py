@@ -94,3 +94,33 @@ def test_a_name_is_never_taken_for_a_variable_of_job_files() -> None:
     job = SlurmJob(batch_of(request, group, "*", ()))
 
     assert (job.request.name, job.spec.task[0].to_command().expands) == ("{{host.ip}}/x", False)
+
+
+@pytest.mark.parametrize("kind", ["a100", "2080ti", "1g.10gb", "48gb", "3090", "A100-SXM4_80GB", "1g.5gb+me"])
+@pytest.mark.parametrize("option", ["--gres=gpu:", "--gpus=", "--gpus-per-node=", "--gpus-per-task="])
+def test_a_gpu_may_have_any_type(option: str, kind: str) -> None:
+    line = f"{option}{kind}:2"
+
+    assert planned(line, [host("n1", gpus=2, gpu=kind)]).request.gpus == 2
+    with pytest.raises(InvalidInput, match="configuration is not available"):
+        planned(line, [host("n1", gpus=2, gpu="other")])
+
+
+def test_generic_resources_and_temporary_disk_are_reserved() -> None:
+    hosts = [host("n1", gpus=1, fpga="u250")._replace(disk_mib=2_048, gres={"fpga": 2, "scratch": 4_096})]
+    group = planned("--gres=gpu,fpga:u250:2,scratch:1K --tmp=2G", hosts).group
+
+    assert (group["gpus"], group["disk"], group["custom_resources"]) == (1, 2_048, {"fpga": 2, "scratch": 1_024})
+    for line in ("--gres=fpga:3", "--gres=fpga:u50:1", "--gres=fpga,fpga", "--gres=gpu:0.5", "--tmp=3G"):
+        with pytest.raises(InvalidInput):
+            planned(line, hosts)
+
+
+@pytest.mark.parametrize(
+    ("line", "layout", "gpus"),
+    [("-n 4", [4], 2), ("-G 1", [2], 1), ("-G 4", [4, 4], 2), ("-N 2 --gres gpu:1", [2, 2], 1)],
+)
+def test_tasks_per_gpu_give_the_tasks_or_the_gpus(line: str, layout: list[int], gpus: int) -> None:
+    request = planned(f"--ntasks-per-gpu 2 {line}", [host("n1", gpus=2), host("n2", gpus=2)]).request
+
+    assert (request.layout, request.gpus) == (layout, gpus)

@@ -38,6 +38,8 @@ def build_environment(
     env = task_env | submitted_env | job.variables()
     env[NODES] = json.dumps(job.nodes)
     env["PWD"] = directory
+    if job.request.gpus:
+        env["SLURM_JOB_GPUS"] = task_env.get("CUDA_VISIBLE_DEVICES", "")
     env["PATH"] = sandbox.with_commands(env["PATH"], task_env[SANDBOX])
     return env
 

@@ -71,6 +71,7 @@ class Step(NamedTuple):
     limit_s: int
     umask: int
     limits: dict[str, int] = {}
+    tasks_per_gpu: int = 0
     wait_s: int = 0
     """The other tasks are killed this long after the first has exited; 0: never."""
     programs: list[list[str]] = []
@@ -111,6 +112,19 @@ class Step(NamedTuple):
     def describe_wait(self) -> str:
         """Return what `srun` says when `wait_s` is over."""
         return f"srun: First task exited {self.wait_s}s ago"
+
+
+def _gpus_of_task(step: Step, gpus: list[int], local_rank: int) -> list[int]:
+    """Return a task's share of the step's `gpus` on its node."""
+    if gpus and step.tasks_per_gpu:
+        return [gpus[local_rank // step.tasks_per_gpu % len(gpus)]]
+    return gpus[local_rank * step.gpus_per_task :][: step.gpus_per_task or None]
+
+
+def _select_devices(devices: str, positions: list[int]) -> str:
+    if not positions:
+        return devices
+    return ",".join(device for position, device in enumerate(devices.split(",")) if position in positions)
 
 
 def is_per_task(pattern: str) -> bool:
@@ -217,6 +231,7 @@ class _Tasks:
         values |= {
             "PROCID": rank,
             "LOCALID": local_rank,
+            "GTIDS": ",".join(map(str, range(self.first_rank, self.first_rank + step.tasks[self.position]))),
             "NODEID": self.position,
             "CPUS_ON_NODE": job.nodes[job.node].cpus,
         }
@@ -225,9 +240,11 @@ class _Tasks:
             values |= {"TASKS_PER_NODE": counts_text(step.tasks)}
 
         env = step.env | {f"SLURM_{name}": str(value) for name, value in values.items()}
-        gpus = step.gpus[self.position][local_rank * step.gpus_per_task :][: step.gpus_per_task or None]
-        for name in (name for name in VISIBLE_GPUS if gpus and name in env):
-            env[name] = ",".join(device for position, device in enumerate(env[name].split(",")) if position in gpus)
+        step_gpus = step.gpus[self.position]
+        if job.request.gpus:
+            env["SLURM_STEP_GPUS"] = _select_devices(env.get("CUDA_VISIBLE_DEVICES", ""), step_gpus)
+        for name in (name for name in VISIBLE_GPUS if name in env):
+            env[name] = _select_devices(env[name], _gpus_of_task(step, step_gpus, local_rank))
         return env | {"SLURMD_NODENAME": job.nodes[job.node].name, "PWD": step.directory}
 
     def _output(self, stream: int, rank: int, to_close: contextlib.ExitStack) -> int:

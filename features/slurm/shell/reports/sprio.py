@@ -36,9 +36,12 @@ FIELDS = [
     Field[Entry]("y", "", "PRIORITY", _normalized),
     Field[Entry]("F", "", "FAIRSHARE", priority),
     Field[Entry]("f", "", "FAIRSHARE", _normalized),
-    *(Field[Entry](letter, "", "TRES", lambda _: "") for letter in "Tt"),
-    *(Field[Entry](letter, "", header, lambda _: 0) for letter, header in _UNUSED_FACTORS.items()),
-    *(Field[Entry](letter.lower(), "", header, lambda _: "0.0000000") for letter, header in _UNUSED_FACTORS.items()),
+    *(Field[Entry](letter, "", "TRES", lambda _: "", is_constant=True) for letter in "Tt"),
+    *(Field[Entry](letter, "", header, lambda _: 0, is_constant=True) for letter, header in _UNUSED_FACTORS.items()),
+    *(
+        Field[Entry](letter.lower(), "", header, lambda _: "0.0000000", is_constant=True)
+        for letter, header in _UNUSED_FACTORS.items()
+    ),
 ]
 
 

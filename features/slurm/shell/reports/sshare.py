@@ -10,6 +10,7 @@ from .....protocol.validation.quotas import lineage
 from .....runtime.client import Client
 from ...allocation import CLUSTER_NAME
 from ...options import Options
+from ...tables.fields import SSHARE_EMPTY
 from ...tables.queries import SSHARE
 from .. import cluster, formats
 from ..sacct import Column, print_table
@@ -56,11 +57,7 @@ FIELDS: dict[str, tuple[int, Callable[[Association], object]]] = {
     "EffectvUsage": (13, lambda line: f"{line.use_part:f}"),
     "FairShare": (10, lambda line: f"{line.fair_share:f}" if line.user else ""),
     "LevelFS": (10, lambda line: f"{line.weight_part / line.use_part:f}" if line.use_part else "inf"),
-    "GrpTRESMins": (30, lambda _: ""),
-    "GrpTRESRaw": (30, lambda _: ""),
-    "TRESRunMins": (30, lambda _: ""),
-    "ID": (6, lambda _: ""),
-    "Partition": (12, lambda _: ""),
+    **{name: (width, lambda _: "") for name, width in SSHARE_EMPTY.items()},
 }
 """Each with its width, which is negative to align it left."""
 

@@ -104,7 +104,7 @@ def join_shapes(parts: Sequence[Part]) -> StepShape:
 
     if any(name in part.section.options for part in parts for name in ("multi-prog", "pty")):
         raise BadOption("--multi-prog and --pty are not supported for a heterogeneous step; choose one --het-group")
-    if len({(shape.gpus_per_task, shape.gpus_per_node) for shape in shapes}) > 1:
+    if len({(shape.gpus_per_task, shape.gpus_per_node, shape.tasks_per_gpu) for shape in shapes}) > 1:
         raise BadOption("a heterogeneous step whose components differ in their GPUs is not supported; ask for the same")
 
     return shapes[0]._replace(

@@ -8,6 +8,7 @@ from .....protocol.errors import NotFound
 from ...allocation import CLUSTER_NAME
 from ...listing import Entry
 from ...options import Options
+from ...tables.fields import STEP_CONSTANTS
 from .. import formats
 from ..formats import NULL, Field, Format, cpu_time, date, duration, memory
 from .records import JobStep, parse_step_ids, read_running_steps, script_step
@@ -46,13 +47,22 @@ def _shape_cells(step: JobStep) -> dict[str, object]:
     }
 
 
+def _usage(cpu_ms: int, rss_bytes: int, unit: str) -> str:
+    if not rss_bytes:  # it has not been measured
+        return ""
+    return f"cpu={duration(cpu_ms // 1_000)},mem={memory(rss_bytes, unit)}"
+
+
 def script_cells(entry: Entry, steps: Sequence[JobStep], unit: str) -> dict[str, object]:
     """Return the cells of `sacct` in which the line of a job's script differs from the job's."""
     job_ms = sum(run.cpu_time_ms for run in entry.runs)
     steps_ms = sum(step.record.user_ms + step.record.system_ms for step in steps)
+    script_ms = max(0, job_ms - steps_ms)
     peak_bytes = max((run.memory_peak_bytes for run in entry.runs), default=0)
     return _shape_cells(script_step(entry)) | {
-        "TotalCPU": cpu_time(max(0, job_ms - steps_ms)),
+        "TotalCPU": cpu_time(script_ms),
+        "AveCPU": duration(script_ms // 1_000),
+        **dict.fromkeys(("TRESUsageInAve", "TRESUsageInTot"), _usage(script_ms, peak_bytes, unit)),
         "MaxRSS": memory(peak_bytes, unit),
         "AveRSS": memory(peak_bytes, unit),
     }
@@ -76,6 +86,8 @@ def step_cells(step: JobStep, unit: str) -> dict[str, object]:
         "AveCPU": duration(total_ms // max(1, record.tasks) // 1_000),
         "AveRSS": memory(record.average_rss_bytes, unit),
         "MaxRSS": memory(record.max_rss_bytes, unit),
+        "TRESUsageInAve": _usage(total_ms // max(1, record.tasks), record.average_rss_bytes, unit),
+        "TRESUsageInTot": _usage(total_ms, record.average_rss_bytes * record.tasks, unit),
         "MaxRSSNode": record.max_rss_node,
         "MaxRSSTask": record.max_rss_task,
     }
@@ -98,18 +110,19 @@ SQUEUE_FIELDS = [
     Field[JobStep]("j", "StepName Name", "NAME", lambda step: step.record.name),
     Field[JobStep]("P", "Partition", "PARTITION", lambda step: step.entry.job.request.partition),
     Field[JobStep]("u", "UserName", "USER", lambda step: step.entry.job.request.user),
-    Field[JobStep]("U", "UserID", "UID", lambda _: "N/A"),
     Field[JobStep]("M", "TimeUsed", "TIME", lambda step: duration(step.elapsed_s, is_short=True)),
     Field[JobStep]("l", "TimeLimit", "TIME_LIMIT", _limit),
     Field[JobStep]("S", "StartTime", "START_TIME", lambda step: date(step.record.started_s)),
     Field[JobStep]("N", "Nodes NodeList", "NODELIST", lambda step: step.record.nodes),
     Field[JobStep]("A", "NumTasks", "TASKS", lambda step: step.record.tasks),
-    Field[JobStep]("b", "tres-per-step Gres", "TRES_PER_JOB", _gres),
+    Field[JobStep]("b", "tres-per-step tres-per-job Gres", "TRES_PER_JOB", _gres),
     Field[JobStep]("", "NumCPUs", "NUM_CPUS", lambda step: step.record.cpus),
     Field[JobStep]("", "JobID", "JOB_ID", lambda step: step.entry.raw_id),
     Field[JobStep]("", "ArrayJobID", "ARRAY_JOB_ID", lambda step: step.entry.job.number),
     Field[JobStep]("", "StepState", "STATE", lambda step: step.record.state),
     Field[JobStep]("", "Cluster", "CLUSTER", lambda _: CLUSTER_NAME),
+    Field[JobStep]("", "ArrayTaskID", "ARRAY_TASK_ID", lambda step: formats.array_task_id(step.entry)),
+    *map(formats.constant_field, STEP_CONSTANTS),
 ]
 
 

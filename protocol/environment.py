@@ -6,6 +6,11 @@ same as in Mesos keep their `MESOS_` names (Mesos: docs/executor-http-api.md).
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from .messages.values import Command
+
 AGENT_ADDRESS = "MESOS_ACTOR_AGENT"
 """The mailbox of the agent that launched this process: `tcp://host:port/agent`. Executors only."""
 
@@ -104,6 +109,25 @@ GANG_HOSTS = "MESOS_ACTOR_GANG_HOSTS"
 GANG_PORTS = "MESOS_ACTOR_GANG_PORTS"
 """For each rank, separated by commas: its agent's IP address or name, and its lowest port if every rank has one."""
 
+GANG_KEY = "MESOS_ACTOR_GANG_KEY"
+"""`NAME:KEY`, the two secrets of a gang's MPI world. The rank's wrapper removes it before the command runs."""
+
+MPI = "MESOS_ACTOR_MPI"
+"""Set by the user: with `none`, the ranks of a gang are offered no PMI."""
+
+LIBPMIX = "MESOS_ACTOR_LIBPMIX"
+"""Set by the user: the file of the libpmix that serves a step or a gang."""
+
+OF_AN_MPI_RANK = r"PMI_(FD|RANK|SIZE)|PMIX_(NAMESPACE|RANK|HOSTNAME|SERVER_URI\d*)"
+"""Not a variable: the pattern of those that lead a rank to its PMI server. What the rank submits must not get them."""
+
+NO_MPI_BINDING = {
+    "OMPI_MCA_hwloc_base_binding_policy": "none",
+    "PRTE_MCA_hwloc_default_binding_policy": "none",
+    "I_MPI_PIN": "off",
+}
+"""For Open MPI 4, Open MPI 5 and Intel MPI. A task sees all cores, so each task's `mpirun` would bind to the first."""
+
 RESERVED = frozenset(
     {
         AGENT_ADDRESS,
@@ -122,3 +146,8 @@ RESERVED = frozenset(
     }
 )
 """A command's own environment cannot override these."""
+
+
+def is_offered_pmi(command: Command) -> bool:
+    """Whether this is a rank of a gang that can form an MPI world. An image lacks the Python that serves it."""
+    return GANG_RANK in command.env and command.env.get(MPI) != "none" and not command.image

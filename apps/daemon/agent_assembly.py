@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from mesos_actor import with_pmi
 from mesos_actor._version import __version__
 
 from ...actors.agent import Agent
@@ -237,6 +238,7 @@ class AgentAssembly:
             settings=settings,
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
             find_shortcut=_load_shortcuts(settings.hostname),
+            rank_wrapper=(sys.executable, "-E", "-P", with_pmi.__file__),
         )
         names = self._containerizer_names(isolation)
         try:
@@ -285,7 +287,7 @@ def _load_shortcuts(hostname: str) -> FindShortcut | None:
     if not has_feature("slurm"):
         return None
 
-    from ...features.slurm.shell.plain import plan_shortcut
+    from ...features.slurm.shell.nodes.plain import plan_shortcut
 
     return partial(plan_shortcut, hostname=hostname)
 
@@ -295,6 +297,6 @@ def _load_stand_ins() -> FindStandIn | None:
     if not has_feature("slurm"):
         return None
 
-    from ...features.slurm.shell.plain import plan_stand_in
+    from ...features.slurm.shell.nodes.plain import plan_stand_in
 
     return plan_stand_in

@@ -23,11 +23,37 @@ WAITS = "Dependency"
 NEVER = "DependencyNeverSatisfied"
 
 
+class TaskDependency(NamedTuple):
+    """A dependency on the start of the job `number`, or on tasks of that array. Without an index, on all of them."""
+
+    kind: str
+    number: int
+    array_index: int | None = None
+    delay_s: int = 0
+
+    def __str__(self) -> str:
+        text = f"{self.kind}:{self.number}"
+        if self.array_index is not None:
+            text += f"_{self.array_index}"
+        if self.delay_s:
+            text += f"+{self.delay_s // 60}"
+        return text
+
+
+class Component(NamedTuple):
+    """A part of a heterogeneous job."""
+
+    name: str
+    node_count: int
+    variables: dict[str, str]
+
+
 class Request(NamedTuple):
     """A job as it was submitted. Whoever sees the job can read this, so it has no script, arguments or variables."""
 
     name: str
     user: str
+    """The name of the submitter's key. Several people may hold the cluster's own key, so then it is the login name."""
     directory: str
     submit_dir: str
     submit_host: str
@@ -63,13 +89,34 @@ class Request(NamedTuple):
     """The job has no script, and lasts as long as the `srun` that made it."""
     account: str = ""
     comment: str = ""
+    noted: dict[str, str] = {}
+    """The options that are kept only for listings and filters, such as `wckey`."""
+    tmp_mib: int = 0
+    gres: dict[str, int] = {}
+    """The generic resources of each node, other than GPUs."""
     nice: int = 0
+    login: str = ""
+    """The submitter's Unix name. 0.2.0 has it in `user`."""
+    task_dependencies: list[TaskDependency] = []
+    mail_types: list[str] = []
+    mail_user: str = ""
+    components: list[Component] = []
+    """Of a heterogeneous job, in the order of their nodes."""
+    is_allocation: bool = False
+    """The job is that of `salloc`, and its script only waits."""
+
+    def component(self, number: int) -> tuple[Request, slice]:
+        """Return a component as a job of its own, and which of the whole job's nodes it has."""
+        name, node_count, variables = self.components[number]
+        start = sum(count for _, count, _ in self.components[:number])
+        nodes = slice(start, start + node_count)
+        return self._replace(name=name, layout=self.layout[nodes], variables=variables, components=[]), nodes
 
     @property
     def is_plain(self) -> bool:
         """Whether the script can run without a process of ours beside it. `--signal` needs one, to turn the agent's
-        warning into the job's signal."""
-        return len(self.layout) == 1 and self.warning is None and not self.is_attended
+        warning into the job's signal. So do steps that come from outside, to outlast the agent."""
+        return len(self.layout) == 1 and self.warning is None and not self.is_attended and not self.is_allocation
 
     def encode(self) -> str:
         """Return JSON without `{{`, which would begin a variable of a job file."""

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import posixpath
 import re
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from ....protocol.errors import InvalidInput
 from .. import hostlist
@@ -14,11 +15,14 @@ from ..allocation import Allocation, Node
 from ..hosts import natural
 from ..listing import LIVE, PENDING, STATES, Entry
 from ..options import Options
+from ..tables.fields import NULL as NULL
+from ..tables.fields import Constant
+from .cluster import belongs_to
 
 T = TypeVar("T")
-NULL = "(null)"
 _MAX_TIME_S = 1 << 35
 """About the year 3000. A time may come from another user's request, and `localtime` fails on huge ones."""
+_UNIT_BYTES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "p": 1 << 50}
 _UNPRINTABLE = re.compile("[\0-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
@@ -28,10 +32,29 @@ def text_of(value: object) -> str:
 
 
 def date(time_s: int, otherwise: str = "Unknown") -> str:
-    """`2030-01-31T22:00:00`, in local time."""
+    """`2030-01-31T22:00:00` or as SLURM_TIME_FORMAT says, in local time. Raises InvalidInput."""
     if not 0 < time_s < _MAX_TIME_S:
         return otherwise
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(time_s))
+
+    moment = time.localtime(time_s)
+    pattern = os.environ.get("SLURM_TIME_FORMAT") or "standard"
+    if pattern == "standard":
+        pattern = "%Y-%m-%dT%H:%M:%S"
+    elif pattern == "relative":
+        pattern = _relative_pattern(moment, time.localtime())
+    elif "%" not in pattern:
+        raise InvalidInput(f"invalid SLURM_TIME_FORMAT {pattern!r}; give standard, relative, or one like '%a %T'")
+    return time.strftime(pattern, moment)
+
+
+def _relative_pattern(moment: time.struct_time, now: time.struct_time) -> str:
+    if moment.tm_year != now.tm_year:
+        return "%-d %b %Y"
+
+    days_ahead = moment.tm_yday - now.tm_yday
+    if 1 < days_ahead < 7:
+        return "%a %H:%M"
+    return {-1: "Ystday %H:%M", 0: "%H:%M:%S", 1: "Tomorr %H:%M"}.get(days_ahead, "%-d %b %H:%M")
 
 
 def duration(seconds: int, is_short: bool = False) -> str:
@@ -63,6 +86,36 @@ def size(mib: int) -> str:
     return f"{mib}M"
 
 
+def convert_sizes(text: str, unit: str) -> str:
+    """Return a text in which what `size` has written is in a unit of `--units`."""
+
+    def convert(match: re.Match[str]) -> str:
+        amount = int(match[1]) * _UNIT_BYTES[match[2].lower()] / _UNIT_BYTES[unit]
+        decimals = 0 if amount.is_integer() else 2
+        return f"{amount:.{decimals}f}{unit.upper()}"
+
+    return re.sub(r"\b(\d{1,18})([MG])\b", convert, text)
+
+
+def memory(size_bytes: int, unit: str) -> str:
+    """`1536K` or `1.50M`, for a value of `--units`; empty for 0."""
+    if not size_bytes:
+        return ""
+
+    amount = size_bytes / _UNIT_BYTES[unit]
+    if unit == "k":
+        return f"{amount:.0f}K"
+    return f"{amount:.2f}{unit.upper()}"
+
+
+def cpu_time(total_ms: int) -> str:
+    """`01:02.345` below an hour, and otherwise `01:02:03`."""
+    seconds, ms = divmod(total_ms, 1_000)
+    if total_ms and seconds < 3_600:
+        return f"{seconds // 60:02}:{seconds % 60:02}.{ms:03}"
+    return duration(seconds)
+
+
 def started_s(entry: Entry) -> int:
     """When it started; 0 if that is not known."""
     return min((run.started_us for run in entry.runs), default=0) // 1_000_000
@@ -86,6 +139,47 @@ def elapsed_s(entry: Entry) -> int:
 
     end_s = ended_s(entry) or entry.job.now_s
     return max(0, end_s - start_s)
+
+
+def eligible_s(entry: Entry) -> int:
+    """When it was submitted, or its `--begin`; 0 while it is held or waits for other jobs."""
+    if entry.reason.startswith(("JobHeld", "Dependency")):
+        return 0
+    return max(entry.job.request.submitted_s, entry.job.begin_s)
+
+
+def waited_s(entry: Entry, since_s: int) -> int:
+    """How long it has waited for its start after `since_s`; 0 without that."""
+    if not since_s:
+        return 0
+    until_s = started_s(entry) or ended_s(entry) or entry.job.now_s
+    return max(0, until_s - since_s)
+
+
+def array_task_id(entry: Entry) -> str:
+    """Its indexes in its array."""
+    if not entry.job.request.array:
+        return "N/A"
+    return entry.index_text
+
+
+def qos(entry: Entry) -> str:
+    """The quality of service that it has named."""
+    return entry.job.request.variables.get("SLURM_JOB_QOS", "normal")
+
+
+def resources(entry: Entry) -> str:
+    """What it has on all nodes, as `cpu=2,mem=1G,node=1`."""
+    request = entry.job.request
+    node_count = len(request.layout)
+
+    items = [f"cpu={cpus(entry)}"]
+    if request.gpus:
+        items.append(f"gres/gpu={request.gpus * node_count}")
+    items += [f"gres/{name}={number * node_count}" for name, number in request.gres.items()]
+    items.append(f"mem={size(request.mem_mib * node_count)}")
+    items.append(f"node={node_count}")
+    return ",".join(items)
 
 
 def nodes(entry: Entry) -> str:
@@ -115,7 +209,8 @@ def dependency(entry: Entry) -> str:
 
     request = entry.job.request
     separator = "?" if request.needs_any else ","
-    return separator.join(f"{kind}:{number}" for kind, number in request.dependencies)
+    on_ends = [f"{kind}:{number}" for kind, number in request.dependencies]
+    return separator.join([*on_ends, *map(str, request.task_dependencies)])
 
 
 def file(entry: Entry, stream: int) -> str:
@@ -126,6 +221,20 @@ def file(entry: Entry, stream: int) -> str:
     return posixpath.join(job.request.directory, allocation.file_name(job.request.files[stream]))
 
 
+_FILTERS: dict[str, Callable[[Entry], Iterable[str]]] = {
+    "name": lambda entry: [entry.job.request.name],
+    "account": lambda entry: [entry.job.request.account],
+    "partition": lambda entry: entry.job.request.partition.split(","),
+    "qos": lambda entry: [qos(entry)],
+    "reason": lambda entry: [entry.reason],
+    "wckey": lambda entry: [entry.job.request.noted.get("wckey", "")],
+    "constraints": lambda entry: re.findall(r"[\w.-]+", entry.job.request.noted.get("constraint", "")),
+    "licenses": lambda _: [],
+    "reservation": lambda _: [],
+}
+"""By option, the values of an entry. It passes if the option lists one of them."""
+
+
 def filter_entries(entries: Iterable[Entry], options: Options, states: str, expands: bool = False) -> list[Entry]:
     """Return the entries in these states that pass the filters among `options`, one for each line. `expands` gives
     waiting tasks a line each. Raises InvalidInput."""
@@ -134,13 +243,16 @@ def filter_entries(entries: Iterable[Entry], options: Options, states: str, expa
     if unknown:
         raise InvalidInput(f"Invalid job state specified: {min(unknown)}; give some of {','.join(STATES)}, or all")
 
-    # These options are named like the fields of a request.
-    filters = {name: options[name].split(",") for name in ("user", "name", "partition", "account") if name in options}
+    filters = {name: set(options[name].split(",")) for name in _FILTERS if name in options}
+    if "user" in options:
+        users = options["user"].split(",")
+        entries = [entry for entry in entries if any(belongs_to(entry.job, user) for user in users)]
+
     selected: list[Entry] = []
     for entry in entries:
         if wanted_states.isdisjoint({entry.state, STATES.get(entry.state), "ALL"}):
             continue
-        if any(getattr(entry.job.request, name) not in values for name, values in filters.items()):
+        if any(values.isdisjoint(_FILTERS[name](entry)) for name, values in filters.items()):
             continue
 
         if expands or entry.state != PENDING:
@@ -171,6 +283,12 @@ class Field(NamedTuple, Generic[T]):
     names: str
     header: str
     value: Callable[[T], object]
+    is_constant: bool = False
+
+
+def constant_field(constant: Constant) -> Field[Any]:
+    """Return the field that always has the constant's text."""
+    return Field(constant.letter, constant.name, constant.header, lambda _: constant.text, is_constant=True)
 
 
 class Column(NamedTuple, Generic[T]):
@@ -190,7 +308,9 @@ class Format(Generic[T]):
         #: The text after the last column.
         self._suffix = ""
 
-        if "Format" in options:
+        if options.get("format") == "%all" or options.get("Format", "").lower() == "all":
+            self._parse_letters("|".join(f"%{letter}" for letter in sorted(self._by_letter, key=str.swapcase)))
+        elif "Format" in options:
             self._parse_names(options["Format"], fields)
         else:
             self._parse_letters(options.get("format", default))
@@ -211,6 +331,8 @@ class Format(Generic[T]):
 
     def _parse_letters(self, text: str) -> None:
         """Read a text with fields of the form `%[.][WIDTH]LETTER`."""
+        # Slurm splits the text at runs of `%`, so `%%i` is `%i`. ReFrame relies on that.
+        text = re.sub("%+", "%", text).removesuffix("%")
         position = 0
         for match in re.finditer(r"%(\.?)(\d{0,4})#?([A-Za-z])", text):
             dot, width, letter = match.groups()

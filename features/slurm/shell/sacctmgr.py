@@ -5,9 +5,10 @@ from __future__ import annotations
 from ....protocol.errors import InvalidInput
 from ..allocation import CLUSTER_NAME
 from ..options import Options
+from ..tables.queries import SACCTMGR
 from . import cluster, formats
 
-OPTIONS = "associations|s immediate|i noheader|n parsable|p parsable2|P quiet|Q"
+OPTIONS = SACCTMGR
 SUBJECTS = {
     "users": "User,DefaultAccount,Account",
     "associations": "Cluster,Account,User",
@@ -34,10 +35,10 @@ def _read_format(words: list[str]) -> str:
 
 def _rows(names: list[str]) -> list[tuple[str, ...]]:
     """Return the values of these fields for each account, without repeating a row. Raises InvalidInput."""
-    roles = cluster.connection().ask(cluster.read_accounts)
-    accounts = ["default" if role == "*" else role for role in roles]
+    identity = cluster.connection().ask(cluster.read_identity)
+    accounts = ["default" if role == "*" else role for role in identity.accounts]
     values = {
-        "user": cluster.user_name(),
+        "user": identity.name,
         "defaultaccount": accounts[0],
         "cluster": CLUSTER_NAME,
         "partition": "",

@@ -1,4 +1,4 @@
-"""`srun`. In a job it starts a step; elsewhere it makes a job, and runs itself in that through an exec session.
+"""`srun`. In a job it starts a step; elsewhere it makes a job, and runs itself on that job's first node.
 
 Steps share the job's CPUs and GPUs through locks on the bytes of one file, which the kernel frees however `srun` ends.
 """
@@ -8,18 +8,35 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import re
+import sys
 import time
+from typing import TYPE_CHECKING
 
+from ....protocol.environment import HOST_IP, OF_AN_MPI_RANK
 from ....protocol.errors import InvalidInput
+from .. import hostlist
 from ..allocation import REQUEST, Allocation
-from ..options import SRUN, BadOption, Options, parse_time_limit, read_choice
-from ..steps import StepShape, step_shape
+from ..options import BadOption, Options, parse_time_limit, read_choice, read_count
+from ..step_log import MAX_NAME_CHARS, StepRecord, TaskExit
+from ..steps import StepShape, find_new_options, step_shape
+from ..tables.jobs import SRUN
 from . import inherited, sandbox
-from . import step as local
-from .step import PLAN, Step
+from .nodes import step as local
+from .nodes.limits import read_limits
+from .nodes.mpi import create_world
+from .nodes.step import PLAN, Step, StepComponent
+
+if TYPE_CHECKING:
+    from .steps.components import Part
 
 OPTIONS = SRUN
+MPI_TYPES = ("none", "pmi2", "pmix", "pmix_v2", "pmix_v3", "pmix_v4", "pmix_v5")
+"""All but the first mean the same: both protocols are offered, and the library takes its own."""
 POLL_INTERVAL_S = 0.05
+STEPS_PER_NODE = 10_000_000
+"""Each node numbers the steps that start there, from its position times this."""
+_FLAGS = ("label", "unbuffered", "kill-on-bad-exit", "preserve-env", "pty")
 _TURN = 0
 _COUNTER = 1
 _SLOTS = 1 << 16
@@ -96,18 +113,22 @@ def _begin_step(job: Allocation, shape: StepShape, overlaps: bool) -> tuple[int,
     number = int(os.pread(locks, 20, 0) or 0)
     os.pwrite(locks, b"%d" % (number + 1), 0)
     fcntl.lockf(locks, fcntl.LOCK_UN, 2, _TURN)
-    return number, nodes
+    return job.node * STEPS_PER_NODE + number, nodes
 
 
-def _redirect_streams(job: Allocation, options: Options, number: int, appends: bool) -> list[str]:
-    """Return `Step.files`. A file that all tasks share becomes this process's own stream instead."""
+def _file_patterns(options: Options) -> list[str]:
     words = [options.get("input", ""), options.get("output", ""), options.get("error") or options.get("output", "")]
     for word in words:
         if word.isdigit():
             raise BadOption(f"the task number {word} in place of a file is not supported; give all, none or a file")
 
     keywords = {"none": os.devnull, "all": ""}
-    patterns = [keywords.get(word.lower(), word) for word in words]
+    return [keywords.get(word.lower(), word) for word in words]
+
+
+def _redirect_streams(job: Allocation, options: Options, number: int, appends: bool) -> list[str]:
+    """Return `Step.files`. A file that all tasks share becomes this process's own stream instead."""
+    patterns = _file_patterns(options)
     outputs: dict[str, int] = {}
     for stream, pattern in enumerate(patterns):
         if not pattern or local.is_per_task(pattern):
@@ -128,12 +149,76 @@ def _step_environment(options: Options, env: dict[str, str]) -> dict[str, str]:
     # A step needs these whatever `--export` says.
     step_env = {name: value for name, value in env.items() if name.startswith(("SLURM", "MESOS_")) or name == "PATH"}
     step_env.update(inherited.exported(options, env))
+    step_env = {name: value for name, value in step_env.items() if not re.fullmatch(OF_AN_MPI_RANK, name)}
 
+    if HOST_IP in env:  # scripts take it for the address at which their ranks meet
+        step_env["SLURM_LAUNCH_NODE_IPADDR"] = step_env["SLURM_SRUN_COMM_HOST"] = env[HOST_IP]
     if "cpus-per-task" in options:
         step_env["SLURM_CPUS_PER_TASK"] = options["cpus-per-task"]
     if "job-name" in options:
         step_env["SLURM_JOB_NAME"] = options["job-name"]
     return step_env
+
+
+def _step_component(job: Allocation, step: Step, part: Part) -> StepComponent:
+    options = part.section.options
+    directory = inherited.working_directory(options)
+    files = _file_patterns(options)
+
+    # Several nodes may write to such a file, so it is emptied once, here, and they append.
+    shared = [pattern for pattern in files[1:] if pattern and not local.is_per_task(pattern)]
+    for pattern in shared:
+        path = os.path.join(directory, job.file_name(pattern, step.number))  # noqa: PTH118 - a slow import
+        os.close(sandbox.open_output(path, step.appends))
+
+    # As in Slurm, the tasks see one job. They find the first rank by its list of nodes.
+    env = _step_environment(options, part.env)
+    env["SLURM_NODELIST"] = env["SLURM_JOB_NODELIST"] = hostlist.compress(job.nodes[node].name for node in step.nodes)
+    env["SLURM_JOB_NUM_NODES"] = str(len(step.nodes))
+    return StepComponent(
+        nodes=part.shape.candidates,
+        argv=part.section.argv,
+        directory=directory,
+        files=files,
+        appends=step.appends or bool(shared),
+        set_env={name: value for name, value in env.items() if step.env.get(name) != value},
+        unset_env=[name for name in step.env if name not in env],
+    )
+
+
+def _read_programs(options: Options, argv: list[str], tasks: int) -> list[list[str]]:
+    """Return `Step.programs`."""
+    if "multi-prog" not in options:
+        return []
+    from ..multi_prog import parse_programs
+
+    with open(argv[0], "rb") as file:
+        return parse_programs(os.fsdecode(file.read()), tasks, argv[1:])
+
+
+def _log_step(record: StepRecord) -> None:
+    try:
+        with open(sandbox.open_output(sandbox.path_of(sandbox.STEP_LOG), appends=True), "wb") as log:
+            log.write(record.encode())
+    except OSError as error:  # the work matters more than its record
+        print(f"srun: warning: sacct will not know step {record.number}: {error.strerror}", file=sys.stderr)
+
+
+def _describe_step(job: Allocation, step: Step, shape: StepShape, options: Options) -> StepRecord:
+    name = options.get("job-name") or step.argv[0].rpartition("/")[2]
+    nodes = [job.nodes[position] for position in step.nodes]
+    return StepRecord(
+        number=step.number,
+        name=os.fsencode(name).decode(errors="replace")[:MAX_NAME_CHARS],
+        nodes=hostlist.compress(node.name for node in nodes),
+        node_count=len(nodes),
+        tasks=sum(step.tasks),
+        cpus=min(sum(step.tasks) * shape.cpus_per_task, sum(node.cpus for node in nodes)),
+        gpus=sum(len(gpus) or job.request.gpus for gpus in step.gpus),
+        limit_s=step.limit_s,
+        started_s=int(time.time()),
+        first_node=step.nodes[0],
+    )
 
 
 def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int:
@@ -143,7 +228,17 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
     if "pty" in options:
         options = options | {"ntasks": "1", "nodes": "1", "overcommit": "", "overlap": ""}
 
-    shape = step_shape(job, options, env)
+    parts: list[Part] = []
+    if job.request.components or ":" in argv or options.get("het-group", "0") != "0":
+        from .steps.components import join_shapes, plan_parts
+
+        parts = plan_parts(job, options, argv, env)
+        shape = join_shapes(parts)
+        argv = parts[0].section.argv
+        env = parts[0].env
+    else:
+        shape = step_shape(job, options, env)
+
     if "pty" in options:
         if job.node not in shape.candidates:
             raise InvalidInput("--pty works on this node only; use: mesos-actor exec -it TASK -- bash")
@@ -153,7 +248,7 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
     number, nodes = _begin_step(job, shape, overlaps="overlap" in options or is_nested)
 
     appends = options.get("open-mode", job.request.variables.get("SLURM_OPEN_MODE")) == "append"
-    flags = [name for name in ("label", "unbuffered", "kill-on-bad-exit", "pty") if options.get(name, "0") != "0"]
+    flags = [name for name in _FLAGS if options.get(name, "0") != "0"]
     step = Step(
         number=number,
         argv=argv,
@@ -163,26 +258,63 @@ def run_step(options: Options, argv: list[str], *, is_below_script: bool) -> int
         tasks=shape.tasks,
         gpus=list(nodes.values()),
         gpus_per_task=shape.gpus_per_task,
-        files=_redirect_streams(job, options, number, appends),
+        tasks_per_gpu=shape.tasks_per_gpu,
+        files=[],
         appends=appends,
         flags=flags,
         limit_s=parse_time_limit(options.get("time", "0")),
         umask=inherited.umask(),
+        limits=read_limits(options.get("propagate", "ALL")),
+        wait_s=read_count(options, "wait", least=0),
+        programs=_read_programs(options, argv, sum(shape.tasks)),
+        task_prolog=options.get("task-prolog", ""),
+        task_epilog=options.get("task-epilog", ""),
     )
-    if step.nodes == [job.node]:
-        return local.run(job, step, is_below_script=is_below_script)
-    from .sessions import run_on_nodes
+    if options.get("mpi", "").lower() != "none":
+        hosts = [job.nodes[position].name for position in step.nodes]
+        step = step._replace(world=create_world(hosts, step.tasks))
 
-    return run_on_nodes(job, step)
+    new_options = find_new_options(options)
+    if len(parts) > 1:
+        step = step._replace(components=[_step_component(job, step, part) for part in parts])
+        new_options.append("het-group")
+    else:
+        step = step._replace(files=_redirect_streams(job, options, number, appends))
+
+    record = _describe_step(job, step, shape, options)
+    return _run_and_log(job, step, record, new_options, is_below_script=is_below_script)
+
+
+def _run_and_log(
+    job: Allocation, step: Step, record: StepRecord, new_options: list[str], *, is_below_script: bool
+) -> int:
+    _log_step(record)
+    exits: list[TaskExit] = []
+    status = 1  # that of any error
+    try:
+        if step.nodes == [job.node]:
+            status = local.run(job, step, exits.append, is_below_script=is_below_script)
+        else:
+            from .steps.parts import run_on_nodes
+
+            status = run_on_nodes(job, step, exits.append, new_options)
+        return status
+    finally:
+        _log_step(record.ended(int(time.time()), status, exits))
 
 
 def enter() -> int:
-    """In an exec session on a job's first node: run the step of an `srun` outside, and end the job if that made it."""
-    from .node import enter_job
+    """On a job's first node: run the step of an `srun` outside, and end the job if that made it."""
+    from .nodes.node import enter_job
 
     options, argv, passed, ends_job = sandbox.unpack(os.environ.pop(PLAN))
     status = os.open(sandbox.fifo("status") if ends_job else os.devnull, os.O_WRONLY)
-    os.write(status, b"%d " % os.getpid())
+
+    # The job must last until `srun` has our output and status, which a keeper holds beyond our end.
+    has_keeper = os.environ.pop(sandbox.EXITS_DESCRIPTOR, None) is not None
+    last_pid = os.getppid() if has_keeper else os.getpid()
+    os.write(status, b"%d " % last_pid)
+
     env = enter_job(Allocation.of(os.environ), sandbox.unpack(passed))
     os.environ.clear()
     os.environ.update(env)
@@ -194,14 +326,24 @@ def enter() -> int:
 
 def main(options: Options, argv: list[str]) -> int:
     """Run a command as a step."""
+    if options.get("mpi") == "list":
+        print("MPI plugin types are...", *MPI_TYPES, sep="\n\t")
+        return 0
     if not argv:
         raise InvalidInput("No command given to execute.")
 
+    options = inherited.read_node_files(options)
     inherited.refuse_overwritten_input(options)
-    read_choice(options, "distribution", "block", "block:block")
     read_choice(options, "open-mode", "truncate", "append")
-    if options.get("mpi", "none") != "none":
-        raise BadOption(f"--mpi={options['mpi']} is not supported; start MPI programs with mpirun in the job's script")
+    read_count(options, "wait", least=0)
+    read_limits(options.get("propagate", "NONE"))
+    read_choice(options, "mpi", *MPI_TYPES)
+
+    if "test-only" in options:
+        from .sbatch import test_only
+        from .steps.components import job_components
+
+        return test_only(*job_components(options, argv), "srun")
 
     enclosing_id = ""
     if REQUEST in os.environ:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.actors.constraints import parse_constraint
-from mesos_actor.features.slurm.planning import batch_of, parse_dependencies
+from mesos_actor.features.slurm.planning import batch_of
 from mesos_actor.features.slurm.scheduler import SlurmJob
 from mesos_actor.protocol.errors import InvalidInput
 from tests.features.slurm.jobs import host, planned
@@ -70,9 +70,9 @@ def test_partitions_features_and_types_are_attributes(line: str, names: str) -> 
         ("-w other", "Invalid node name"),
         ("--mem 2G", "Memory specification can not be satisfied"),
         ("--gpus 1", "no host has more than 0 GPUs"),
-        ("--gres license:1", "not supported"),
+        ("--gres license:1", "no host has the resource 'license'"),
         ("--exclusive=user", "not supported"),
-        ("-m cyclic", "not supported"),
+        ("-N2 -n4 -m cyclic", "not supported"),
         ("-n 0", "Invalid numeric value"),
         ("-a 1-200000", "at most 100000 tasks"),
     ],
@@ -89,15 +89,38 @@ def test_a_warning_always_falls_within_the_time_limit(signal: str, before_s: int
     assert (before_s, (10, signal.startswith("B:"))) == (group["warn_before"], request.warning)
 
 
-def test_dependencies_are_on_whole_jobs() -> None:
-    assert parse_dependencies("afterok:1:2,singleton") == [("afterok", "1"), ("afterok", "2"), ("singleton", "")]
-    for text in ("aftercorr:1", "afterok:1_2", "afterok", "afterok:1,afterany:2?afterok:3"):
-        with pytest.raises(InvalidInput):
-            parse_dependencies(text)
-
-
 def test_a_name_is_never_taken_for_a_variable_of_job_files() -> None:
     request, group, _ = planned("-J {{host.ip}}/x")
     job = SlurmJob(batch_of(request, group, "*", ()))
 
     assert (job.request.name, job.spec.task[0].to_command().expands) == ("{{host.ip}}/x", False)
+
+
+@pytest.mark.parametrize("kind", ["a100", "2080ti", "1g.10gb", "48gb", "3090", "A100-SXM4_80GB", "1g.5gb+me"])
+@pytest.mark.parametrize("option", ["--gres=gpu:", "--gpus=", "--gpus-per-node=", "--gpus-per-task="])
+def test_a_gpu_may_have_any_type(option: str, kind: str) -> None:
+    line = f"{option}{kind}:2"
+
+    assert planned(line, [host("n1", gpus=2, gpu=kind)]).request.gpus == 2
+    with pytest.raises(InvalidInput, match="configuration is not available"):
+        planned(line, [host("n1", gpus=2, gpu="other")])
+
+
+def test_generic_resources_and_temporary_disk_are_reserved() -> None:
+    hosts = [host("n1", gpus=1, fpga="u250")._replace(disk_mib=2_048, gres={"fpga": 2, "scratch": 4_096})]
+    group = planned("--gres=gpu,fpga:u250:2,scratch:1K --tmp=2G", hosts).group
+
+    assert (group["gpus"], group["disk"], group["custom_resources"]) == (1, 2_048, {"fpga": 2, "scratch": 1_024})
+    for line in ("--gres=fpga:3", "--gres=fpga:u50:1", "--gres=fpga,fpga", "--gres=gpu:0.5", "--tmp=3G"):
+        with pytest.raises(InvalidInput):
+            planned(line, hosts)
+
+
+@pytest.mark.parametrize(
+    ("line", "layout", "gpus"),
+    [("-n 4", [4], 2), ("-G 1", [2], 1), ("-G 4", [4, 4], 2), ("-N 2 --gres gpu:1", [2, 2], 1)],
+)
+def test_tasks_per_gpu_give_the_tasks_or_the_gpus(line: str, layout: list[int], gpus: int) -> None:
+    request = planned(f"--ntasks-per-gpu 2 {line}", [host("n1", gpus=2), host("n2", gpus=2)]).request
+
+    assert (request.layout, request.gpus) == (layout, gpus)

@@ -26,13 +26,21 @@ def run_array_with_files(member: Person, name: str) -> None:
     job = member.run(f"mkdir ~/{name}; cd ~/{name}; mesos-actor submit {options} -- {line} ::: $(seq {INSTANCES})")
 
     ended = member.attempt(f"cd ~/{name}; mesos-actor wait {job}")
-    if ended.returncode == RESULTS_LOST and VANISHING_HOST in ended.stderr:
+    if ended.returncode == RESULTS_LOST:
+        _check_only_vanished_files_are_missing(member, name, job)
         member.run(f"while mesos-actor hosts | grep -qw {VANISHING_HOST}; do sleep 5; done")
         ended = member.attempt(f"cd ~/{name}; mesos-actor wait $(mesos-actor submit --again {job})")
     assert ended.returncode == 0, f"status {ended.returncode}: {ended.stderr}"
 
     squares = {int(path.stem): int(path.read_text()) for path in (member.host.disk / name).glob("*.txt")}
     assert squares == {number: number**2 for number in range(1, INSTANCES + 1)}, squares
+
+
+def _check_only_vanished_files_are_missing(member: Person, name: str, job: str) -> None:
+    for task in member.rows(f"history --limit 0 --framework {job}"):
+        number = int(task["task_id"].split(".")[1]) + 1
+        if task["state"] == "FINISHED" and not (member.host.disk / name / f"{number}.txt").exists():
+            assert task["hostname"] == VANISHING_HOST, f"{number}.txt from {task['hostname']} is lost"
 
 
 def run_array(member: Person, name: str) -> None:
@@ -64,7 +72,7 @@ def run_spark(member: Person, name: str) -> None:
     output = member.run(f"mesos-actor-spark-submit {options} --max-executors 2 sum_clicks.py {SPARK_PARTS}")
 
     expected = [[key, sum(range(key, 1000 * SPARK_PARTS, 97))] for key in range(97)]
-    assert json.loads(output.splitlines()[-1]) == expected, output
+    assert json.loads(output.rpartition("\n")[2]) == expected, output
 
 
 def run_calls(member: Person, name: str) -> None:

@@ -122,6 +122,7 @@ def _set_reclaimable(book: QuotaBook, surpluses: dict[RoleMember, Vector]) -> No
     for account, vector in charges:
         account.charge(vector, -1)
     for meter, load in zip(book.root.meters, loads, strict=True):
-        meter.add_reclaimable(load - meter.load - meter.reclaimable)
+        reclaimable = load - meter.load
+        meter.add_reclaimable(reclaimable - meter.reclaimable)
     for account, vector in charges:
         account.charge(vector)

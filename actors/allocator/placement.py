@@ -22,6 +22,7 @@ from .state import AllocatorState
 from .vectors import Vector, contains
 
 LASTING_PATIENCE_US = 500_000
+"""How long new demand waits for a lasting host that is on offer to another job, before it takes an ephemeral one."""
 
 
 class Part(msgspec.Struct, gc=False):

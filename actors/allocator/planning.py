@@ -33,7 +33,7 @@ from .nodes import RoleMember
 from .plans import NEVER_US, UNLIMITED_BATCH_US, Occupant, PlannedStart
 from .quota_book import UNLIMITED, Account
 from .state import AllocatorState
-from .vectors import Vector, contains, count_fitting
+from .vectors import FIRST_SPECIAL_PLACE, Vector, contains, count_fitting
 
 MIN_DOUBTFUL_US = 5 * 60 * 1_000_000
 """The age of rule 4 is twice the longest run that the task's owner has finished, but at least this, and at most a day.
@@ -99,7 +99,7 @@ def _special_kinds(client: RoleMember) -> frozenset[int]:
     """The kinds that the client waits for, other than cpus, mem and disk."""
     assert client.wanted is not None
     size = client.wanted.size_of(client.wanted.missing_counts)
-    return frozenset(place for place in range(3, len(size)) if size[place])
+    return frozenset(place for place in range(FIRST_SPECIAL_PLACE, len(size)) if size[place])
 
 
 class Planner:
@@ -300,8 +300,10 @@ class _Search:
 
     def _find_hosts(self, suitable: list[AgentPool]) -> tuple[Moment, dict[AgentPool, Vector]] | None:
         """Return the first moment at which all tasks fit, and what they then take of each host."""
-        if any(sum(need.fitting(pool, pool.total_vector) for pool in need.room) < need.count for need in self._needs):
-            return None
+        for need in self._needs:
+            room_if_empty = sum(need.fitting(pool, pool.total_vector) for pool in need.room)
+            if room_if_empty < need.count:
+                return None
 
         free = {pool: self._free_now(pool) for pool in suitable}
         events = sorted((event for pool in suitable for event in self._events_on(pool)), key=_MOMENT)
@@ -338,7 +340,8 @@ class _Search:
         prefers_busy = moment.ending is Ending.BY_LIMIT or sum(need.count for need in self._needs) > 1
         rounds = [free]
         if prefers_busy:
-            rounds.insert(0, {pool: tuple(map(sub, vector, self._free_now(pool))) for pool, vector in free.items()})
+            freed_by_then = {pool: tuple(map(sub, vector, self._free_now(pool))) for pool, vector in free.items()}
+            rounds = [freed_by_then, free]
 
         places: dict[AgentPool, Vector] = {}
         for need in self._needs:
@@ -350,7 +353,8 @@ class _Search:
             missing = need.count
             for available, pool in product(rounds, best_first):
                 taken = places.get(pool, self._state.kinds.zero)
-                count = min(missing, room[pool], need.fitting(pool, tuple(map(sub, available[pool], taken))))
+                left = tuple(map(sub, available[pool], taken))
+                count = min(missing, room[pool], need.fitting(pool, left))
                 if count:
                     size = [count * amount for amount in need.shape_on(pool)]
                     places[pool] = tuple(map(add, taken, size))
@@ -362,8 +366,9 @@ class _Search:
 
     def _plan_on(self, places: dict[AgentPool, Vector], moment: Moment) -> PlannedStart:
         awaited = {release for pool, size in places.items() for release in self._awaited_on(pool, size, moment)}
-        start_us = max(map(self._expected_us, (moment, *map(_MOMENT, awaited))))
-        plan = PlannedStart(self._client, start_us, moment.ending is Ending.BY_LIMIT, places)
+        moments = [moment, *(release.moment for release in awaited)]
+        start_us = max(map(self._expected_us, moments))
+        plan = PlannedStart(self._client, start_us, is_certain=moment.ending is Ending.BY_LIMIT, hosts=places)
 
         start = Moment(Ending.BY_LIMIT, start_us)
         for pool, size in places.items():
@@ -400,7 +405,7 @@ class _Search:
             return None
         if quota_moment > moment:
             moment = quota_moment
-            plan = PlannedStart(self._client, self._expected_us(moment), moment.ending is Ending.BY_LIMIT)
+            plan = PlannedStart(self._client, self._expected_us(moment), is_certain=moment.ending is Ending.BY_LIMIT)
 
         ended = [
             release

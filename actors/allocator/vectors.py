@@ -12,6 +12,8 @@ from ...protocol.resources.details import REVOCABLE
 Vector: TypeAlias = tuple[int, ...]
 """Thousandths of each scalar kind over all roles, in the order of `Kinds.index`."""
 
+FIRST_SPECIAL_PLACE = 3
+"""Every vector begins with cpus, mem and disk. GPUs and the like follow from here."""
 MAX_SCALAR_KINDS = 64
 """Limit on scalar kinds that count towards shares. Kinds that appear later are offered, but not counted."""
 

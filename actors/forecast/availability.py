@@ -67,7 +67,8 @@ class Request(msgspec.Struct, eq=False):
             missing = need.count
             for pool in need.hosts:
                 taken = places.get(pool) or (0,) * len(need.shape)
-                count = min(missing, need.fitting(pool, tuple(map(sub, free_on(pool), taken))))
+                left = tuple(map(sub, free_on(pool), taken))
+                count = min(missing, need.fitting(pool, left))
                 if count:
                     places[pool] = tuple(map(add, taken, (count * amount for amount in need.shape_on(pool))))
                     missing -= count
@@ -137,7 +138,7 @@ class Availability:
         self._hosts: dict[AgentPool, Profile] = {}
         self._quotas: dict[Account, Profile] = {}
         self.work = 0
-        """The hosts, tasks and steps that were examined."""
+        """The hosts, tasks and steps that were examined. Cheap steps count as a fraction."""
 
     def occupants(self, pool: AgentPool) -> list[Occupant]:
         if pool not in self._occupants:
@@ -243,7 +244,8 @@ class Availability:
                 room[index] = need.fitting(hosts[index], self.usable(request, hosts[index], time_us))
                 total_room += room[index]
 
-            if total_room >= need.count and events[0][0] > time_us:
+            next_us, _ = events[0]
+            if total_room >= need.count and next_us > time_us:  # all that changes at this time has been counted
                 request.not_before_us = time_us
                 places = self.place_at(request, time_us)
                 if places:

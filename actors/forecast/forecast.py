@@ -44,6 +44,7 @@ MIN_GAP_US = 60_000_000
 VALID_US_PER_WORK = 50
 """A forecast is reused for about ten times as long as it took, so that of a short queue is always fresh."""
 HOPELESS = ("unfit", "unavailable", "occupied", "declined")
+"""The reasons that waiting for a turn does not remove."""
 
 
 class Diagnosis(msgspec.Struct, frozen=True):
@@ -137,7 +138,7 @@ class _Forecaster:
         self._forecast = Forecast()
         self._uncertain: set[AgentPool] = set()
         """The hosts on which a job may start at an unknown time."""
-        self._rests: dict[RoleMember, deque[Request]] = {}
+        self._unbooked: dict[RoleMember, deque[Request]] = {}
         """The further tasks of the arrays whose first has been booked."""
         self._served: set[UserNode] = set()
         """The users who have had a turn since the arrays had theirs."""
@@ -376,14 +377,14 @@ class _Forecaster:
 
         self._served.add(client.user)
         if not _wanted(client).is_gang and standing.start is not None:
-            self._note_rest(client, request)
+            self._note_further_tasks(client, request)
 
     def _meets_unlimited(self, request: Request) -> bool:
         """Whether a search that found nothing has failed for lack of time limits."""
         windows = (self._state.hosts.window(pool.agent_id) for pool in request.hosts())
         return self._has_work_left() and not any(window is not None and window.end_us == NEVER_US for window in windows)
 
-    def _note_rest(self, client: RoleMember, first: Request) -> None:
+    def _note_further_tasks(self, client: RoleMember, first: Request) -> None:
         rest = deque[Request]()
         for demand, shape, count in _wanted(client).missing():
             request = first
@@ -399,32 +400,32 @@ class _Forecaster:
         if first in rest:
             rest.remove(first)
         if rest:
-            self._rests[client] = rest
+            self._unbooked[client] = rest
 
     def _continue_arrays(self, successor: RoleMember) -> None:
         """An array starts all its tasks before its user's next job, and one between two jobs of another user."""
-        for client, rest in list(self._rests.items()):
+        for client, rest in list(self._unbooked.items()):
             if client.preferences.is_queued and client.parent is successor.parent:
-                self._book_rest(client, len(rest))
+                self._book_further_tasks(client, len(rest))
             elif successor.user in self._served:
-                self._book_rest(client, 1)
+                self._book_further_tasks(client, 1)
 
         if successor.user in self._served:
             self._served.clear()
 
     def _finish_arrays(self) -> None:
         """No job's start depends on these tasks, but the picture of the hosts would have false gaps without them."""
-        while self._rests and len(self._forecast.bookings) < MAX_ESTIMATES:
-            for client in list(self._rests):
-                self._book_rest(client, 1)
+        while self._unbooked and len(self._forecast.bookings) < MAX_ESTIMATES:
+            for client in list(self._unbooked):
+                self._book_further_tasks(client, 1)
 
-    def _book_rest(self, client: RoleMember, count: int) -> None:
-        rest = self._rests.pop(client)
+    def _book_further_tasks(self, client: RoleMember, count: int) -> None:
+        rest = self._unbooked.pop(client)
         for _ in range(count):
             if self._book_next(client, rest.popleft()) is None:
                 return
         if rest:
-            self._rests[client] = rest
+            self._unbooked[client] = rest
 
     def _book_next(self, client: RoleMember, request: Request) -> Booking | None:
         hosts = request.hosts()

@@ -96,6 +96,7 @@ class MasterFacts(HostFacts):
         return replace(worker, since_us=running_since_us(task), time_limit_us=limit_us, runs_until_stopped=False)
 
     def _ending_now(self, occupant: Occupant) -> Occupant:
+        """It gets the shortest possible limit, since 0 would mean none."""
         return replace(occupant, since_us=self._state.now_us, time_limit_us=1, runs_until_stopped=False)
 
     def ephemeral_hosts(self) -> Collection[AgentId]:

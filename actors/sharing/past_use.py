@@ -85,7 +85,10 @@ class PastUseWriter(TermPart):
         is_idle = not any(agent.tasks for agent in self.cluster.agents.values())
         is_due = bool(averages) and (is_idle or self._is_outdated(averages, ctx.now_us))
         is_due |= self._firm() != self._written_firm
-        must_retry = is_due and not self._write(ctx, averages)
+
+        must_retry = False
+        if is_due:
+            must_retry = not self._write(ctx, averages)
 
         # Without a launch nobody's use grows faster than before, so the checks may become rarer.
         if must_retry or not is_idle:
@@ -103,11 +106,13 @@ class PastUseWriter(TermPart):
         """Returns whether the write was proposed."""
         if self.registry.pending.about("past-use") is not None:
             return False
-        if not self.registry.propose(ctx, "past-use", SetPastUse(ctx.now_us, largest_averages(averages), self._firm())):
+
+        command = SetPastUse(ctx.now_us, largest_averages(averages), self._firm())
+        if not self.registry.propose(ctx, "past-use", command):
             return False
 
         self._written = averages
-        self._written_firm = self._firm()
+        self._written_firm = command.firm
         return True
 
     @after_commit(SetPastUse)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ...actors.access.job_keys import public_key_of
 from ...actors.actor import SECOND_US, Context, handles
+from ...actors.allocator.plans import NEVER_US
 from ...actors.composition import after_commit, on_event, recovers, timer
 from ...actors.inspection.queries import Candidate, View
 from ...actors.inspection.supply import HostWait, PossibleHosts
@@ -228,12 +229,12 @@ class Autoscaler:
         max_hosts = 0 if life.record.is_removed else pool.max_hosts
         running = (host.name for host in life.hosts if host.phase == "running")
         staying = [name for name in running if _is_staying(agents.get(name)) and not self._is_being_drained(name)]
-        staying.sort(key=lambda name: self._idle_since_us.get(name, ctx.now_us + 1))
+        staying.sort(key=lambda name: self._idle_since_us.get(name, NEVER_US))  # busy hosts go last
 
         left = len(staying)
         for name in staying:
-            idle_us = ctx.now_us - self._idle_since_us.get(name, ctx.now_us + 1)
-            is_spare = left > pool.min_hosts and idle_us >= pool.idle_ms * 1_000 and name not in self._needs.kept
+            spare_from_us = self._idle_since_us.get(name, NEVER_US) + pool.idle_ms * 1_000
+            is_spare = left > pool.min_hosts and ctx.now_us >= spare_from_us and name not in self._needs.kept
             if is_spare or left > max_hosts:
                 left -= 1
                 cordon = Cordon(ctx.now_us, f"the pool {pool.name} no longer needs it", DRAIN)

@@ -43,6 +43,8 @@ MAX_CALLS = 32
 """Unanswered launches of one pool, apart from a gang's; and unanswered terminations."""
 PROBE_AFTER_FAILURES = 2
 """From then on, only one host or gang is tried at a time."""
+LISTING: tuple[ProviderAction, str] = ("list", "")
+"""The key of the one call that is about no single host."""
 
 
 class Answer(NamedTuple):
@@ -84,8 +86,8 @@ class Lifecycle:
     def use_record(self, record: PoolRecord) -> None:
         """Follow a commit."""
         if record.revision != self.record.revision:  # what the old settings have listed proves nothing now
-            self.answers.pop(("list", ""), None)
-            self._pending.pop(("list", ""), None)
+            self.answers.pop(LISTING, None)
+            self._pending.pop(LISTING, None)
             self._listed = None
             self._listed_us = 0
 
@@ -125,12 +127,12 @@ class Lifecycle:
         due = [host.name for host in self.hosts if self._needs_termination(host, now_us)]
         room = MAX_CALLS - self.count_pending("terminate")
         calls = [self.begin_call("terminate", name, now_us) for name in due[:room]]
-        if ("list", "") not in self._pending and now_us >= self.next_list_us():
+        if LISTING not in self._pending and now_us >= self.next_list_us():
             calls.append(self.begin_call("list", "", now_us))
         return calls
 
     def next_list_us(self) -> int:
-        last = self.answers.get(("list", ""))
+        last = self.answers.get(LISTING)
         if last is None:
             return 0
 
@@ -242,7 +244,9 @@ class Lifecycle:
             return False
         if self._listed_us < last.answered_us:
             return False
-        return not last.error if self._listed is None else host.name not in self._listed
+        if self._listed is None:  # the provider cannot list, so its `terminate` is believed
+            return not last.error
+        return host.name not in self._listed
 
     def find_strays(self, agents: Mapping[str, Host], now_us: int) -> list[PoolHost]:
         """Return records for the listed hosts that have none. One whose agent may still return gets time for that."""

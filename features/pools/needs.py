@@ -71,7 +71,7 @@ class Needs:
             usable = [source for source in sources if self._may_use(view, work, source)]
             too_brief = [source for source in usable if _ends_before_default_limit(view, work, source)]
             outcome = plan.place(work, [source for source in usable if source not in too_brief])
-            self._take(work, outcome, obstacles, now_us)
+            self._record_outcome(work, outcome, obstacles, now_us)
             if too_brief:
                 text = f"hosts of the pool {too_brief[0].pool.name} end before its default time limit; ask for less"
                 self.waits.setdefault(work.framework_id, HostWait(text, is_starting=False))
@@ -79,7 +79,7 @@ class Needs:
             if not any(room.is_coming for room in outcome.rooms):
                 idle = (room for room in outcome.rooms if idle_since_us.get(room.info.hostname, now_us) < now_us)
                 unused += ((work.framework_id, room.pool) for room in idle if room.kind == "open")
-        self._bar(unused, now_us)
+        self._bar_jobs(unused, now_us)
 
     def lift_bars(self, pool: str) -> None:
         """Let all jobs try the pool again: its operator may have mended what kept them from its hosts."""
@@ -96,7 +96,7 @@ class Needs:
         max_ms = limits.strictest_for(source.empty.info, work.demands[0].role).max_ms
         return not any(demand.time_limit_ms and exceeds(demand.time_limit_ms, max_ms) for demand in work.demands)
 
-    def _take(self, work: Unmet, outcome: Outcome, obstacles: Mapping[str, str], now_us: int) -> None:
+    def _record_outcome(self, work: Unmet, outcome: Outcome, obstacles: Mapping[str, str], now_us: int) -> None:
         job = work.framework_id
         self.kept.update(room.info.hostname for room in outcome.rooms)
 
@@ -116,7 +116,7 @@ class Needs:
             for pool, count in Counter(room.pool for room in due).items():
                 self.launches[pool].append(Launch(count, job))
 
-    def _bar(self, unused: Sequence[tuple[FrameworkId, str]], now_us: int) -> None:
+    def _bar_jobs(self, unused: Sequence[tuple[FrameworkId, str]], now_us: int) -> None:
         self._unused_since_us = {key: self._unused_since_us.get(key, now_us) for key in unused}
         for key, since_us in self._unused_since_us.items():
             if now_us - since_us >= UNUSED_US:

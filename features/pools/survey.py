@@ -70,14 +70,11 @@ def find_host_services(cluster: ClusterState) -> list[Demand]:
 def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> Room:
     """Return the room that a new host will have for waiting work."""
     free = Counter(pool.resources.scalars())
-    room = Room(
-        describe_host(pool),
-        "new",
-        free,
-        pool.name,
-        left_ms=pool.lifetime_ms - min(MAX_OVERHEAD_MS, pool.lifetime_ms // 4) or None,
-        start_after_ms=pool.start_after_ms,
-    )
+    room = Room(describe_host(pool), "new", free, pool.name, start_after_ms=pool.start_after_ms)
+    if pool.lifetime_ms:
+        overhead_ms = min(MAX_OVERHEAD_MS, pool.lifetime_ms // 4)
+        room.left_ms = pool.lifetime_ms - overhead_ms
+
     for copy in host_services:
         if room.count_fitting(copy, [parse_constraint(text) for text in copy.constraints]):
             free.subtract(copy.shape.scalars())

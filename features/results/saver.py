@@ -155,9 +155,13 @@ class Saver:
         if self._steps is not None:
             return
         if self._order is not None:
-            if not self._begin_round(ctx, chain(self._due_files(), self._due_logs())):
+            has_begun = self._begin_round(ctx, chain(self._due_files(), self._due_logs()))
+            if not has_begun:
                 self._answer(ctx, self._order)
-        elif not self._begin_round(ctx, self._due_files()) and not self._is_round_due:
+            return
+
+        has_begun = self._begin_round(ctx, self._due_files())
+        if not has_begun and not self._is_round_due:
             self._is_round_due = True
             ctx.set_timer(ROUND_TIMER, LOG_PAUSE_US)
 

@@ -32,7 +32,8 @@ class Init(PidNamespace):
         super().__init__(stop_signal=0)
         self.waiter_pid = os.getpid()
         self._pipes: list[wait_loops.OutputPipe] = []
-        self._exits = linux_calls.signal_descriptor(struct.pack("Q", 1 << signal.SIGCHLD - 1))
+        only_sigchld = struct.pack("Q", 1 << (signal.SIGCHLD - 1))
+        self._exits = linux_calls.signal_descriptor(only_sigchld)
         self.descriptors = (self._exits, self._inits_end.fileno())
 
     def become_command(self, confine_init: Callable[[], None]) -> None:
@@ -102,7 +103,8 @@ class Init(PidNamespace):
 
     def end(self, command: int) -> NoReturn:
         """End the container with the status of `command`, which has exited, as `wait_loops.run_init` does."""
-        self._inits_end.send(wait_loops.STATUS.pack(os.waitpid(command, 0)[1]))
+        _, status = os.waitpid(command, 0)
+        self._inits_end.send(wait_loops.STATUS.pack(status))
         if wait_loops.is_being_stopped():
             with contextlib.suppress(ChildProcessError):
                 while True:

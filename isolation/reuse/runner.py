@@ -40,7 +40,8 @@ def serve(first: spawn.Program, parked: str, launcher: socket.socket, keeper: so
         _confine(first, parked, init)
         close_all_but(launcher.fileno(), keeper.fileno(), *(init.descriptors if init else ()))
         keeper.send(b".")
-        traces = Traces(first.confine, _receive(keeper)[1])
+        _, message_queues = _receive(keeper)
+        traces = Traces(first.confine, message_queues)
 
     pid = 0
     while True:

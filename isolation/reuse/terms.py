@@ -52,7 +52,8 @@ def own_paths(program: Program) -> list[str]:
     ending = "/" + program.cwd.rpartition("/")[2]
     paths = program.confine["kept"]
     if "own_temporary" in program.confine:
-        paths = dict.fromkeys(paths + program.confine["own_temporary"][2])
+        _, _, kept_in_temporary = program.confine["own_temporary"]
+        paths = dict.fromkeys(paths + kept_in_temporary)
     return [path for path in paths if path.endswith(ending) or path == program.cgroup_directory]
 
 

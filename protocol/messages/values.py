@@ -80,7 +80,6 @@ KINDS = (COMMAND, HTTP, HTTPS, TCP)
 HEALTH = "health_check"
 READINESS = "readiness_check"
 GENERAL = "check"
-PURPOSES = (HEALTH, READINESS, GENERAL)
 """The purposes of a check, each named after its field of Task."""
 
 

@@ -27,6 +27,12 @@ SERVICES = "services"
 SUBMIT_AGAIN_S = 5.0
 
 
+def _least_choice_first(part: tuple[Demand, tuple[Constraint, ...]]) -> tuple[bool, int]:
+    """A gang is placed first fit, so its parts with constraints go first, and then the largest."""
+    demand, constraints = part
+    return not constraints, -demand.shape.millicpus()
+
+
 class Driver(Batch):
     """Raises InvalidInput for an invalid service."""
 
@@ -112,9 +118,7 @@ class Driver(Batch):
         own = replace(own, gang=True, count=queue.count, spare=0)
         demands = [(own, queue.head.constraints), *self._minimums(own)]
 
-        # A gang is placed first fit, so the parts with the least choice go first.
-        demands.sort(key=lambda pair: (not pair[1], -pair[0].shape.millicpus()))
-        return with_constraints(demands)
+        return with_constraints(sorted(demands, key=_least_choice_first))
 
     def _minimums(self, own: Demand) -> Iterator[tuple[Demand, tuple[Constraint, ...]]]:
         for spec, service_id in zip(self._services, self._service_ids, strict=True):

@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
@@ -82,7 +83,7 @@ class Autoscaler:
         self._make_room_for_update(table, now_us)
 
         present = self._state.spec.instances
-        needed = table.bounded(-(-reading.value_milli // self._per_copy_milli(table)))
+        needed = table.bounded(math.ceil(reading.value_milli / self._per_copy_milli(table)))
         self._note_need(needed, now_us)
 
         retained = present

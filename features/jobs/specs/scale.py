@@ -132,8 +132,9 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             raise InvalidInput(f"scale.{key}: a copy would handle nothing; give it more than 0")
 
     def _check_source(self) -> None:
-        for key in filter(self._has, _UNUSED_KEYS.get(self.kind, ())):
-            raise InvalidInput(f"scale.{key}: has no meaning with `{self.kind}`; leave it out")
+        for key in _UNUSED_KEYS.get(self.kind, ()):
+            if self._has(key):
+                raise InvalidInput(f"scale.{key}: has no meaning with `{self.kind}`; leave it out")
         if self.needs_probe_task and self.kind != COMMAND:
             raise InvalidInput(
                 "scale.min: with 0 copies there is none to ask; set it to 1, or take the number from a `command`, or "

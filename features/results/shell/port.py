@@ -79,7 +79,8 @@ class _Poll(Struct, eq=False):
 
         reasons = dict(pair for save in saves for pair in save.refused)
         refusals = Counter(name for save in saves for name, _ in save.refused)
-        refused = tuple(pair for pair in reasons.items() if len(saves) - refusals[pair[0]] < self.majority)
+        copies = {name: len(saves) - count for name, count in refusals.items()}
+        refused = tuple((name, reason) for name, reason in reasons.items() if copies[name] < self.majority)
         if refused and not is_final:
             return None
         return replace(answers[0], answer=replace(saves[0], refused=refused))

@@ -70,14 +70,17 @@ def find_host_services(cluster: ClusterState) -> list[Demand]:
 def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> Room:
     """Return the room that a new host will have for waiting work."""
     free = Counter(pool.resources.scalars())
-    room = Room(describe_host(pool), "new", free, pool.name, start_after_ms=pool.start_after_ms)
+    room = Room(describe_host(pool), "open", free, pool.name, start_after_ms=pool.start_after_ms)
     if pool.lifetime_ms:
         overhead_ms = min(MAX_OVERHEAD_MS, pool.lifetime_ms // 4)
         room.left_ms = pool.lifetime_ms - overhead_ms
 
     for copy in host_services:
         if room.count_fitting(copy, [parse_constraint(text) for text in copy.constraints]):
-            free.subtract(copy.shape.scalars())
+            room.take(copy, 1)
+
+    # Only now, because a new host with GPUs refuses work without any. These copies run there all the same.
+    room.kind = "new"
     return room
 
 
@@ -98,7 +101,8 @@ def measure_agent(view: View, agent: AgentEntry, pool: str) -> Room | None:
         if view.cluster.frameworks[outstanding.framework_id].demands:  # those tasks do not count as waiting
             free.subtract(outstanding.offer.resources.scalars())
 
-    room = Room(agent.info, "open" if is_open else "busy", free, pool, agent.agent_id, tasks=work)
+    tasks = len(agent.executors) + sum(task.is_live for task in agent.tasks)
+    room = Room(agent.info, "open" if is_open else "busy", free, pool, agent.agent_id, tasks=tasks)
     if agent.info.ends_us:
         room.left_ms = agent.time_left_ms(view.now_us)
     return room

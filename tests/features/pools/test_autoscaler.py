@@ -107,6 +107,34 @@ def test_a_service_on_every_host_takes_room_and_keeps_no_host() -> None:
     assert len(sim.cloud.instances) == 2
 
 
+@pytest.mark.parametrize(
+    ("group", "hosts"),
+    [({"gpus": 1}, 2), ({"gpus": 1, "cpus": 2}, 0), ({"gpus": 1, "exclusive": True}, 0), ({"exclusive": True}, 0)],
+)
+def test_no_host_is_rented_for_room_that_a_service_on_every_host_will_take(group: Any, hosts: int) -> None:
+    sim = with_pool()
+    apply(sim, name="gpu", resources="cpus:2;mem:1024;gpus:2")
+    submit(sim, "service", {"name": "logs", "command": ["sleep", "9999"], "cpus": 1, "every_host": True})
+    sim.run(3)
+
+    job = batch(sim, 2, **group)
+    sim.run(5)
+    started = len(sim.cloud.instances)
+    sim.run(15)
+
+    assert started == len(sim.leader.cluster.frameworks[job].tasks) == hosts
+
+
+def test_an_exclusive_job_does_not_keep_a_host_that_has_a_service_on_every_host() -> None:
+    sim = with_pool()
+    submit(sim, "service", {"name": "logs", "command": ["sleep", "9999"], "cpus": 1, "every_host": True})
+    job = batch(sim, 1, run_s=1)
+    sim.until(lambda: has_finished(sim, job))
+
+    batch(sim, 1, exclusive=True)
+    sim.until(lambda: not sim.cloud.running, within_s=30)
+
+
 def test_tasks_between_two_passes_keep_a_host() -> None:
     sim = with_pool()
     for _ in range(8):

@@ -503,7 +503,7 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
         for dependency in spec.dependencies()[name]:
             indexes = next(other.all_indexes() for other in spec.task if other.name == dependency.name)
             is_awaited = len(indexes) == 1 and awaited == ((mine.framework_id, dependency.name), indexes[0])
-            if is_awaited and dependency.condition == FINISHED:
+            if task.queued and is_awaited and dependency.condition == FINISHED:
                 continue  # `queued-tasks-take-turns` holds its agent to that
             if not self._met(mine, dependency, index):
                 self.fail(f"{mine.name} has launched {task.task_id}, which runs after {':'.join(dependency)}")

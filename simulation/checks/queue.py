@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ...actors.allocator.agent_pool import AgentPool
 from ...actors.allocator.demand import most_on_one_agent
 from ...actors.allocator.nodes import RoleMember
 from ...actors.allocator.plans import PlannedStart
 from ...actors.allocator.state import AGING_US, AllocatorState, state_of
-from ...actors.allocator.vectors import count_fitting
+from ...actors.allocator.vectors import contains, count_fitting
 from ...actors.allocator.workers import awaits_workers
 from ...actors.master import Master
 from ...actors.sharing.host_facts import running_since_us
 from ...actors.tables.offer_table import Outstanding
 from ...protocol.ids import is_sidecar
 from ...protocol.messages.scheduler import Accept, AcceptGang
-from ...protocol.messages.values import Offer
+from ...protocol.messages.values import Demand, Offer
 from ...protocol.priorities import EXCLUSIVE_LABEL
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.validation.quotas import lineage
@@ -23,6 +24,15 @@ from ..cluster.cluster import SimCluster
 from ..world.trace import Event
 from .base import MANY, ClusterInvariant, tasks_of
 from .sharing import OffersInvariant
+
+
+def _client_of(state: AllocatorState, outstanding: Outstanding) -> RoleMember:
+    return state.frameworks[outstanding.framework_id].clients[outstanding.offer.role]
+
+
+def _may_pass_turn(client: RoleMember, taker: RoleMember) -> bool:
+    """Elastic work passes its turn to those who could preempt it, which takes another user's declared demand."""
+    return client.is_elastic and taker.user is not client.user and taker.wanted is not None
 
 
 class AJobThatFitsStarts(ClusterInvariant):
@@ -66,12 +76,19 @@ class AJobThatFitsStarts(ClusterInvariant):
         kept = {pool for plan in state.plans.values() if plan.client is not client for pool in plan.hosts}
         room = 0
         for pool in state.open:
-            is_barred = pool.agent_id in master.cluster.vacating or state.suitability.unmet(demand, pool.agent_id)
-            if pool.agent_id in master.cluster.ephemeral and not state.hosts.lasts_for(demand, pool.agent_id):
-                continue
-            if pool.is_plain and pool not in kept and not is_barred and not state.is_kept_from(client, pool):
+            if pool.is_plain and pool not in kept and not self._is_barred(master, state, client, demand, pool):
                 room += count_fitting(pool.free_vector, shape, most_on_one_agent(demand, needed, pool.free))
         return count_fitting(tuple(state.room(client)), shape, room) >= needed
+
+    def _is_barred(
+        self, master: Master, state: AllocatorState, client: RoleMember, demand: Demand, pool: AgentPool
+    ) -> bool:
+        agent_id = pool.agent_id
+        if agent_id in master.cluster.ephemeral and not state.hosts.lasts_for(demand, agent_id):
+            return True
+        if state.is_kept_from(client, pool) or state.suitability.unmet(demand, agent_id):
+            return True
+        return agent_id in master.cluster.vacating and state.meets_maintenance(client, pool, state.now_us)
 
 
 class DemandIsServed(OffersInvariant):
@@ -92,7 +109,8 @@ class DemandIsServed(OffersInvariant):
         self._crowd = max(self._crowd, len(state.waiting) + len(new))
         self._passed = {client: self._passed.get(client, 0) for client in self._overdue(state)}
         for client in self._passed:
-            if any(self._could_use(state, client, outstanding.offer) for outstanding in new):
+            offers = (held.offer for held in new if not _may_pass_turn(client, _client_of(state, held)))
+            if any(self._could_use(state, client, offer) for offer in offers):
                 self._passed[client] += 1
             if self._passed[client] > 2 * self._crowd:
                 self.fail(f"{client.framework_id} is overdue, and was passed over {self._passed[client]} times")
@@ -100,7 +118,7 @@ class DemandIsServed(OffersInvariant):
     def _overdue(self, state: AllocatorState) -> Iterator[RoleMember]:
         latest_us = state.now_us - state.overdue_after_us - AGING_US
         for client in state.waiting:
-            if client.waits_since_us < latest_us and not client.is_elastic:  # that passes its turns on
+            if client.waits_since_us < latest_us:
                 jobs = client.user.jobs
                 if not client.preferences.is_queued or (client is jobs.head() and jobs.advanced_us < latest_us):
                     yield client
@@ -114,13 +132,15 @@ class DemandIsServed(OffersInvariant):
         if any(quota.guarantees for role, quota in state.quotas.items() if role in lineage(offer.role)):
             return False
 
-        is_ephemeral = offer.agent_id in state.hosts.ephemeral_hosts()
-        if is_ephemeral and not all(state.hosts.lasts_for(demand, offer.agent_id) for demand in wanted.demands):
-            return False
-
         offered = state.kinds.vector(offer.resources.for_role(client.role))
-        is_excluded = all(state.suitability.unmet(demand, offer.agent_id) for demand in wanted.demands)
-        return not is_excluded and wanted.fits(tuple(map(min, offered, state.room(client))))
+        usable = tuple(map(min, offered, state.room(client)))
+        is_ephemeral = offer.agent_id in state.hosts.ephemeral_hosts()
+        for demand, shape, _ in wanted.missing():
+            if is_ephemeral and not state.hosts.lasts_for(demand, offer.agent_id):
+                continue
+            if contains(usable, shape) and not state.suitability.unmet(demand, offer.agent_id):
+                return True
+        return False
 
 
 class BackfillDelaysNobody(OffersInvariant):
@@ -144,16 +164,19 @@ class BackfillDelaysNobody(OffersInvariant):
 
         for plan in state.plans.values():
             for outstanding in new:
-                client = state.frameworks[outstanding.framework_id].clients[outstanding.offer.role]
+                client = _client_of(state, outstanding)
                 if plan.is_certain and self._comes_after(state, client, plan.client):
                     self._check_host(master, state, plan, outstanding)
 
     def _comes_after(self, state: AllocatorState, client: RoleMember, planned: RoleMember) -> bool:
         if client.preferences.is_queued and client.parent is planned.parent:
             return state.tree.entry_of(client)[:3] > state.tree.entry_of(planned)[:3]
-        if client is planned or client.preferences.is_service or state.outranks(client, planned):
+        if client is planned or state.outranks(client, planned) or _may_pass_turn(planned, client):
             return False
-        is_firm = planned is self._first_firm and planned in state.firm and not planned.is_elastic
+        if client.preferences.is_service and (client.preferences.driver or not client.is_elastic):
+            return False  # a service may replace its copies, and workers start in their driver's turn
+
+        is_firm = planned is self._first_firm and planned in state.firm
         return is_firm and not (state.book and state.book.guaranteed)
 
     def _check_host(self, master: Master, state: AllocatorState, plan: PlannedStart, outstanding: Outstanding) -> None:

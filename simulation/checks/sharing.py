@@ -41,9 +41,26 @@ def role_consumption(master: Master, roles: Collection[str] = ()) -> dict[str, C
     return consumption(roles or master.cluster.quotas, held, (agent.total for agent in agents if agent.registered))
 
 
-def _is_preemptible(master: Master, framework_id: FrameworkId) -> bool:
-    framework = master.cluster.frameworks.get(framework_id)
-    return framework is not None and min_tasks_of(framework.info.labels) is not None
+def _elastic_minimums(master: Master) -> dict[FrameworkId, dict[str, int]]:
+    """The preemptible frameworks that have their minimum of tasks, each with the least that so many of them hold."""
+    minimums = {}
+    for framework_id, framework in master.cluster.frameworks.items():
+        min_tasks = min_tasks_of(framework.info.labels)
+        if min_tasks is None:
+            continue
+
+        tasks = (task for task in framework.tasks.values() if task.held and not is_sidecar(task.task_id))
+        held = [task.resources.unreserved() for task in tasks]
+        if len(held) >= min_tasks:
+            sizes = {name: sorted(resources.scalar(name) for resources in held) for name in total(held).scalars()}
+            minimums[framework_id] = {name: sum(sizes[name][:min_tasks]) for name in sizes}
+    return minimums
+
+
+def _has_unmet_guarantee(master: Master) -> bool:
+    quotas = master.cluster.quotas
+    consumed = in_use(master.cluster, quotas)
+    return any(consumed[role][name] < amount for role in quotas for name, amount in quotas[role].guarantees.items())
 
 
 def _owner_path(framework: FrameworkEntry, role: str) -> list[str]:
@@ -101,7 +118,7 @@ class OffersInvariant(ClusterInvariant):
 
 class QuotasHold(OffersInvariant):
     """No offer takes a role above a limit, or takes what the guarantee of another top-level role needs. What
-    preemptible frameworks hold counts as free for that."""
+    preemptible frameworks hold beyond their minimum counts as free for that."""
 
     name = "quotas-hold"
 
@@ -110,11 +127,12 @@ class QuotasHold(OffersInvariant):
         if not quotas:
             return
         consumed = role_consumption(master)
-        free = self._free(master)
+        elastic = _elastic_minimums(master)
+        free = self._free(master, elastic)
         for outstanding in new:
             offer = outstanding.offer
             own = [quotas[role] for role in lineage(offer.role) if role in quotas]
-            may_use_headroom = _is_preemptible(master, outstanding.framework_id) or any(
+            may_use_headroom = outstanding.framework_id in elastic or any(
                 lineage(role)[0] == lineage(offer.role)[0] and quotas[role].guarantees for role in quotas
             )
             for name in offer.resources.unreserved().scalars():
@@ -129,17 +147,19 @@ class QuotasHold(OffersInvariant):
                 if not may_use_headroom and free[name] < (needed := sum(max(0, amount) for amount in unmet)):
                     self.fail(f"{offer.offer_id} leaves {name} {free[name]} free, and guarantees need {needed}")
 
-    def _free(self, master: Master) -> Counter[str]:
+    def _free(self, master: Master, elastic: dict[FrameworkId, dict[str, int]]) -> Counter[str]:
         free: Counter[str] = Counter()
         for agent in master.cluster.agents.values():
             free.update(agent.total.unreserved().scalars())
             free.subtract(master.cluster.in_use(agent).unreserved().scalars())
             for (framework_id, _), used in agent.used.items():
-                if _is_preemptible(master, framework_id):
+                if framework_id in elastic:
                     free.update(used.unreserved().scalars())
 
+        for minimum in elastic.values():
+            free.subtract(minimum)
         for outstanding in master.offers.all():
-            if not _is_preemptible(master, outstanding.framework_id):
+            if outstanding.framework_id not in elastic:
                 free.subtract(outstanding.offer.resources.unreserved().scalars())
         return free
 
@@ -173,7 +193,7 @@ class PreemptionIsJustified(ClusterInvariant):
         staying = [other for other in owner.tasks.values() if other.held and other.killed_by != PREEMPTION]
         if state is None or min_tasks is None or sum(not is_sidecar(other.task_id) for other in staying) < min_tasks:
             return False
-        if not may_lend(state):  # guarantees are recalled at any age
+        if not may_lend(state) and _has_unmet_guarantee(master):  # guarantees are recalled at any age
             return True
 
         min_age_us = master.cluster.settings.preemption_min_age_ms * 1_000
@@ -291,7 +311,7 @@ class WorkersFollowTheirDriver(OffersInvariant):
                 if demand.for_workers not in frameworks or master.cluster.withheld or master.led.tables.backoff:
                     continue
                 offered = total(held.offer.resources for held in new if held.framework_id == demand.for_workers)
-                if offered.millicpus() < demand.count * demand.shape.millicpus():
+                if any(offered.scalar(name) < demand.count * size for name, size in demand.shape.scalars().items()):
                     self.fail(f"{driver_id} is offered room, and its {demand.count} workers only {offered}")
 
 

@@ -69,7 +69,7 @@ class HealthFollowsProbes(ClusterInvariant):
 
 class QueuedTasksTakeTurns(ClusterInvariant):
     """A queued task starts only in the place of a container of its queue that has exited: with status 0, unless its
-    task tolerates failures. With `queued_after`, that very task has exited with status 0."""
+    task tolerates failures and was not killed. With `queued_after`, that very task has exited with status 0."""
 
     name = "queued-tasks-take-turns"
     looks_at = (RunTasks, LaunchContainer, ContainerExited)
@@ -91,7 +91,8 @@ class QueuedTasksTakeTurns(ClusterInvariant):
         elif isinstance(message, ContainerExited):
             if self._started and message.exit_status == 0:
                 self._succeeded.add(message.container_id)
-            if message.container_id in self._succeeded or message.container_id in self._tolerant:
+            is_tolerated = message.container_id in self._tolerant and not (message.killed or message.limitation)
+            if message.container_id in self._succeeded or is_tolerated:
                 self._vacated.add(message.container_id)
         elif isinstance(message, LaunchContainer) and self._started and event.sender == AGENT:
             self._judge(event.host, message)

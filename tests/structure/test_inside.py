@@ -51,10 +51,7 @@ OWN_NAMES_ONLY = {
     "cgroups/host",
     "cgroups/isolator",
     "cgroups/tree",
-    "confinement/id_ranges",
     "confinement/namespaces",
-    "confinement/hooks",
-    "devices/cdi",
     "devices/discovery",
     "disk/block_device",
     "launcher/adoption",
@@ -73,6 +70,8 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "confinement/id_ranges.first_id_of": "a number, in the agent's own directory",
+    "devices/cdi.read_gpus": "the host's directories of CDI files",
     "allotment._cgroups": "the kernel names the agent's own cgroups",
     "launcher/shortcut._open_existing": "the number of a descriptor that `open_inside` has returned",
     "empty_sandboxes._locate": "the names are only hashed, and the file is named by a number",

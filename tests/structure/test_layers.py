@@ -61,7 +61,6 @@ PURE_STANDARD_LIBRARY = {
     "graphlib",
     "hashlib",
     "heapq",
-    "importlib.util",  # to ask whether a feature is there
     "inspect",
     "ipaddress",
     "itertools",
@@ -220,17 +219,20 @@ def test_pure_modules_import_nothing_that_touches_the_world() -> None:
         "mesos_actor._version",
         "msgspec",
         "re2",
-        "prometheus_client",  # for its formats alone
         "nacl.secret",
         "nacl.public",
         "nacl.exceptions",
     }
     allowed |= {"google.protobuf", "google.protobuf.message"}
     allowed |= {_name(path) for path in _pure_modules()}
-    for_their_types = {"features/user_actors/value_types.py": {"datetime", "pathlib", "uuid"}}
+    only_in = {
+        "features/user_actors/value_types.py": {"datetime", "pathlib", "uuid"},  # for their types
+        "features/optional.py": {"importlib.util"},  # to ask whether a feature is there
+        "features/mesos_api/master/prometheus.py": {"prometheus_client"},  # for its formats
+    }
     impure = []
     for path in _pure_modules():
-        allowed_here = allowed | for_their_types.get(_shown(path), set())
+        allowed_here = allowed | only_in.get(_shown(path), set())
         for name, line in _imports(path):
             if not allowed_here & {name, name.partition(".")[0]}:
                 impure.append(f"{_shown(path)}:{line}: {name}")

@@ -11,9 +11,10 @@ from mesos_actor.features.results.upload import LOG_END_BYTES
 from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal, Role
 from mesos_actor.protocol.keys import key_id, principal_of
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess, Invite, Join
+from mesos_actor.protocol.messages.agents import Vacate, Vacated
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import MarkAgentGone
-from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, ReadFile
+from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, ReadFile, ResultsSaved, SaveResults
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
@@ -98,6 +99,28 @@ def test_declared_files_and_the_ends_of_logs_outlive_their_host(fault: str) -> N
     assert read(sim, first, "stdout") == CONTENT[-LOG_END_BYTES:]
     assert read(sim, first, "stderr") == b""
     assert read(sim, first, "r01") == NOT_SAVED
+
+
+@pytest.mark.parametrize("kind", [Vacate, Vacated, SaveResults, ResultsSaved])
+def test_a_host_saves_and_leaves_although_messages_are_lost(monkeypatch: pytest.MonkeyPatch, kind: type) -> None:
+    sim = cluster(1)
+    first, _ = leave_results(sim)
+    receiver: Any = type(sim.leader if kind in (Vacated, SaveResults) else sim.agents[0].actor)
+    receive = receiver.on_message
+    lost: list[Message] = []
+
+    def lose_three(actor: object, ctx: object, sender: object, message: Message) -> None:
+        if isinstance(message, kind) and len(lost) < 3:
+            lost.append(message)
+        else:
+            receive(actor, ctx, sender, message)
+
+    monkeypatch.setattr(receiver, "on_message", lose_three)
+    drain(sim, mark_gone=True)
+    until_gone(sim)
+
+    assert len(lost) == 3
+    assert read(sim, first, "r00") == CONTENT
 
 
 def test_a_leader_that_confirms_by_itself_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor import Framework
+from mesos_actor import Framework, Resources
 from mesos_actor.actors.sharing.elastic_victims import ElasticPlanner, ElasticTasks
+from mesos_actor.actors.sharing.host_facts import MasterFacts
 from mesos_actor.actors.tables import cluster_state
 from mesos_actor.protocol.ids import Role
 from mesos_actor.testing import InvariantViolation
@@ -213,6 +214,20 @@ def test_a_framework_without_declared_demand_gets_its_guarantee_back() -> None:
     scene.sim.add_framework(Undeclared)
     assert scene.running(SETTLED_S) == {"ann": 4}
     assert scene.launches["ann"] == 8
+
+
+def test_a_minimum_that_borrows_a_guarantee_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    def start_service() -> dict[str, int]:
+        scene = Scene(4)
+        set_quotas(scene.sim, quota("g", "cpus:3"))
+        submit(scene.sim, "service", task("web", role="a", cpus=1, scale={"min": 2, "max": 4, "cpu": 0.5}))
+        return scene.running(2)
+
+    assert start_service() == {"web": 1}
+
+    monkeypatch.setattr(MasterFacts, "minimum_held", lambda *_: Resources())
+    with pytest.raises(InvariantViolation, match="quotas-hold"):
+        start_service()
 
 
 def test_nothing_within_a_guarantee_yields() -> None:

@@ -36,7 +36,7 @@ NOT_IN_A_CALM_RUN = {
     **dict.fromkeys(("RegistrationPart", "RegistrationPartReceived"), "lost in the tests of large registrations"),
     **dict.fromkeys(("ResolveImage", "LookUpImage"), "lost in the tests of image pins"),
     **dict.fromkeys(("ApplyPool", "RemovePool"), "repeated in the tests of pools"),
-    **dict.fromkeys(("Vacate", "Vacated"), "repeated after the crashes in the tests of results"),
+    **dict.fromkeys(("Vacate", "Vacated"), "lost in the tests of results"),
     "TakeOverJob": "repeated in the tests of members",
     "ChangeResources": "its answer is lost in the tests of volumes",
     "AcceptGang": "lost only in random runs, which draw gangs",

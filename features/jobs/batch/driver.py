@@ -118,7 +118,8 @@ class Driver(Batch):
         own = replace(own, gang=True, count=queue.count, spare=0)
         demands = [(own, queue.head.constraints), *self._minimums(own)]
 
-        return with_constraints(sorted(demands, key=_least_choice_first))
+        demands.sort(key=_least_choice_first)
+        return with_constraints(demands)
 
     def _minimums(self, own: Demand) -> Iterator[tuple[Demand, tuple[Constraint, ...]]]:
         for spec, service_id in zip(self._services, self._service_ids, strict=True):

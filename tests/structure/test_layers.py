@@ -72,6 +72,7 @@ PURE_STANDARD_LIBRARY = {
     "shlex",
     "stat",  # constants and formatting only
     "string",
+    "struct",
     "textwrap",
     "types",
     "typing",

@@ -73,6 +73,7 @@ PURE_STANDARD_LIBRARY = {
     "shlex",
     "stat",  # constants and formatting only
     "string",
+    "struct",
     "textwrap",
     "types",
     "typing",

@@ -27,7 +27,7 @@ class Initialized(_Message, frozen=True):
 
 
 class Finalized(_Message, frozen=True):
-    """A rank has called MPI_Finalize."""
+    """A rank has called MPI_Finalize. From the hub: the rank with which the hub will end has."""
 
     rank: int
 

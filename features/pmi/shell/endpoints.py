@@ -95,6 +95,9 @@ class Endpoints:
             on_abort(1, f"the PMI server has failed: {error!r}")
             raise
 
+        self._pmix_listener.close()
+        os.close(self._exit_reader)
+
     def _await_first_use(self) -> bool:
         """Return False if `stop` comes first."""
         sockets = {connection.fileno(): connection for connection in self._pmi1_sockets.values()}

@@ -58,6 +58,11 @@ class Hub:
             rank = self._world.ranks_of(node)[0]
             self._handle(node, Abort(1, f"rank {rank} has not called MPI_Init in time, or cannot reach the last rank"))
 
+    def broadcast(self, message: Message) -> None:
+        """Send to all nodes that have joined."""
+        for link in self._links.values():
+            link.send(message)
+
     async def _serve(self, link: Link) -> None:
         with contextlib.closing(link.writer):
             node = await self._admit(link)
@@ -102,7 +107,6 @@ class Hub:
         if answer is None:
             return
 
-        for link in self._links.values():
-            link.send(answer)
+        self.broadcast(answer)
         if isinstance(answer, Abort):
             self._on_abort(answer)

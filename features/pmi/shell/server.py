@@ -11,6 +11,7 @@ import contextlib
 import os
 import socket
 import time
+from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping
 
 from .. import pmi1
@@ -41,12 +42,18 @@ class NodeServer:
         self._is_aborted = False
         self._tasks: set[asyncio.Task[None]] = set()
 
+        self._hub: Hub | None = None
         self._hub_task: asyncio.Task[None] | None = None
         self._has_joined = asyncio.Event()
         self._link: Link | None = None
         #: What has happened before the hub was reached: a few messages for each rank.
         self._unsent: list[Message] = []
         self._is_in_fence = False
+        #: Our rank -> the number of programs that it has begun.
+        self._begun: Counter[int] = Counter()
+        self._ranks_in_mpi: set[int] = set()
+        #: The number of programs that the rank beside the hub has finalized.
+        self._finalized_at_hub = 0
 
         self._space = pmi1.KeyValueSpace(world)
         self._in_barrier: list[asyncio.StreamWriter] = []
@@ -99,16 +106,32 @@ class NodeServer:
         if self._hub_task is None and not isinstance(message, Exited):
             self._hub_task = self._spawn(self._follow_hub())
 
-        if isinstance(message, Abort):
-            self._end_ranks(message)
-        elif isinstance(message, Fence):
-            self._is_in_fence = True
-            self._check_fence_can_complete()
+        self._note_own(message)
+        self._check_hub_is_not_missed()
 
-    def _check_fence_can_complete(self) -> None:
-        """The hub of a gang ends with the last rank, which is no error as long as nobody needs it."""
-        if self._is_in_fence and self._has_joined.is_set() and self._link is None:
-            self._end_ranks(Abort(1, f"the ranks wait for {self._world.hub_host}, which has left the MPI world"))
+    def _note_own(self, message: Message) -> None:
+        match message:
+            case Abort():
+                self._end_ranks(message)
+            case Fence():
+                self._is_in_fence = True
+            case Initialized(rank):
+                self._begun[rank] += 1
+                self._ranks_in_mpi.add(rank)
+            case Finalized(rank):
+                self._ranks_in_mpi.discard(rank)
+                if self._hub is not None:  # before the rank gets its answer: we are killed as soon as it exits
+                    self._hub.broadcast(message)
+            case Exited(rank):
+                self._ranks_in_mpi.discard(rank)
+
+    def _check_hub_is_not_missed(self) -> None:
+        """The hub of a gang ends with the last rank, which is no error as long as nobody needs either."""
+        if self._link is not None or not self._has_joined.is_set():
+            return
+
+        if self._is_in_fence or any(self._begun[rank] > self._finalized_at_hub for rank in self._ranks_in_mpi):
+            self._end_ranks(Abort(1, f"{self._world.hub_host} has left the MPI world without MPI_Finalize"))
 
     async def _follow_hub(self) -> None:
         try:
@@ -126,7 +149,7 @@ class NodeServer:
             while True:
                 self._apply(await link.receive())
         self._link = None
-        self._check_fence_can_complete()
+        self._check_hub_is_not_missed()
 
     async def _join(self) -> Link:
         """Raises OSError with a text for the user."""
@@ -157,6 +180,7 @@ class NodeServer:
                 cause = f"MPI_Init needs the last rank's port {self._world.hub_port}: {error.strerror}"
                 raise OSError(f"{cause}; call it before you use that port") from None
             asyncio.get_running_loop().call_later(JOIN_WITHIN_S, hub.stop_waiting)
+            self._hub = hub
 
         ours, theirs = socket.socketpair()
         hub.accept(*await asyncio.open_connection(sock=theirs))
@@ -174,6 +198,9 @@ class NodeServer:
     def _apply(self, message: Message) -> None:
         if isinstance(message, Abort):
             self._end_ranks(message)
+            return
+        if isinstance(message, Finalized):
+            self._finalized_at_hub += 1
             return
 
         assert isinstance(message, Fence)

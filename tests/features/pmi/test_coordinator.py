@@ -12,7 +12,7 @@ from mesos_actor.features.pmi.world import World
 WORLD = World("name", "key", ["a", "b", "c"], [1, 1, 1])
 
 
-def run_in_any_order(call_counts: list[int], rng: random.Random) -> list[Message]:
+def run_in_any_order(coordinator: Coordinator, call_counts: list[int], rng: random.Random) -> list[Message]:
     """Each rank calls MPI_Init and MPI_Finalize in turn, so many calls in all, and exits. Returns the answers."""
     scripts: dict[int, list[Message]] = {}
     for rank, count in enumerate(call_counts):
@@ -21,20 +21,41 @@ def run_in_any_order(call_counts: list[int], rng: random.Random) -> list[Message
 
     turns = [rank for rank, script in scripts.items() for _ in script]
     rng.shuffle(turns)
-    coordinator = Coordinator(WORLD)
     answers = [coordinator.handle(rank, scripts[rank].pop(0)) for rank in turns]
     return [answer for answer in answers if answer is not None]
 
 
-def test_a_world_is_aborted_once_unless_all_ranks_complete_the_same_programs() -> None:
+def check_random_worlds(kind: type[Coordinator]) -> None:
     rng = random.Random(0)
     for _ in range(2_000):
         call_counts = [rng.randrange(5) for _ in WORLD.hosts]
         is_complete = set(call_counts) in ({0}, {2}, {4})
 
-        answers = run_in_any_order(call_counts, rng)
+        answers = run_in_any_order(kind(WORLD), call_counts, rng)
 
         assert [type(answer) for answer in answers] == ([] if is_complete else [Abort]), call_counts
+
+
+def test_a_world_is_aborted_once_unless_all_ranks_complete_the_same_programs() -> None:
+    check_random_worlds(Coordinator)
+
+
+class AbortsAgain(Coordinator):
+    def handle(self, node: int, message: Message) -> Fence | Abort | None:
+        self.abort = None
+        return super().handle(node, message)
+
+
+class ForgetsEarlierExits(Coordinator):
+    def handle(self, node: int, message: Message) -> Fence | Abort | None:
+        self._earliest_exit = None
+        return super().handle(node, message)
+
+
+@pytest.mark.parametrize("bug", [AbortsAgain, ForgetsEarlierExits])
+def test_a_planted_bug_is_noticed(bug: type[Coordinator]) -> None:
+    with pytest.raises(AssertionError):
+        check_random_worlds(bug)
 
 
 def test_each_fence_waits_for_all_nodes_and_keeps_their_order() -> None:

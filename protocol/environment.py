@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .messages.values import Command
+    from .messages.values import Command, TaskLimits
 
 AGENT_ADDRESS = "MESOS_ACTOR_AGENT"
 """The mailbox of the agent that launched this process: `tcp://host:port/agent`. Executors only."""
@@ -147,7 +147,25 @@ RESERVED = frozenset(
 )
 """A command's own environment cannot override these."""
 
+_LEAST_LIMITS_FOR_PMI = {"pids": 8, "nproc": 8, "nofile": 16, "as": 64 << 20, "data": 32 << 20}
+"""A rank's PMI server shares its limits. Below these it might fail a program that needs no MPI."""
 
-def is_offered_pmi(command: Command) -> bool:
-    """Whether this is a rank of a gang that can form an MPI world. An image lacks the Python that serves it."""
-    return GANG_RANK in command.env and command.env.get(MPI) != "none" and not command.image
+
+def find_pmi_obstacle(command: Command, limits: TaskLimits) -> str:
+    """Return why the Python that serves PMI cannot run beside a rank; or an empty text."""
+    if command.image:
+        return "it runs in an image"
+
+    given = {limit.kind: limit.soft for limit in command.rlimits}
+    if limits.pids is not None:
+        given["pids"] = limits.pids
+
+    for kind, least in _LEAST_LIMITS_FOR_PMI.items():
+        if 0 <= given.get(kind, least) < least:  # UNLIMITED is negative
+            return f"its limit {kind!r} is below {least}"
+    return ""
+
+
+def is_offered_pmi(command: Command, limits: TaskLimits) -> bool:
+    """Whether this is a rank of a gang that can form an MPI world."""
+    return GANG_RANK in command.env and command.env.get(MPI) != "none" and not find_pmi_obstacle(command, limits)

@@ -338,7 +338,7 @@ class Tasks:
         endpoint = self._settings.http_endpoint
         if endpoint and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, endpoint, task.task_id, order.role, task.kill_grace_ms)
-        if order.secrets and is_offered_pmi(command):
+        if order.secrets and is_offered_pmi(command, task.limits):
             launch = with_gang_key(launch, order.secrets)
         has_secrets = command.needed_secrets or command.credential
         if has_secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:

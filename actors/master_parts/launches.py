@@ -556,7 +556,7 @@ class Launches(TermPart):
         if any(command_of(task).credential for task in tasks):
             secrets += self.job_keys.issue(ctx, framework)
         for task in tasks:
-            if task.command is not None and is_offered_pmi(task.command):
+            if task.command is not None and is_offered_pmi(task.command, task.limits):
                 secrets += (self.job_keys.issue_for_gang(framework, task.command),)
                 break
 

@@ -35,6 +35,7 @@ RESET_SIGNALS = [
 """Signals that Python or our parent may have set to be ignored, which exec would preserve."""
 
 OUTPUT_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
+_MAX_SHEBANG_BYTES = 256
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
 """Where programs are looked for when the container has no PATH."""
@@ -401,9 +402,26 @@ def _execute_shortcut(shortcut: Shortcut | None) -> None:
             os.execve(shortcut.argv[0], shortcut.argv, env)
 
 
+def _seems_executable(file: str) -> bool:
+    """Whether we may execute the file, and the interpreter that it names."""
+    if not os.access(file, os.X_OK) or not stat.S_ISREG(os.stat(file).st_mode):
+        return False
+    if not os.access(file, os.R_OK):  # a binary need not be readable
+        return True
+
+    with open(file, "rb") as start:
+        line = start.readline(_MAX_SHEBANG_BYTES)
+    if not line.startswith(b"#!"):
+        return True
+
+    # For the kernel, a carriage return is part of the name.
+    interpreter, _, _ = line[2:].replace(b"\t", b" ").strip(b" \n").partition(b" ")
+    return os.access(interpreter, os.X_OK)
+
+
 def _execute_wrapper(program: Program, file: str) -> None:
     """Returns if the program must start directly. So it does if it cannot, since only we can fail the launch."""
-    if not program.wrapper or not os.access(file, os.X_OK):
+    if not program.wrapper or not _seems_executable(file):
         return
 
     script = program.wrapper[-1]
@@ -411,8 +429,9 @@ def _execute_wrapper(program: Program, file: str) -> None:
         os.close(os.open(script, os.O_RDONLY))
         os.execve(program.wrapper[0], [*program.wrapper, file, *program.argv], program.env)
     except OSError as error:
-        advice = "install mesos-actor where the task's user can read it"
-        os.write(2, os.fsencode(f"mesos-actor: this task runs without {script}: {error_text(error)}; {advice}\n"))
+        cause = f"cannot run {script} by {program.wrapper[0]}: {error_text(error)}"
+        advice = "install both where the task's user can read them"
+        os.write(2, os.fsencode(f"mesos-actor: this rank is offered no MPI: {cause}; {advice}\n"))
 
 
 def _become(program: Program, path: str, identity: tuple[int, int, str] | None, writer: int) -> NoReturn:

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from ....features.jobs.shell.time_limits import with_default_time_limits
-from ....features.jobs.specs.jobs import BatchSpec
+from ....features.jobs.specs.jobs import BatchSpec, TaskSpec
 from ....features.jobs.specs.sidecars import GroupShape
+from ....protocol.environment import MPI, find_pmi_obstacle
 from ....protocol.errors import InvalidInput
 from ....runtime.client import Client
 from ....runtime.connection import Connection
@@ -66,6 +67,21 @@ def unsent_file(shape: GroupShape, by_options: bool) -> str:
     return ""
 
 
+def warn_of_missing_mpi(shapes: Iterable[GroupShape]) -> None:
+    """Name the first gang that is offered no PMI. Its MPI program would succeed, as many worlds of one rank."""
+    for shape in shapes:
+        if not isinstance(shape, TaskSpec) or not shape.gang or shape.instances < 2 or shape.env.get(MPI) == "none":
+            continue
+
+        cause = find_pmi_obstacle(shape.to_command(), shape.task_limits(shape.name))
+        if cause:
+            note(
+                f"mesos-actor: the gang {shape.name} forms no MPI world, because {cause}; each rank of an MPI program "
+                f"would run alone (docs/work/mpi.md). If it needs no MPI, set {MPI}=none in its env"
+            )
+            return
+
+
 def refuse_directives(name: str, text: bytes) -> None:
     """Raise InvalidInput if a script has `#SBATCH` lines, which only `sbatch` reads."""
     if re.search(rb"^#SBATCH[\s-]", text, re.MULTILINE):
@@ -93,6 +109,7 @@ def refuse_slurm_scripts(shapes: Iterable[GroupShape]) -> None:
 def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape], by_options: bool = False) -> None:
     """Print what is known against a job that is about to be submitted. Raises Unavailable."""
     shapes = list(shapes)
+    warn_of_missing_mpi(shapes)
     if text := obstacle(cluster, role, shapes):
         note(f"mesos-actor: {name} cannot start yet: {text}")
     if text := next(filter(None, (unsent_file(shape, by_options) for shape in shapes)), ""):
@@ -108,6 +125,8 @@ def _has_pools(cluster: Connection) -> bool:
 def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> bool:
     """Print each group's first commands, and whether the hosts could run it if they were idle. Returns whether they
     could run all. Raises Unavailable."""
+    warn_of_missing_mpi(spec.task)
+
     fits = True
     no_hosts = (
         "" if cluster.query("agents") or _has_pools(cluster) else "the cluster has no hosts; see: mesos-actor status"

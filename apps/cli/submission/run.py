@@ -564,6 +564,7 @@ def run_command(
     except InvalidInput as error:
         raise without_spec_location(error, written, "run") from None
     advice.refuse_slurm_scripts(spec.task)
+    advice.warn_of_missing_mpi(spec.task)
 
     # One task cannot differ from another, so it starts from the host's cache without a question to the registry.
     if any(group.has_image() and (group.instances > 1 or group.retries) for group in spec.task):

@@ -19,6 +19,9 @@ ask init pmi_version=1 pmi_subversion=1
 
 ask put "key=rank$PMI_RANK" "value=$PMI_RANK"
 ask barrier_in
+[ "$fault" = desert ] && exit 0
+[ "$1" = desert ] && exec sleep 900  # as if waiting for the last rank's message
+[ "$1" = hurry ] && [ -z "$fault" ] && sleep 7  # longer than an aborted rank lives
 for ((rank = 0; rank < PMI_SIZE; rank++)); do ((sum += $(get "rank$rank"))); done
 echo "$PMI_RANK/$PMI_SIZE $sum $(get PMI_process_mapping)"
 ask finalize

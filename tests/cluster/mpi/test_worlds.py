@@ -94,3 +94,33 @@ def test_a_rank_of_a_gang_differs_only_by_the_variables_of_pmi(two_hosts: Cluste
 
     assert "PMI_FD" in difference
     assert [line for line in difference if not line.startswith(("PMI", "OMPI_", "MPIR_"))] == []
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("fault", "status"), [("desert", 143), ("hurry", 0)])
+def test_the_last_rank_of_a_gang_may_leave_first_only_if_it_has_finalized(
+    two_hosts: Cluster, fault: str, status: int
+) -> None:
+    ended = two_hosts.cli("run", "--gang", "--instances", "2", "--", *RANK, fault)
+
+    assert ended.status == status, ended
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("limit", ["nofile:8", "nofile:16", "as:10000000", f"as:{64 << 20}", f"data:{32 << 20}"])
+def test_a_gang_without_mpi_runs_under_low_limits(two_hosts: Cluster, limit: str) -> None:
+    assert two_hosts.ok("run", "--gang", "--rlimit", limit, "--", "echo", "ran").strip() == "ran"
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("shebang", ["#!/missing", "#!/bin/sh\r", "#! /bin/sh\t-e", ""])
+def test_a_script_ends_in_a_gang_as_it_does_alone(two_hosts: Cluster, shebang: str) -> None:
+    script = two_hosts.directory / "script"
+    script.write_text(f'{shebang}\n[ "$PMI_RANK" = "$RANK" ] && exit 3\n')
+    script.chmod(0o755)
+    command = ("--uri", "script", "--", "./script")
+
+    alone = two_hosts.cli("run", *command)
+
+    assert alone.status in (3, 125), alone
+    assert two_hosts.cli("run", "--gang", *command).status == alone.status

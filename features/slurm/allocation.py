@@ -93,7 +93,7 @@ class Allocation(NamedTuple):
             "SLURM_CPUS_ON_NODE": this_node.cpus,
             "SLURM_SUBMIT_DIR": request.submit_dir,
             "SLURM_SUBMIT_HOST": request.submit_host,
-            "SLURM_JOB_USER": request.user,
+            "SLURM_JOB_USER": request.owner or request.user,
             "SLURM_JOB_PARTITION": request.partition.partition(",")[0],
             "SLURM_CLUSTER_NAME": CLUSTER_NAME,
             "SLURM_GTIDS": 0,
@@ -104,6 +104,8 @@ class Allocation(NamedTuple):
         }
         if request.array:
             values.update(self._array_variables())
+        if request.account:
+            values["SLURM_JOB_ACCOUNT"] = request.account
         if self.restarts:
             values["SLURM_RESTART_COUNT"] = self.restarts
         values.update(request.variables)
@@ -160,7 +162,7 @@ class Allocation(NamedTuple):
             "n": self.node,
             "s": "batch",
             "t": rank,
-            "u": self.request.login or self.request.user,
+            "u": self.request.user,
             "x": self.request.name,
         }
         if step is not None:

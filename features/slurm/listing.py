@@ -214,8 +214,8 @@ class Job:
         #: The name of its key, and that of the key which has asked. Both are empty under a leader of 0.2.0.
         self.owner = row.owner
         self.asker = row.asker
-        if is_personal(row.owner):  # the label may claim any user
-            request = request._replace(user=row.owner, login=request.login or request.user)
+        #: The label may claim any user, so it counts only for the cluster's own key, which several people may hold.
+        self.user = row.owner if is_personal(row.owner) else request.user
 
         #: See `only_component`.
         self.component: int | None = None

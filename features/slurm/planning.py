@@ -76,7 +76,7 @@ class Origin(NamedTuple):
     submit_dir: str
     submitted_s: int
     command: str
-    login: str = ""
+    owner: str = ""
 
 
 class Shape(NamedTuple):

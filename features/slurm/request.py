@@ -53,7 +53,7 @@ class Request(NamedTuple):
 
     name: str
     user: str
-    """The name of the submitter's key. Several people may hold the cluster's own key, so then it is the login name."""
+    """The submitter's login name."""
     directory: str
     submit_dir: str
     submit_host: str
@@ -95,8 +95,8 @@ class Request(NamedTuple):
     gres: dict[str, int] = {}
     """The generic resources of each node, other than GPUs."""
     nice: int = 0
-    login: str = ""
-    """The submitter's Unix name. 0.2.0 has it in `user`."""
+    owner: str = ""
+    """What `listing.Job.user` will be, for the job's own variables. Nobody checks it, and 0.2.0 leaves it out."""
     task_dependencies: list[TaskDependency] = []
     mail_types: list[str] = []
     mail_user: str = ""

@@ -58,8 +58,7 @@ def connection(is_patient: bool = False) -> Connection:
 def user_name() -> str:
     """Return the caller's login name; in a job, which may run as another Unix user, that of its submitter."""
     if REQUEST in os.environ:
-        request = Request.decode(os.environ[REQUEST])
-        return request.login or request.user
+        return Request.decode(os.environ[REQUEST]).user
     try:
         return getpass.getuser()
     except (KeyError, OSError):
@@ -80,12 +79,12 @@ def is_mine(job: Job) -> bool:
     """Whether the caller's key owns the job. Holders of the cluster's key are told apart by their login names."""
     if job.owner != job.asker:
         return False
-    return is_personal(job.owner) or job.request.user == user_name()
+    return is_personal(job.owner) or job.user == user_name()
 
 
 def belongs_to(job: Job, user: str) -> bool:
     """Whether a name in `--user` selects the job."""
-    return is_mine(job) if user in own_names() else job.request.user == user
+    return is_mine(job) if user in own_names() else job.user == user
 
 
 async def read_hosts(client: Client) -> list[Host]:
@@ -135,7 +134,7 @@ class Identity(NamedTuple):
 
     @property
     def name(self) -> str:
-        """As `Request.user`."""
+        """As `Job.user`."""
         return self.principal if is_personal(self.principal) else user_name()
 
 

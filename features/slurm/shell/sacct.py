@@ -96,7 +96,7 @@ JOB_FIELDS = {
     **_WAIT_FIELDS,
     "Constraints": Field(19, lambda entry: entry.job.request.noted.get("constraint", "")),
     "WCKey": Field(10, lambda entry: entry.job.request.noted.get("wckey", "")),
-    "User": Field(9, lambda entry: entry.job.request.user),
+    "User": Field(9, lambda entry: entry.job.user),
     "Partition": Field(10, lambda entry: entry.job.request.partition),
     "QOS": Field(10, formats.qos),
     "Comment": Field(14, lambda entry: entry.job.request.comment),

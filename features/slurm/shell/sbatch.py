@@ -50,10 +50,10 @@ class Draft(NamedTuple):
     fits: bool
 
 
-def _origin(user: str, command: str) -> Origin:
+def _origin(owner: str, command: str) -> Origin:
     return Origin(
-        user=user,
-        login=cluster.user_name(),
+        user=cluster.user_name(),
+        owner=owner,
         submit_host=socket.gethostname(),
         submit_dir=working_directory({}),
         submitted_s=int(time.time()),
@@ -114,7 +114,7 @@ async def _mail_obstacle(client: Client, request: Request) -> str:
     except InvalidInput:
         return "the cluster has no mail program; its operator can set mail_program on the masters"
 
-    recipients = request.mail_user or request.user
+    recipients = request.mail_user or request.owner
     if not mail.are_addresses(recipients):
         return f"{recipients!r} is no address; write --mail-user=NAME@HOST"
     return ""

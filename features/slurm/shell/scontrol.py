@@ -52,7 +52,7 @@ def _job_record(entry: Entry) -> Record:
     lines: list[Mapping[str, object]] = [
         {**ids, "JobName": request.name},
         {
-            "UserId": request.user,
+            "UserId": entry.job.user,
             "Priority": squeue.priority(entry),
             "Nice": entry.job.nice,
             "Account": request.account or NULL,

@@ -110,7 +110,7 @@ FIELDS = [
     Field[Entry]("F", "ArrayJobID", "ARRAY_JOB_ID", lambda entry: entry.job.number),
     Field[Entry]("K", "ArrayTaskID", "ARRAY_TASK_ID", formats.array_task_id),
     Field[Entry]("j", "Name", "NAME", lambda entry: entry.job.request.name),
-    Field[Entry]("u", "UserName", "USER", lambda entry: entry.job.request.user),
+    Field[Entry]("u", "UserName", "USER", lambda entry: entry.job.user),
     Field[Entry]("P", "Partition", "PARTITION", lambda entry: entry.job.request.partition),
     Field[Entry]("a", "Account", "ACCOUNT", lambda entry: entry.job.request.account or NULL),
     Field[Entry]("q", "QOS", "QOS", formats.qos),

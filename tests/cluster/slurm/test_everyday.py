@@ -67,6 +67,13 @@ def test_me_is_the_key_inside_a_job_and_under_a_shared_login(run: Run) -> None:
     assert run(ME) == ["child:alice", "parent:alice", "other:bob"]
 
 
+def test_a_request_has_the_login_name_by_which_the_previous_release_finds_it(run: Run) -> None:
+    names, request = run("LOGNAME=ubuntu run --wrap 'show JOB_USER JOB_ACCOUNT; printenv MESOS_ACTOR_SLURM_REQUEST'")
+
+    assert '"user":"ubuntu"' in request
+    assert names.startswith("JOB_USER=alice") and names.endswith("=ads") == can_have_members()
+
+
 SALLOC = """
 salloc -Q -N2 --mail-type=FAIL sh -c 'echo $SLURM_JOB_ID >id; srun printenv SLURMD_NODENAME | sort; exit 3'
 echo $?

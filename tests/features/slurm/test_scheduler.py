@@ -199,4 +199,4 @@ def test_a_job_belongs_to_its_key_whatever_its_request_claims() -> None:
     for principal in ("bob", "cluster"):
         sbatch(sim, "--hold", principal=principal, user="ann")
 
-    assert [entry.job.request.user for entry in entries(sim)] == ["bob", "ann"]
+    assert [entry.job.user for entry in entries(sim)] == ["bob", "ann"]

@@ -73,7 +73,7 @@ def _variables(mail: Mail) -> dict[str, str]:
         "SLURM_JOB_ID": job_id,
         "SLURM_JOBID": job_id,
         "SLURM_JOB_NAME": job.request.name,
-        "SLURM_JOB_USER": job.request.user,
+        "SLURM_JOB_USER": job.user,
         "SLURM_JOB_STATE": _state(mail),
         "SLURM_JOB_MAIL_TYPE": mail.event,
     }
@@ -83,7 +83,7 @@ def _variables(mail: Mail) -> dict[str, str]:
 
 def _send_mails(program: str, before: Job, after: Job) -> None:
     """Raises OSError, SubprocessError, ValueError."""
-    recipients = after.request.mail_user or after.request.user
+    recipients = after.request.mail_user or after.user
     if not are_addresses(recipients):
         raise ValueError("its --mail-user is no list of addresses")
 

@@ -117,7 +117,7 @@ def _read_job(env: Mapping[str, str]) -> Allocation:
     job = Allocation.of(env)
     request = msgspec.convert(list(job.request), Request)
     msgspec.convert(job.nodes, tuple[Node])
-    names = (request.name, request.user, request.login, *request.files)
+    names = (request.name, request.user, request.owner, *request.files)
     if not request.is_plain or request.components or max(map(len, names)) > MAX_NAME_BYTES:
         raise ValueError("the job is not plain")
     return job

@@ -30,9 +30,7 @@ def build_environment(
     job: Allocation, task_env: dict[str, str], submitted_env: dict[str, str], directory: str
 ) -> dict[str, str]:
     """Return the script's variables."""
-    if task_env.get("USER") != (
-        job.request.login or job.request.user
-    ):  # the job runs as another user than its submitter
+    if task_env.get("USER") != job.request.user:  # the job runs as another user than its submitter
         submitted_env = {name: value for name, value in submitted_env.items() if name not in _USER_VARIABLES}
 
     env = task_env | submitted_env | job.variables()

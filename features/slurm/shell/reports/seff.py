@@ -40,7 +40,7 @@ def _describe_job(entry: Entry) -> list[str]:
     lines = [f"Job ID: {entry.raw_id}"]
     if request.array:
         lines.append(f"Array Job ID: {entry.id}")
-    lines += [f"Cluster: {CLUSTER_NAME}", f"User/Group: {request.user}/{request.account or request.user}"]
+    lines += [f"Cluster: {CLUSTER_NAME}", f"User/Group: {entry.job.user}/{request.account or entry.job.user}"]
 
     if entry.state in LIVE:
         lines.append(f"State: {entry.state}")

@@ -27,7 +27,7 @@ def _normalized(entry: Entry) -> str:
 FIELDS = [
     Field[Entry]("i", "", "JOBID", lambda entry: entry.job.number),
     Field[Entry]("r", "", "PARTITION", lambda entry: entry.job.request.partition),
-    Field[Entry]("u", "", "USER", lambda entry: entry.job.request.user),
+    Field[Entry]("u", "", "USER", lambda entry: entry.job.user),
     Field[Entry]("o", "", "ACCOUNT", lambda entry: entry.job.request.account),
     Field[Entry]("n", "", "QOSNAME", lambda entry: entry.job.request.variables.get("SLURM_JOB_QOS", "normal")),
     Field[Entry]("c", "", "CLUSTER", lambda _: CLUSTER_NAME),

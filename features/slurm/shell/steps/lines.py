@@ -109,7 +109,7 @@ SQUEUE_FIELDS = [
     Field[JobStep]("i", "StepID", "STEPID", lambda step: step.id),
     Field[JobStep]("j", "StepName Name", "NAME", lambda step: step.record.name),
     Field[JobStep]("P", "Partition", "PARTITION", lambda step: step.entry.job.request.partition),
-    Field[JobStep]("u", "UserName", "USER", lambda step: step.entry.job.request.user),
+    Field[JobStep]("u", "UserName", "USER", lambda step: step.entry.job.user),
     Field[JobStep]("M", "TimeUsed", "TIME", lambda step: duration(step.elapsed_s, is_short=True)),
     Field[JobStep]("l", "TimeLimit", "TIME_LIMIT", _limit),
     Field[JobStep]("S", "StartTime", "START_TIME", lambda step: date(step.record.started_s)),
@@ -147,7 +147,7 @@ def _describe_step(step: JobStep) -> list[dict[str, object]]:
     request = step.entry.job.request
     limit = _limit(step, is_short=False)
     return [
-        {"StepId": step.id, "UserId": request.user, "StartTime": date(record.started_s), "TimeLimit": limit},
+        {"StepId": step.id, "UserId": step.entry.job.user, "StartTime": date(record.started_s), "TimeLimit": limit},
         {"State": record.state, "Partition": request.partition, "NodeList": record.nodes},
         {"Nodes": record.node_count, "CPUs": record.cpus, "Tasks": record.tasks, "Name": record.name},
         {"TRES": _resources(step)},

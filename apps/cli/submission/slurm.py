@@ -14,7 +14,7 @@ from ..output import fail, note
 
 
 def install(directory: Annotated[Path, Argument(metavar="DIR", help="Such as ~/.local/bin.")]) -> None:
-    """Put sbatch, srun, squeue, sacct, scancel, scontrol, sinfo and sacctmgr into a directory.
+    """Put sbatch, srun, squeue, sacct, scancel and Slurm's other commands into a directory.
 
     Programs that find them take this cluster for a Slurm cluster. A real Slurm's commands are never replaced. To
     uninstall, delete the files.
@@ -31,10 +31,12 @@ def install(directory: Annotated[Path, Argument(metavar="DIR", help="Such as ~/.
         write_commands(str(directory))
     except OSError as error:
         fail(f"{error.filename or directory}: {error.strerror}; choose a directory of your own, such as ~/.local/bin")
-    print(f"installed in {directory}: {' '.join(COMMANDS)}")
+    print(f"installed in {directory}:")
+    print(f"  {' '.join(COMMANDS)}")
     if not (found := shutil.which("sbatch")) or not is_ours(found):
         hidden = f" in place of {found}" if found else ""
-        note(f'to use them{hidden}: export PATH={shlex.quote(str(directory))}:"$PATH"')
+        note(f"to use them{hidden}:")
+        note(f'  export PATH={shlex.quote(str(directory))}:"$PATH"')
 
 
 slurm = Group("Install sbatch, srun, squeue and Slurm's other commands.", install)

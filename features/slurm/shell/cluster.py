@@ -16,12 +16,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ids import FrameworkId, Role
-from ....protocol.messages.clients import Needs, TimeRequest
-from ....protocol.resources.bundle import Resources
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ...jobs.shell import orders
-from ...jobs.shell.time_limits import ask_time_limit, read_time_limits
 from ...jobs.summary import has_ended, instance_of
 from ..allocation import REQUEST
 from ..hosts import Host, hosts_of, hosts_to_come
@@ -105,6 +102,8 @@ class PartitionTimes(NamedTuple):
 
 async def read_partitions(client: Client) -> tuple[list[Host], dict[str, PartitionTimes]]:
     """Return the cluster's hosts, and the time limits of the partitions that have any."""
+    from ...jobs.shell.time_limits import read_time_limits  # see `ask_time_limit_s`
+
     rows = [row for row in await read_time_limits(client) if row["scope"] == "partition"]
     times = {row["name"]: PartitionTimes(row["default_ms"] // 1_000, row["max_ms"] // 1_000) for row in rows}
     return await read_hosts(client), times
@@ -115,6 +114,11 @@ async def ask_time_limit_s(
 ) -> int:
     """Return the time limit of a new job in `role`, or of the job `framework_id`. None asks for the default. Raises
     InvalidInput if it is too long."""
+    # Imported here, because `squeue` would pay for defining the messages of all orders.
+    from ....protocol.messages.clients import Needs, TimeRequest
+    from ....protocol.resources.bundle import Resources
+    from ...jobs.shell.time_limits import ask_time_limit
+
     asked_ms = None if asked_s is None else asked_s * 1_000
     partitions = tuple(partition.split(","))
     request = TimeRequest(Needs(Role(role), Resources()), asked_ms, partitions, FrameworkId(framework_id))

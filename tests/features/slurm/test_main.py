@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 
 from mesos_actor.features.slurm.shell.main import report_error
@@ -32,3 +35,10 @@ def test_a_busy_master_is_an_outage_to_those_who_poll(capsys: pytest.CaptureFixt
     report_error("squeue", Unavailable("busy"))
 
     assert capsys.readouterr().err.startswith("slurm_load_jobs error: Unable to contact")
+
+
+def test_squeue_loads_no_orders() -> None:
+    program = "import sys, mesos_actor.features.slurm.shell.squeue; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+
+    assert not {"mesos_actor.protocol.messages.clients", "mesos_actor.protocol.messages.scheduler"} & set(loaded)

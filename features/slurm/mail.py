@@ -20,6 +20,8 @@ _TYPES = (*_ALL, "TIME_LIMIT", *_PERCENTS, "ARRAY_TASKS")
 _ADDRESS = re.compile(r"\w[\w.+=-]{0,63}(@\w[\w.-]{0,252})?", re.ASCII)
 """Mail programs take other words for options, files or commands."""
 MAX_RECIPIENTS = 10
+JOB_TIMEOUT_S = 300
+"""For the mails of one change of one job. Then the next job has its turn."""
 
 
 class Mail(NamedTuple):
@@ -35,14 +37,16 @@ class Mail(NamedTuple):
         return self.event, None if self.is_summary else self.entry.indexes[0]
 
 
+def unknown_mail_types(text: str) -> list[str]:
+    """Return the words in a value of `--mail-type` that mean nothing."""
+    return sorted(set(text.upper().split(",")) - {*_TYPES, "ALL", "NONE", ""})
+
+
 def parse_mail_types(text: str) -> list[str]:
-    """Read a value of `--mail-type`. Raises BadOption."""
+    """Read a value of `--mail-type`. As in Slurm, one known word is enough. Raises BadOption."""
     words = set(filter(None, text.upper().split(",")))
-    unknown = words - {*_TYPES, "ALL", "NONE"}
-    if unknown:
-        raise BadOption(
-            f"Invalid --mail-type specification {min(unknown)}; give NONE, ALL or some of {','.join(_TYPES)}"
-        )
+    if words and words.issubset(unknown_mail_types(text)):
+        raise BadOption(f"Invalid --mail-type specification {text}; give NONE, ALL or some of {','.join(_TYPES)}")
 
     if "NONE" in words:
         return []

@@ -28,7 +28,7 @@ COLLECT_US = SECOND_US
 CLOCK_US = 30 * SECOND_US
 """How often running jobs are looked at for TIME_LIMIT_50 and the like."""
 MAX_BATCH_BYTES = 4 << 20
-MAX_WATCHED = 200_000
+MAX_WATCHED_BYTES = 256 << 20
 """Ended jobs stay until their turn, so a mail program that is too slow would let them add up."""
 
 
@@ -40,6 +40,7 @@ class Mailer:
         self._timers = term.tables.timers
         #: Each job that wants mail -> its row at the last look, as JSON.
         self._rows: dict[FrameworkId, bytes] = {}
+        self._watched_bytes = 0
         #: Those that may have changed since.
         self._changed: dict[FrameworkId, None] = {}
         self._is_sending = False
@@ -65,11 +66,15 @@ class Mailer:
                 self._watch(ctx, record)
 
     def _watch(self, ctx: Context, job: FrameworkEntry | FrameworkRecord) -> None:
-        if len(self._rows) >= MAX_WATCHED:
-            ctx.warn("mail_failed", text=f"{MAX_WATCHED} jobs wait for mail, so {job.framework_id} gets none")
-            return
-        self._rows[job.framework_id] = msgspec.json.encode(job_row(self._cluster, ctx.now_us, job, []))
+        self._keep_row(ctx, job.framework_id, msgspec.json.encode(job_row(self._cluster, ctx.now_us, job, [])))
         self._timers.arm(ctx, "mail-clock", CLOCK_US)
+
+    def _keep_row(self, ctx: Context, framework_id: FrameworkId, row: bytes) -> None:
+        if self._watched_bytes + len(row) > MAX_WATCHED_BYTES:
+            ctx.warn("mail_failed", text=f"{len(self._rows)} jobs wait for mail, so {framework_id} may miss some")
+            return
+        self._rows[framework_id] = row
+        self._watched_bytes += len(row)
 
     def _note_change(self, ctx: Context, framework_id: FrameworkId) -> None:
         self._changed[framework_id] = None
@@ -108,6 +113,7 @@ class Mailer:
         cluster = self._cluster
         del self._changed[framework_id]
         before = self._rows.pop(framework_id)
+        self._watched_bytes -= len(before)
         job = cluster.removed.get(framework_id) or cluster.frameworks.get(framework_id)
         if job is None or not _wants_mail(job):
             return b""
@@ -116,7 +122,7 @@ class Mailer:
         framework = cluster.frameworks.get(framework_id) or next(completed, None)
         after = msgspec.json.encode(job_row(cluster, ctx.now_us, job, tasks_of(framework, with_ended=True)))
         if isinstance(job, FrameworkEntry):
-            self._rows[framework_id] = after
+            self._keep_row(ctx, framework_id, after)
         return b"[%b,%b]" % (before, after)
 
     @handles(MailSent, sender=Sender.PORT)

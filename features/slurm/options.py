@@ -19,7 +19,7 @@ Options = dict[str, str]
 """By long name. An option without a value has an empty text."""
 
 INVALID_GRES = "Invalid generic resource (gres) specification"
-_LISTS = ("jobs",)
+_LISTS = ("jobs", "mail-type")
 """Options whose repetitions add up."""
 _EXCLUSIVE = ({"mem", "mem-per-cpu", "mem-per-gpu"}, {"requeue", "no-requeue"})
 _OPPOSITES = {"requeue": "no-requeue", "no-requeue": "requeue"}
@@ -57,6 +57,7 @@ _FOREIGN = {
     },
 }
 """The directives of other systems that `sbatch` reads, and their meanings."""
+_PBS_MAIL_TYPES = {"a": "FAIL", "b": "BEGIN", "e": "END", "n": "NONE"}
 _DIRECTIVE_PIECE = r"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|#.*|\\.(?!$)|[\w=-]+|."""
 """A quoted text, a comment, an escaped character, or plain ones."""
 _KIB_PER_UNIT = {"K": 1, "M": 1 << 10, "G": 1 << 20, "T": 1 << 30}
@@ -105,7 +106,10 @@ def _store(options: Options, option: Option, value: str | None, rest: Iterator[s
         if value is None:
             raise BadOption(f"option '--{name}' requires an argument")
 
-    value = value or ""
+    _add_value(options, name, value or "")
+
+
+def _add_value(options: Options, name: str, value: str) -> None:
     if name in _LISTS and name in options:
         value = f"{options[name]},{value}"
     if name in _OPPOSITES:
@@ -199,9 +203,8 @@ def _add_directive(options: Options, text: str) -> None:
     if arguments:
         raise BadOption(f"Invalid directive found in batch script: {arguments[0]}")
 
-    for name in added.keys() & _OPPOSITES.keys():
-        options.pop(_OPPOSITES[name], None)
-    options.update(added)
+    for name, value in added.items():
+        _add_value(options, name, value)
 
 
 def _translate_directive(system: str, text: str) -> Options:
@@ -226,6 +229,9 @@ def _translate_directive(system: str, text: str) -> Options:
             if key not in meanings:
                 raise BadOption(f"{system} {flag} {value} is not supported; write #SBATCH, or add --ignore-pbs")
             options[meanings[key]] = setting
+
+    if "mail-type" in options:
+        options["mail-type"] = ",".join(_PBS_MAIL_TYPES.get(letter, letter) for letter in options["mail-type"])
     return options
 
 

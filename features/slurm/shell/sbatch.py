@@ -125,6 +125,8 @@ async def submit(client: Client, draft: Draft, script: bytes = b"", packed: str 
     request = draft.request
     group = dict(draft.group)
     labels = {LABEL: request.encode()}
+    for word in mail.unknown_mail_types(draft.options.get("mail-type", "")):
+        print(f"{draft.program}: warning: ignoring --mail-type={word}; try BEGIN, END or FAIL", file=sys.stderr)
     if request.mail_types:
         labels[mail.LABEL] = ",".join(request.mail_types)
         obstacle = await _mail_obstacle(client, request)

@@ -10,10 +10,12 @@ from collections.abc import Callable
 import pytest
 
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
+from mesos_actor.features.slurm import mailer
 from mesos_actor.features.slurm.allocation import Allocation
 from mesos_actor.features.slurm.listing import jobs_of
-from mesos_actor.features.slurm.mail import are_addresses, mails_due
+from mesos_actor.features.slurm.mail import are_addresses, mails_due, parse_mail_types
 from mesos_actor.features.slurm.mailer import Mailer
+from mesos_actor.features.slurm.options import directives
 from mesos_actor.features.slurm.shell.mail.delivery import subject_of
 from mesos_actor.protocol.ids import Address, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
@@ -130,3 +132,21 @@ def test_the_invariant_notices_a_leader_that_does_not_recover(monkeypatch: pytes
 def test_only_plain_addresses_reach_the_mail_program() -> None:
     assert are_addresses("ann,b.c+d@example.org")
     assert not any(map(are_addresses, ["", "-v", "ann,-v", "a/b", "a|b", "a b", "ann\n", "+a", "a," * 10 + "a"]))
+
+
+@pytest.mark.parametrize(
+    "script",
+    ["#SBATCH --mail-type=begin\n#SBATCH --mail-type=end", "#PBS -m be", "#SBATCH --mail-type=END,ABORT,BEGIN"],
+)
+def test_the_types_are_read_as_guides_write_them(script: str) -> None:
+    assert parse_mail_types(directives(script, reads_foreign=True)["mail-type"]) == ["BEGIN", "END"]
+
+
+def test_the_leader_keeps_a_bounded_size_for_mail_and_frees_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mailer, "MAX_WATCHED_BYTES", 3_000)
+    sim, subjects = mailing_cluster(lambda _: SECOND)
+    for comment in ("x" * 3_000, "a", "b", "c", "d"):
+        sbatch(sim, f"--mail-type BEGIN --comment {comment}")
+        sim.run(5)
+
+    assert subjects == ["2 Began", "3 Began", "4 Began", "5 Began"]

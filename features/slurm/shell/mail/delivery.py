@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import subprocess
 import sys
 from itertools import islice
@@ -11,7 +12,7 @@ from itertools import islice
 from .....protocol.ids import id_number
 from ...allocation import CLUSTER_NAME
 from ...listing import CANCELLED, COMPLETING, Job
-from ...mail import Mail, are_addresses, mails_due
+from ...mail import JOB_TIMEOUT_S, Mail, are_addresses, mails_due
 from .. import formats
 
 TIMEOUT_S = 30
@@ -100,12 +101,19 @@ def _send_mails(program: str, before: Job, after: Job) -> None:
         raise ValueError(f"only {MAX_MAILS} of its mails were sent")
 
 
+def _give_up(_signal: int, _frame: object) -> None:
+    raise TimeoutError(f"its mails took more than {JOB_TIMEOUT_S} s")
+
+
 def main() -> int:
     """Send the mails for `SendMail.changes`, which are the lines of the input. The last argument is the program."""
+    signal.signal(signal.SIGALRM, _give_up)
     for line in sys.stdin.buffer:
         before, after = json.loads(line)
+        signal.alarm(JOB_TIMEOUT_S)
         try:
             _send_mails(sys.argv[-1], Job(before), Job(after))
         except Exception as error:  # noqa: BLE001 - whatever one user's job holds, the others must get their mail
             print(f"job {id_number(after['framework_id'])}: {error}", file=sys.stderr)
+        signal.alarm(0)
     return 0

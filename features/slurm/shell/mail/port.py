@@ -16,9 +16,9 @@ from .....protocol.messages.jobs import MailSent, SendMail
 from .....protocol.messages.scheduler import Refused
 from .....protocol.ports import Outlet
 from .....protocol.senders import Sender, may_send
+from ...mail import JOB_TIMEOUT_S
 
 ACCEPTS: Mapping[type[Message], Sender] = {SendMail: Sender.PORT}
-TIMEOUT_S = 900
 
 
 class MailPort:
@@ -43,8 +43,9 @@ class MailPort:
     def _deliver(self, loop: asyncio.AbstractEventLoop, sender: Address, message: SendMail) -> None:
         command = [sys.executable, "-P", "-m", "mesos_actor.slurm", "mail", self._program]
         lines = b"\n".join(message.changes)
+        timeout_s = JOB_TIMEOUT_S * (len(message.changes) + 1)
         try:
-            ended = subprocess.run(command, input=lines, capture_output=True, timeout=TIMEOUT_S, check=False)
+            ended = subprocess.run(command, input=lines, capture_output=True, timeout=timeout_s, check=False)
             problem = ended.stderr.decode(errors="replace").strip()
             if ended.returncode and not problem:
                 problem = f"the delivery has ended with status {ended.returncode}"

@@ -10,7 +10,7 @@ import pwd
 import re
 import sys
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ....protocol.durations import FAILOVER_TIMEOUT_S
@@ -250,15 +250,9 @@ def unix_time_s(text: str, is_future: bool = False) -> int:
         if unit in _UNITS_S:
             return int(now.timestamp()) + int(offset or 0) * _UNITS_S[unit]
 
-    named_times = {
-        "TODAY": str(now.date()),
-        "TOMORROW": str(now.date() + timedelta(days=1)),
-        "MIDNIGHT": "00:00",
-        "NOON": "12:00",
-        "TEATIME": "16:00",
-    }
-    word = text.upper()
-    moment_s = orders.moment_s(named_times.get(word, word), is_future)
+    from ..moments import to_iso  # `squeue` reads no times
+
+    moment_s = orders.moment_s(to_iso(text, now.date(), is_future=is_future), is_future)
     if moment_s is not None:
         return moment_s
     raise BadOption(f"Invalid time specification {text!r}; write 2030-01-31[T22:00[:00]], 22:00 or now+2hours")

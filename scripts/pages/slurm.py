@@ -16,6 +16,7 @@ from mesos_actor.features.slurm.shell.steps import lines as step_lines
 from mesos_actor.features.slurm.tables import variables
 from mesos_actor.features.slurm.tables.fields import SACCT_EMPTY, SSHARE_EMPTY
 from mesos_actor.features.slurm.tables.jobs import JOB_ROWS
+from mesos_actor.features.slurm.tables.queries import SCONTROL_COMMANDS, SCONTROL_SUBJECTS
 from mesos_actor.features.slurm.tables.rows import Option, Row, Table, done, harmless
 from scripts.pages.source import NOTE
 
@@ -101,6 +102,10 @@ def _command_section(command: str, table: Table) -> list[str]:
     if table.by_variable:
         pairs = [f"`{name}` (`--{option.name}`)" for name, option in sorted(table.by_variable.items())]
         lines += [f"Variables: {', '.join(pairs)}.", ""]
+
+    if command == "scontrol":
+        for subject, keywords in (("commands", SCONTROL_COMMANDS), ("`show`", SCONTROL_SUBJECTS)):
+            lines += _table(subject, [row._replace(words=row.words.replace(",", " ")) for row in keywords.rows])
 
     for listing, rows in field_rows().items():
         if listing.split()[0] == command:

@@ -6,6 +6,8 @@ import contextlib
 import os
 import sys
 
+from ....protocol.errors import NotFound
+
 COMMANDS = (
     "sbatch",
     "srun",
@@ -26,6 +28,10 @@ SLURM_VERSION = "22.05.8"
 _MARK = b"# One of Slurm's commands, for mesos-actor.\n"
 _MAX_LINE_BYTES = 127
 """Of a `#!` line, before Linux 5.1."""
+
+
+class UnknownJob(NotFound):
+    """Tools tell a job that is gone by the whole line with which Slurm reports this."""
 
 
 def is_ours(path: str) -> bool:

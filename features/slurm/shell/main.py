@@ -10,7 +10,7 @@ from collections.abc import Callable
 from types import ModuleType
 
 from ....protocol.errors import MesosActorError, Unanswered, Unavailable
-from .commands import COMMANDS, SLURM_VERSION
+from .commands import COMMANDS, SLURM_VERSION, UnknownJob
 
 JOB_COMMANDS = ("sbatch", "srun", "salloc")
 REPORTS = ("seff", "sprio", "sshare")
@@ -64,6 +64,10 @@ def _run_and_exit(name: str, *words: str) -> None:
 def report_error(name: str, error: Exception) -> int:
     """Print the error of the command `name`, and return its exit status."""
     from ..options import BadOption
+
+    if isinstance(error, UnknownJob):
+        print(f"slurm_load_jobs error: {error}", file=sys.stderr)
+        return 1
 
     # Tools poll with `squeue`, and must not give a job up because a master is too busy to answer, either.
     if isinstance(error, Unanswered) or (name == "squeue" and isinstance(error, Unavailable)):

@@ -19,9 +19,10 @@ from ..hosts import Host, natural, partitions_of
 from ..listing import LIVE, RUNNING, Entry, Job, parse_ids
 from ..options import Options, parse_time_limit, read_count, read_nice
 from ..request import MAX_ARRAY_TASKS
-from ..tables.queries import SCONTROL
+from ..tables.queries import SCONTROL, SCONTROL_COMMANDS, SCONTROL_SUBJECTS
+from ..tables.rows import Table
 from . import cluster, formats, sinfo, squeue
-from .commands import SLURM_VERSION
+from .commands import SLURM_VERSION, UnknownJob
 from .formats import NULL, date, duration
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
 
 OPTIONS = SCONTROL
-VERBS = "show, hold, release, requeue, requeuehold, update, top and ping"
+NONE_TO_SHOW = {"reservation": "No reservations in the system", "licenses": "No licenses configured in Slurm."}
 CONFIG = {
     "ClusterName": CLUSTER_NAME,
     "KillWait": "30 sec",
@@ -56,6 +57,7 @@ def _job_record(entry: Entry) -> Record:
             "Priority": squeue.priority(entry),
             "Nice": entry.job.nice,
             "Account": request.account or NULL,
+            "QOS": formats.qos(entry),
         },
         {"JobState": entry.state, "Reason": entry.reason, "Dependency": formats.dependency(entry)},
         {
@@ -82,6 +84,7 @@ def _job_record(entry: Entry) -> Record:
             "NumTasks": sum(request.layout),
             "CPUs/Task": request.variables.get("SLURM_CPUS_PER_TASK", 1),
         },
+        {"TRES": formats.resources(entry)},
         {"MinCPUsNode": request.cpus, "MinMemoryNode": formats.size(request.mem_mib)},
         {"Command": request.command},
         {"WorkDir": request.directory},
@@ -96,19 +99,35 @@ def _job_record(entry: Entry) -> Record:
     ]
     if request.gpus or request.gres:
         lines.append({"TresPerNode": squeue.gres(entry)})
+    if request.mail_types:
+        lines.append({"MailUser": request.mail_user or entry.job.user, "MailType": ",".join(request.mail_types)})
     return lines
 
 
+def _describe_tres(cpus: int, mem_mib: int, gpus: int) -> str:
+    if not cpus and not mem_mib:
+        return ""
+    text = f"cpu={cpus},mem={formats.size(mem_mib)}"
+    return f"{text},gres/gpu={gpus}" if gpus else text
+
+
 def _node_record(host: Host) -> Record:
-    return [
+    lines: list[Mapping[str, object]] = [
         {"NodeName": host.name},
         {"CPUAlloc": host.used_cpus, "CPUTot": host.cpus},
         {"AvailableFeatures": host.attributes.get("features", NULL)},
+        {"ActiveFeatures": host.attributes.get("features", NULL)},
         {"Gres": sinfo.gres(host)},
+        {"NodeAddr": host.name, "NodeHostName": host.name},
         {"RealMemory": host.mem_mib, "AllocMem": host.used_mib},
-        {"State": host.state.upper()},
+        {"State": host.state.upper(), "TmpDisk": host.disk_mib},
         {"Partitions": ",".join(host.partitions)},
+        {"CfgTRES": _describe_tres(host.cpus, host.mem_mib, host.gpus)},
+        {"AllocTRES": _describe_tres(host.used_cpus, host.used_mib, host.used_gpus)},
     ]
+    if host.reason:
+        lines.append({"Reason": host.reason})
+    return lines
 
 
 def _partition_records(hosts: Sequence[Host], times: Mapping[str, cluster.PartitionTimes]) -> dict[str, Record]:
@@ -152,38 +171,48 @@ def _entries(text: str) -> list[Entry]:
     age_s = None if ids else cluster.MIN_JOB_AGE_S
     jobs = cluster.connection().ask(lambda client: cluster.read_jobs(client, ids, age_s, runs=True, places=True))
     if not all(cluster.entries_of(jobs, [job_id]) for job_id in ids):
-        raise NotFound(cluster.INVALID_ID)
+        raise UnknownJob(cluster.INVALID_ID)
     return cluster.entries_of(jobs, ids)
 
 
+def _show_jobs(text: str, is_one_line: bool) -> None:
+    entries = formats.filter_entries(_entries(text), options={}, states="all")
+    if not entries:
+        print("No jobs in the system")
+    _print_records(map(_job_record, entries), is_one_line)
+
+
+def _show_absent(subject: str, text: str) -> None:
+    if text:
+        raise NotFound(f"{subject} {text} not found: this cluster has none")
+    if subject in NONE_TO_SHOW:
+        print(NONE_TO_SHOW[subject])
+
+
 def _show(subject: str, text: str, is_one_line: bool) -> None:
-    if subject in ("hostname", "hostnames"):
+    if subject == "hostnames":
         print(*hostlist.expand(text or os.environ.get("SLURM_JOB_NODELIST", "")), sep="\n")
     elif subject == "hostlist":
         print(hostlist.compress(hostlist.expand(text)))
     elif subject == "hostlistsorted":
         print(hostlist.compress(sorted(hostlist.expand(text), key=natural)))
-    elif subject in ("conf", "config", "configuration"):
-        for key, value in sorted(CONFIG.items()):
-            print(f"{key:23} = {value}")
-    elif subject in ("job", "jobs", "jobid"):
-        entries = formats.filter_entries(_entries(text), options={}, states="all")
-        if not entries:
-            print("No jobs in the system")
-        _print_records(map(_job_record, entries), is_one_line)
-    elif subject in ("step", "steps"):
+    elif subject == "config":
+        print("\n".join(f"{key:23} = {value}" for key, value in sorted(CONFIG.items())))
+    elif subject == "job":
+        _show_jobs(text, is_one_line)
+    elif subject == "step":
         from .steps.lines import describe_steps
 
         _print_records(describe_steps(text), is_one_line)
-    elif subject in ("node", "nodes"):
+    elif subject == "node":
         hosts = cluster.connection().ask(cluster.read_hosts)
         records = {host.name: _node_record(host) for host in hosts}
         _print_records(_select_records(records, text), is_one_line)
-    elif subject in ("part", "partition", "partitions"):
+    elif subject == "partition":
         hosts, times = cluster.connection().ask(cluster.read_partitions)
         _print_records(_select_records(_partition_records(hosts, times), text), is_one_line)
     else:
-        raise InvalidInput(f"show {subject} is not supported; try job, step, node, partition, config or hostnames")
+        _show_absent(subject, text)
 
 
 def _new_time_limit_s(text: str, present_s: int) -> int:
@@ -281,28 +310,62 @@ def _split_ids_and_settings(words: Sequence[str]) -> tuple[str, Options]:
     return " ".join(ids).strip(), settings
 
 
+def _supported_words(table: Table) -> str:
+    return ", ".join(word.name for word in table.options if word.row.support == "done")
+
+
+def _read_keyword(table: Table, text: str) -> str:
+    """Return the name of which `text` is the whole or the beginning. Raises InvalidInput."""
+    prefix = text.lower()
+    matches = {word for name, word in table.by_name.items() if name.startswith(prefix)}
+    if prefix in table.by_name:
+        matches = {table.by_name[prefix]}
+    if len(matches) != 1:
+        raise InvalidInput(f"invalid keyword: {text!r}; give one of {_supported_words(table)}")
+
+    (word,) = matches
+    if word.row.support == "refused":
+        raise InvalidInput(f"{word.name} is not supported; {word.row.note}")
+    return word.name
+
+
+def _change(verb: str, words: Sequence[str]) -> None:
+    text, settings = _split_ids_and_settings(words)
+    if not text:
+        raise InvalidInput(f"{verb} needs a job, as in JobId=7; for hosts see: mesos-actor host")
+    if settings and verb != "update":
+        raise InvalidInput(f"{verb} with {min(settings)}= is not supported; give only the ids of jobs")
+    if "time" in settings:
+        settings["timelimit"] = settings.pop("time")
+
+    entries = _entries(text)
+    if verb.startswith("requeue") and "SLURM_JOB_ID" in os.environ:
+        # The job's own SIGTERM may overtake the answer, and submitit would record the job as failed.
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    cluster.connection().ask(lambda client: _change_jobs(client, verb, entries, settings))
+
+
 def main(options: Options, words: list[str]) -> None:
     """Show or change jobs, or show the cluster."""
-    verb, *rest = words or [""]
-    verb = verb.lower().replace("uhold", "hold")
+    if not words:
+        raise InvalidInput(f"an interactive session is not supported; add one of {_supported_words(SCONTROL_COMMANDS)}")
+    verb = _read_keyword(SCONTROL_COMMANDS, words[0])
+    rest = words[1:]
 
-    if verb == "show" and rest:
-        subject, _, text = rest[0].partition("=")
-        names = " ".join([text, *rest[1:]]).strip()
-        _show(subject.lower(), names, is_one_line="oneliner" in options)
+    if verb == "show":
+        first, *others = rest or [""]
+        subject, _, text = first.partition("=")
+        names = " ".join([text, *others]).strip()
+        _show(_read_keyword(SCONTROL_SUBJECTS, subject), names, is_one_line="oneliner" in options)
     elif verb == "top":
         _move_to_top(rest)
     elif verb == "ping":
         leader = cluster.connection().ask(Client.leader)
         print(f"Slurmctld(primary) at {host_of(leader)} is UP")
-    elif verb in ("hold", "release", "requeue", "requeuehold", "update"):
-        text, settings = _split_ids_and_settings(rest)
-        if not text:
-            raise InvalidInput(f"{verb} needs a job, as in JobId=7; for hosts see: mesos-actor host")
-        entries = _entries(text)
-        if verb.startswith("requeue") and "SLURM_JOB_ID" in os.environ:
-            # The job's own SIGTERM may overtake the answer, and submitit would record the job as failed.
-            signal.signal(signal.SIGTERM, signal.SIG_IGN)
-        cluster.connection().ask(lambda client: _change_jobs(client, verb, entries, settings))
+    elif verb == "version":
+        print(f"slurm {SLURM_VERSION}")
+    elif verb == "help":
+        print(f"commands: {_supported_words(SCONTROL_COMMANDS)}")
+        print(f"show: {_supported_words(SCONTROL_SUBJECTS)}")
     else:
-        raise InvalidInput(f"{' '.join(words) or 'an interactive session'} is not supported; there are {VERBS}")
+        _change(verb, rest)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 
-from ....protocol.errors import NotFound
 from .. import hostlist
 from ..allocation import CLUSTER_NAME
 from ..hosts import natural
@@ -13,6 +12,7 @@ from ..options import Options
 from ..tables.fields import SQUEUE_CONSTANTS
 from ..tables.queries import SQUEUE
 from . import cluster, formats
+from .commands import UnknownJob
 from .formats import NULL, Field, Format, date, duration, elapsed_s, started_s
 
 OPTIONS = SQUEUE
@@ -222,7 +222,7 @@ def main(options: Options, words: list[str]) -> None:
     # As in Slurm, an unknown id is an error only if it stands alone.
     entries = cluster.entries_of(jobs, ids)
     if not entries and len(ids) == 1:
-        raise NotFound(cluster.INVALID_ID)
+        raise UnknownJob(cluster.INVALID_ID)
 
     entries = [part for entry in entries for part in entry.by_component()]
     entries = formats.filter_entries(entries, options, _wanted_states(options), expands="array" in options)

@@ -111,6 +111,32 @@ SCONTROL = Table(
     variables="SCONTROL_ALL SCONTROL_FEDERATION SCONTROL_FUTURE SCONTROL_LOCAL SCONTROL_SIBLING SLURM_CLUSTERS",
 )
 
+SCONTROL_COMMANDS = Table(
+    done("help hold,uhold ping release requeue requeuehold show top update version"),
+    refused("completing", "use `squeue --states=CG`"),
+    refused("listpids pidinfo", "use `sstat --pidformat`"),
+    refused("notify", "use `scancel --signal`"),
+    refused("resume suspend", "use `scontrol requeuehold` and `scontrol release`"),
+    refused("wait_job", "leave it out, since a job gets all of its nodes at once"),
+    refused("write", "scripts are not kept, so let the job copy its `$0`"),
+    refused("token", "use `mesos-actor invite`"),
+    refused("cancel_reboot create delete reboot", "see `mesos-actor host`; partitions are attributes of hosts"),
+    refused(
+        "abort cluster errnumstr fsdampeningfactor reconfigure schedloglevel setdebug setdebugflags shutdown takeover",
+        "it is about Slurm's own daemons; see `mesos-actor --help`",
+    ),
+)
+
+SCONTROL_SUBJECTS = Table(
+    done(
+        "config,configuration hostlist hostlistsorted hostnames job,jobs,jobid node,nodes partition,partitions step,steps"
+    ),
+    harmless("burstbuffer federation frontend licenses reservation,reservations topology", "there is none"),
+    refused("assoc_mgr", "use `sshare` or `mesos-actor quota`"),
+    refused("aliases bbstat daemons dwstat slurmd", "it is about Slurm's own daemons; use `sinfo` or `scontrol ping`"),
+)
+"""Of `scontrol show`."""
+
 SACCTMGR = Table(
     done("help|h noheader|n parsable|p parsable2|P usage version|V"),
     harmless(

@@ -16,6 +16,7 @@ from pathlib import Path
 from mesos_actor.features.slurm.listing import STATES
 from mesos_actor.features.slurm.shell import sinfo
 from mesos_actor.features.slurm.tables import variables
+from mesos_actor.features.slurm.tables.queries import SCONTROL_COMMANDS, SCONTROL_SUBJECTS
 from mesos_actor.features.slurm.tables.rows import Table
 from scripts.pages.slurm import field_rows, option_tables
 
@@ -41,6 +42,7 @@ def our_names() -> Names:
         "job variables": {name for row in variables.OUTPUT for name in row.words.split()},
         "job states": {f"{short}/{state}" for state, short in STATES.items()},
         "node states": set(sinfo.STATE_FILTERS),
+        "scontrol keywords": {*SCONTROL_COMMANDS.by_name, *SCONTROL_SUBJECTS.by_name},
     }
     for command, table in option_tables().items():
         names[f"{command} options"] = _spell_options(table)
@@ -93,6 +95,9 @@ class RealSlurm:
     def _variables(self, command: str, section: str) -> set[str]:
         return set(re.findall(r"\b[A-Z]+_\w+", self._terms(command, section)))
 
+    def _keywords(self, command: str) -> set[str]:
+        return set(re.findall(r"^[a-z_]+(?= |$)", self._terms(command, "COMMANDS"), re.MULTILINE))
+
     def _fields(self, command: str) -> set[str]:
         if command in ("sacct", "sstat", "sshare"):
             return set(self._run(command, "--helpformat").lower().split())
@@ -112,6 +117,7 @@ class RealSlurm:
             "job states": {"/".join(line.split()) for line in states},
             "node states": set(re.findall(r"[\w^]+", node_states)),
             "job variables": set[str](),
+            "scontrol keywords": self._keywords("scontrol"),
         }
         for command in option_tables():
             if command == "seff":  # a contributed script, which Debian leaves out

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import signal
 import sys
 from collections.abc import Sequence
@@ -17,6 +18,7 @@ from ....protocol.messages.values import Command
 from ....runtime.agent_client import agent_of, result_of
 from ....runtime.client import Client, new_id
 from ...jobs.summary import CANCELLED, has_ended
+from ..hostlist import split_items
 from ..listing import LIVE, PENDING, RUNNING, Entry, Job, JobId
 from ..options import Options
 from ..request import array_text, runs_of
@@ -179,13 +181,28 @@ def _cancel_steps(options: Options, ids: Sequence[StepId]) -> int:
     return 1
 
 
+def _join_components(text: str) -> str:
+    """Return a list of ids with `7` in place of `7+0 7+1`, as `squeue` prints them, if those are all of the job's."""
+    numbers = re.findall(r"\b([0-9]{1,18})\+0\b", text)
+    if not numbers:
+        return text
+
+    words = list(split_items(text))
+    ids = [JobId(int(number)) for number in numbers]
+    for job in cluster.connection().ask(lambda client: cluster.read_jobs(client, ids)):
+        components = {f"{job.number}+{offset}" for offset in range(len(job.request.components))}
+        if components.issubset(words):
+            words = [str(job.number) if word in components else word for word in words]
+    return " ".join(words)
+
+
 def main(options: Options, words: list[str]) -> int:
     """Cancel or signal jobs and steps."""
     if "me" in options:
         options["user"] = cluster.user_name()
 
     # An empty word, as from a variable that is not set, must not cancel all that the filters match.
-    ids = parse_step_ids(" ".join(words))
+    ids = parse_step_ids(_join_components(" ".join(words)))
     has_filter = any(name in options for name in FILTERS)
     if not ids and (words or not has_filter):
         raise InvalidInput("No job identification provided")

@@ -183,3 +183,10 @@ run --wrap 'srun true : true' | grep -o 'not heterogeneous'
 @pytest.mark.thorough
 def test_all_three_commands_take_components_between_colons(run: Run) -> None:
     assert run(COLONS) == ["0: n1", "1: n2", "n2", "0", "1", "not heterogeneous"]
+
+
+def test_scancel_takes_the_components_that_squeue_prints_but_only_all(run: Run) -> None:
+    script = """id=$(submit -H -n1 : -n1 --wrap true)
+    status scancel $id+0 2>/dev/null; scancel $(squeue -h -j $id -o %i); sacct -nXP -j $id -o State"""
+
+    assert run(script) == ["status 1", "CANCELLED", "CANCELLED"]

@@ -44,12 +44,11 @@ def unknown_mail_types(text: str) -> list[str]:
 
 def parse_mail_types(text: str) -> list[str]:
     """Read a value of `--mail-type`. As in Slurm, one known word is enough. Raises BadOption."""
-    words = set(filter(None, text.upper().split(",")))
+    _, _, after_none = text.upper().rpartition("NONE")
+    words = set(filter(None, after_none.split(",")))
     if words and words.issubset(unknown_mail_types(text)):
         raise BadOption(f"Invalid --mail-type specification {text}; give NONE, ALL or some of {','.join(_TYPES)}")
 
-    if "NONE" in words:
-        return []
     if "ALL" in words:
         words.update(_ALL)
     return [name for name in _TYPES if name in words]

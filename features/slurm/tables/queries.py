@@ -129,7 +129,8 @@ SCONTROL_COMMANDS = Table(
 
 SCONTROL_SUBJECTS = Table(
     done(
-        "config,configuration hostlist hostlistsorted hostnames job,jobs,jobid node,nodes partition,partitions step,steps"
+        """config,configuration hostlist hostlistsorted hostnames job,jobs,jobid node,nodes partition,partitions
+        step,steps"""
     ),
     harmless("burstbuffer federation frontend licenses reservation,reservations topology", "there is none"),
     refused("assoc_mgr", "use `sshare` or `mesos-actor quota`"),

@@ -136,7 +136,11 @@ def test_only_plain_addresses_reach_the_mail_program() -> None:
 
 @pytest.mark.parametrize(
     "script",
-    ["#SBATCH --mail-type=begin\n#SBATCH --mail-type=end", "#PBS -m be", "#SBATCH --mail-type=END,ABORT,BEGIN"],
+    [
+        "#SBATCH --mail-type=begin\n#SBATCH --mail-type=end",
+        "#PBS -m be",
+        "#SBATCH --mail-type=NONE --mail-type=END,ABORT,BEGIN",
+    ],
 )
 def test_the_types_are_read_as_guides_write_them(script: str) -> None:
     assert parse_mail_types(directives(script, reads_foreign=True)["mail-type"]) == ["BEGIN", "END"]

@@ -23,7 +23,7 @@ from .. import heterogeneous, mail
 from ..allocation import PACKED
 from ..hosts import Host, partitions_of
 from ..listing import COMPLETED, Entry, JobId
-from ..options import Options, directives, hint_warnings, merged, parse, parse_time_limit, with_variables
+from ..options import Options, directives, hint_warnings, merged, parse, parse_time_limit, read_nice, with_variables
 from ..planning import Origin, Plan, batch_of, plan
 from ..request import LABEL, Request
 from ..scheduler import SlurmJob
@@ -86,6 +86,9 @@ async def draft_job(client: Client, components: list[Options], command: str, pro
     role = identity.accounts[0]
     if options.get("account") in identity.accounts:
         role = options["account"]
+
+    if read_nice(options):  # such a leader would take the job, and never start it
+        await cluster.require_upgraded_leader(client, "--nice")
 
     origin = _origin(identity.name, command)
     hosts = await cluster.read_hosts(client)
@@ -165,6 +168,7 @@ def test_only(components: list[Options], command: str, program: str) -> int:
     from .estimate import describe_start
 
     async def ask(client: Client) -> str:
+        await cluster.require_upgraded_leader(client, "--test-only")
         draft = await draft_job(client, components, command, program)
         if not draft.fits:
             raise InvalidInput("allocation failure: Requested node configuration is not available; see: sinfo -Nl")

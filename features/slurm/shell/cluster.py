@@ -260,7 +260,7 @@ def unix_time_s(text: str, is_future: bool = False) -> int:
         if unit in _UNITS_S:
             return int(now.timestamp()) + int(offset or 0) * _UNITS_S[unit]
 
-    from ..moments import to_iso  # `squeue` reads no times
+    from .moments import to_iso  # `squeue` reads no times
 
     moment_s = orders.moment_s(to_iso(text, now.date(), is_future=is_future), is_future)
     if moment_s is not None:

@@ -68,10 +68,11 @@ def test_me_is_the_key_inside_a_job_and_under_a_shared_login(run: Run) -> None:
 
 
 def test_a_request_has_the_login_name_by_which_the_previous_release_finds_it(run: Run) -> None:
-    names, request = run("LOGNAME=ubuntu run --wrap 'show JOB_USER JOB_ACCOUNT; printenv MESOS_ACTOR_SLURM_REQUEST'")
+    command = "echo $SLURM_JOB_USER:$SLURM_JOB_ACCOUNT; printenv MESOS_ACTOR_SLURM_REQUEST"
+    names, request = run(f"LOGNAME=ubuntu run --wrap '{command}'")
 
     assert '"user":"ubuntu"' in request
-    assert names.startswith("JOB_USER=alice") and names.endswith("=ads") == can_have_members()
+    assert names == ("alice:ads" if can_have_members() else "alice:")
 
 
 SALLOC = """

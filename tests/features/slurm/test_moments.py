@@ -6,7 +6,7 @@ from datetime import date
 
 import pytest
 
-from mesos_actor.features.slurm.moments import to_iso
+from mesos_actor.features.slurm.shell.moments import to_iso
 
 TODAY = date(2030, 6, 15)
 

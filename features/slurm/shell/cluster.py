@@ -10,18 +10,15 @@ import pwd
 import re
 import sys
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ids import FrameworkId, Role
-from ....protocol.messages.clients import Needs, TimeRequest
-from ....protocol.resources.bundle import Resources
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ...jobs.shell import orders
-from ...jobs.shell.time_limits import ask_time_limit, read_time_limits
 from ...jobs.summary import has_ended, instance_of
 from ..allocation import REQUEST
 from ..hosts import Host, hosts_of, hosts_to_come
@@ -58,8 +55,7 @@ def connection(is_patient: bool = False) -> Connection:
 def user_name() -> str:
     """Return the caller's login name; in a job, which may run as another Unix user, that of its submitter."""
     if REQUEST in os.environ:
-        request = Request.decode(os.environ[REQUEST])
-        return request.login or request.user
+        return Request.decode(os.environ[REQUEST]).user
     try:
         return getpass.getuser()
     except (KeyError, OSError):
@@ -80,12 +76,12 @@ def is_mine(job: Job) -> bool:
     """Whether the caller's key owns the job. Holders of the cluster's key are told apart by their login names."""
     if job.owner != job.asker:
         return False
-    return is_personal(job.owner) or job.request.user == user_name()
+    return is_personal(job.owner) or job.user == user_name()
 
 
 def belongs_to(job: Job, user: str) -> bool:
     """Whether a name in `--user` selects the job."""
-    return is_mine(job) if user in own_names() else job.request.user == user
+    return is_mine(job) if user in own_names() else job.user == user
 
 
 async def read_hosts(client: Client) -> list[Host]:
@@ -97,6 +93,16 @@ async def read_hosts(client: Client) -> list[Host]:
     return hosts
 
 
+async def require_upgraded_leader(client: Client, feature: str) -> None:
+    """Raise InvalidInput if the leader is of 0.2.0, which a query that it lacks shows."""
+    try:
+        await client.query("time-limits")
+    except InvalidInput as error:
+        if "Query.what" not in str(error):
+            raise
+        raise InvalidInput(f"masters of 0.2.0 do not have {feature}; upgrade them") from None
+
+
 class PartitionTimes(NamedTuple):
     """A partition's time limits; 0: none."""
 
@@ -106,6 +112,8 @@ class PartitionTimes(NamedTuple):
 
 async def read_partitions(client: Client) -> tuple[list[Host], dict[str, PartitionTimes]]:
     """Return the cluster's hosts, and the time limits of the partitions that have any."""
+    from ...jobs.shell.time_limits import read_time_limits  # see `ask_time_limit_s`
+
     rows = [row for row in await read_time_limits(client) if row["scope"] == "partition"]
     times = {row["name"]: PartitionTimes(row["default_ms"] // 1_000, row["max_ms"] // 1_000) for row in rows}
     return await read_hosts(client), times
@@ -116,6 +124,11 @@ async def ask_time_limit_s(
 ) -> int:
     """Return the time limit of a new job in `role`, or of the job `framework_id`. None asks for the default. Raises
     InvalidInput if it is too long."""
+    # Imported here, because `squeue` would pay for defining the messages of all orders.
+    from ....protocol.messages.clients import Needs, TimeRequest
+    from ....protocol.resources.bundle import Resources
+    from ...jobs.shell.time_limits import ask_time_limit
+
     asked_ms = None if asked_s is None else asked_s * 1_000
     partitions = tuple(partition.split(","))
     request = TimeRequest(Needs(Role(role), Resources()), asked_ms, partitions, FrameworkId(framework_id))
@@ -135,7 +148,7 @@ class Identity(NamedTuple):
 
     @property
     def name(self) -> str:
-        """As `Request.user`."""
+        """As `Job.user`."""
         return self.principal if is_personal(self.principal) else user_name()
 
 
@@ -247,15 +260,9 @@ def unix_time_s(text: str, is_future: bool = False) -> int:
         if unit in _UNITS_S:
             return int(now.timestamp()) + int(offset or 0) * _UNITS_S[unit]
 
-    named_times = {
-        "TODAY": str(now.date()),
-        "TOMORROW": str(now.date() + timedelta(days=1)),
-        "MIDNIGHT": "00:00",
-        "NOON": "12:00",
-        "TEATIME": "16:00",
-    }
-    word = text.upper()
-    moment_s = orders.moment_s(named_times.get(word, word), is_future)
+    from .moments import to_iso  # `squeue` reads no times
+
+    moment_s = orders.moment_s(to_iso(text, now.date(), is_future=is_future), is_future)
     if moment_s is not None:
         return moment_s
     raise BadOption(f"Invalid time specification {text!r}; write 2030-01-31[T22:00[:00]], 22:00 or now+2hours")

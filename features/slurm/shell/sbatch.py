@@ -23,7 +23,7 @@ from .. import heterogeneous, mail
 from ..allocation import PACKED
 from ..hosts import Host, partitions_of
 from ..listing import COMPLETED, Entry, JobId
-from ..options import Options, directives, hint_warnings, merged, parse, parse_time_limit, with_variables
+from ..options import Options, directives, hint_warnings, merged, parse, parse_time_limit, read_nice, with_variables
 from ..planning import Origin, Plan, batch_of, plan
 from ..request import LABEL, Request
 from ..scheduler import SlurmJob
@@ -50,10 +50,10 @@ class Draft(NamedTuple):
     fits: bool
 
 
-def _origin(user: str, command: str) -> Origin:
+def _origin(owner: str, command: str) -> Origin:
     return Origin(
-        user=user,
-        login=cluster.user_name(),
+        user=cluster.user_name(),
+        owner=owner,
         submit_host=socket.gethostname(),
         submit_dir=working_directory({}),
         submitted_s=int(time.time()),
@@ -87,6 +87,9 @@ async def draft_job(client: Client, components: list[Options], command: str, pro
     if options.get("account") in identity.accounts:
         role = options["account"]
 
+    if read_nice(options):  # such a leader would take the job, and never start it
+        await cluster.require_upgraded_leader(client, "--nice")
+
     origin = _origin(identity.name, command)
     hosts = await cluster.read_hosts(client)
     plans = [await _plan_component(client, component, origin, hosts, role) for component in components]
@@ -114,7 +117,7 @@ async def _mail_obstacle(client: Client, request: Request) -> str:
     except InvalidInput:
         return "the cluster has no mail program; its operator can set mail_program on the masters"
 
-    recipients = request.mail_user or request.user
+    recipients = request.mail_user or request.owner
     if not mail.are_addresses(recipients):
         return f"{recipients!r} is no address; write --mail-user=NAME@HOST"
     return ""
@@ -125,6 +128,8 @@ async def submit(client: Client, draft: Draft, script: bytes = b"", packed: str 
     request = draft.request
     group = dict(draft.group)
     labels = {LABEL: request.encode()}
+    for word in mail.unknown_mail_types(draft.options.get("mail-type", "")):
+        print(f"{draft.program}: warning: ignoring --mail-type={word}; try BEGIN, END or FAIL", file=sys.stderr)
     if request.mail_types:
         labels[mail.LABEL] = ",".join(request.mail_types)
         obstacle = await _mail_obstacle(client, request)
@@ -163,6 +168,7 @@ def test_only(components: list[Options], command: str, program: str) -> int:
     from .estimate import describe_start
 
     async def ask(client: Client) -> str:
+        await cluster.require_upgraded_leader(client, "--test-only")
         draft = await draft_job(client, components, command, program)
         if not draft.fits:
             raise InvalidInput("allocation failure: Requested node configuration is not available; see: sinfo -Nl")

@@ -67,6 +67,14 @@ def test_me_is_the_key_inside_a_job_and_under_a_shared_login(run: Run) -> None:
     assert run(ME) == ["child:alice", "parent:alice", "other:bob"]
 
 
+def test_a_request_has_the_login_name_by_which_the_previous_release_finds_it(run: Run) -> None:
+    command = "echo $SLURM_JOB_USER:$SLURM_JOB_ACCOUNT; printenv MESOS_ACTOR_SLURM_REQUEST"
+    names, request = run(f"LOGNAME=ubuntu run --wrap '{command}'")
+
+    assert '"user":"ubuntu"' in request
+    assert names == ("alice:ads" if can_have_members() else "alice:")
+
+
 SALLOC = """
 salloc -Q -N2 --mail-type=FAIL sh -c 'echo $SLURM_JOB_ID >id; srun printenv SLURMD_NODENAME | sort; exit 3'
 echo $?
@@ -176,3 +184,10 @@ run --wrap 'srun true : true' | grep -o 'not heterogeneous'
 @pytest.mark.thorough
 def test_all_three_commands_take_components_between_colons(run: Run) -> None:
     assert run(COLONS) == ["0: n1", "1: n2", "n2", "0", "1", "not heterogeneous"]
+
+
+def test_scancel_takes_the_components_that_squeue_prints_but_only_all(run: Run) -> None:
+    script = """id=$(submit -H -n1 : -n1 --wrap true)
+    status scancel $id+0 2>/dev/null; scancel $(squeue -h -j $id -o %i); sacct -nXP -j $id -o State"""
+
+    assert run(script) == ["status 1", "CANCELLED", "CANCELLED"]

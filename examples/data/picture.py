@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from pathlib import Path
 from typing import NamedTuple
@@ -65,9 +66,10 @@ def _draw_panel(axes: Axes, panel: Panel) -> None:
             axes.fill_between(seconds, bottom, top, step="post", label=label, color=colour, linewidth=0)
             bottom = top
 
-    for mark in panel.marks:
+    # They come in close pairs, whose labels point away from each other.
+    for mark, side in zip(panel.marks, itertools.cycle(("right", "left"))):
         axes.axvline(mark.at_s - start_s, color="black", linewidth=0.8, linestyle=":")
-        axes.text(mark.at_s - start_s, 1.02, mark.text, ha="center", va="bottom", fontsize=9)
+        axes.text(mark.at_s - start_s, 1.02, mark.text, ha=side, va="bottom", fontsize=9)
 
     axes.set(ylabel=f"share of {CLUSTER_CPUS:g} cpus", ylim=(0, 1), xmargin=0)
     axes.yaxis.set_major_formatter(PercentFormatter(1))

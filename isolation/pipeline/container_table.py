@@ -207,6 +207,9 @@ class ContainerTable:
         """A look here saves `run` two requests for each silent task. A terminal's output may still be on its way."""
         if launch is None or launch.command.terminal or exited.statistics is None:
             return exited
+        if not launch.framework_id:  # since the agent's restart, only its updated limits are known
+            return exited
+
         sandbox = sandbox_of(self._work_dir, launch.framework_id, launch.container_id)
         empty_streams = tuple(name for name in ("stdout", "stderr") if is_empty(sandbox, name))
         return replace(exited, statistics=replace(exited.statistics, empty_streams=empty_streams))

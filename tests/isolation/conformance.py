@@ -215,7 +215,8 @@ def test_forget_of_a_running_container_changes_nothing(bench: Bench, make_launch
     assert bench.expect(ContainerExited, A).killed
 
 
-def test_restarted_agent_finds_its_containers(bench: Bench, make_launch: Launch) -> None:
+@pytest.mark.parametrize("is_updated", [False, True])
+def test_restarted_agent_finds_its_containers(bench: Bench, make_launch: Launch, is_updated: bool) -> None:
     bench.send(make_launch(A, SLEEP), make_launch(B, FALSE))
     pid = bench.expect(ContainerStarted, A).pid
     bench.expect(ContainerExited, B)
@@ -226,6 +227,8 @@ def test_restarted_agent_finds_its_containers(bench: Bench, make_launch: Launch)
     assert set(recovered) == {A, B}
     assert (recovered[A].running, recovered[A].pid) == (True, pid)
     assert (recovered[B].running, recovered[B].exit_status, recovered[B].killed) == (False, 1, False)
+    if is_updated:
+        bench.send(UpdateContainer(A, Resources.of(cpus=1, mem=64)))
     bench.send(KillContainer(A, grace_ms=60_000))
     assert ended(bench, A) == ContainerExited(A, signal=15, killed=True)
 

@@ -57,11 +57,18 @@ class SandboxClient:
 
     async def _refresh(self) -> None:
         task = await read_task(self.client, self.task_id, self.framework_id)
+        is_host_awaited = False
         if task is None:
+            # A new leader learns of a task when its agent returns, which may also happen between two questions.
+            hosts = await self.client.query("agents", {"agent_id": self._task["agent_id"]})
+            is_host_awaited = any(host["state"] == "recovering" for host in hosts)
+            task = await read_task(self.client, self.task_id, self.framework_id)
+
+        if task is not None:
+            self._task = task
+        elif not is_host_awaited:
             self._task = self._task.copy()  # the row is the caller's
             self._task["state"] = TaskState.GONE
-        else:
-            self._task = task
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
         answer = await self._ask_holder(request)

@@ -249,7 +249,7 @@ def _wait_for_progress(job_id: str) -> None:
 
 
 def _follow(job: str) -> int:
-    """Show the driver's output, and return the exit status of `wait`."""
+    """Show the driver's output, and return the exit status of `wait`, or that of `logs` if output is missing."""
     cluster = Connection()
     reported_hosts: set[str] = set()
     logs = subprocess.Popen([*MESOS_ACTOR, "logs", "--follow", job])
@@ -259,7 +259,9 @@ def _follow(job: str) -> int:
                 _report_failed_executors(cluster, job, reported_hosts)
     finally:
         logs.terminate()
-    return subprocess.run([*MESOS_ACTOR, "wait", job], stdout=sys.stderr, check=False).returncode
+
+    waited = subprocess.run([*MESOS_ACTOR, "wait", job], stdout=sys.stderr, check=False)
+    return waited.returncode or logs.returncode
 
 
 def _ends_within(process: subprocess.Popen[bytes], limit_s: float) -> bool:

@@ -86,5 +86,9 @@ def test_the_job_files_are_valid() -> None:
     for data in [*files, tomllib.loads((ROOT / "examples/pools/local.toml").read_text())]:
         if "resources" in data:
             read_pool(data)
+        elif "schedule" in data:
+            cron_spec(as_read(data))
+        elif "task" in data:
+            batch_spec(as_read(data))
         else:
-            (cron_spec if "schedule" in data else batch_spec if "task" in data else service_spec)(as_read(data))
+            service_spec(as_read(data))

@@ -36,8 +36,9 @@ ROWS = {
     "sbatch": 0.4,
     "graph": 0.5,
     "chain": 0.4,
+    "run": 0.005,
 }
-"""Each row's share of --tasks. All but the first two are the member's."""
+"""Each row's share of --tasks. All but the first two are the member's. `run` types a command for each task."""
 LAYER_TASKS = 50
 ROLE = "lab"
 SHARED_DIRECTORY = "/var/cache"
@@ -111,6 +112,9 @@ class Lab(Version):
             case "sbatch":
                 options = ("--wait", f"--array=1-{count}", "--mem=128", f"--output={output}")
                 self._call(self.directory / "bin/sbatch", *options, stdin="#!/bin/sh\n")
+            case "run":
+                for _ in range(count):
+                    self._cli("run", "--role", self._role, "--", TRUE)
             case "graph":
                 self._run_graph([_two_of_layer_before(index) for index in range(count)])
             case "chain":
@@ -160,7 +164,7 @@ def measure_medians(labs: list[Lab], row: str, count: int, rounds: int) -> list[
 
 def format_row(row: str, count: int, costs: list[Cost]) -> str:
     """The line for this checkout's cost, and the other commit's if there is one."""
-    cells = [f"{1 / cost.wall_s:5.0f}/s {cost.cpu_s * 1000:5.1f} CPU ms" for cost in costs]
+    cells = [f"{1 / cost.wall_s:7.2f}/s {cost.cpu_s * 1000:5.1f} CPU ms" for cost in costs]
     here, *others = costs
     for other in others:
         cells.append(f"{other.wall_s / here.wall_s:5.2f} times its rate, {here.cpu_s / other.cpu_s:.2f} of its CPU")

@@ -35,6 +35,7 @@ PINNED = {
 }
 NOTES = {
     OURS: "encrypted; command tasks are queued and synced to disk; calls run at most once, and are not synced",
+    "member": "the same for an invited member of a team, whose workers are confined and run as `nobody`; needs root",
     "no-lane": "ClusterExecutor(lane=False), with a tenth of the calls; every call is a task that is synced to disk; "
     "command tasks are not queued",
     "pool": "ProcessPoolExecutor; one host, nothing on disk; a dead worker fails all calls",
@@ -101,6 +102,9 @@ def rounded(value: float) -> str:
 
 def main() -> None:
     peers = [system for system in SYSTEMS if system != OURS]
+    if os.geteuid() != 0:
+        peers.remove("member")
+
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--calls", type=int, default=5_000)
     parser.add_argument("--commands", type=int, default=2_000)

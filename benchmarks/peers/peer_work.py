@@ -13,6 +13,7 @@ import os
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ProcessPoolExecutor
@@ -101,6 +102,19 @@ def ours(calls: int, commands: int, lane: bool = True) -> Figures:
     return figures
 
 
+def member(calls: int, commands: int) -> Figures:
+    from benchmarks.cluster.short_tasks import SHARED_DIRECTORY, Lab
+    from benchmarks.compare import ROOT
+    from mesos_actor import ClusterExecutor
+
+    with tempfile.TemporaryDirectory(dir=SHARED_DIRECTORY) as directory, Lab(ROOT, Path(directory, "lab")) as lab:
+        Path(directory).chmod(0o755)
+        lab.start(WORKERS)
+        lab.become_member()
+        executor = ClusterExecutor(masters=lab.env["MESOS_ACTOR_MASTERS"], key_dir=lab.env["MESOS_ACTOR_KEY_DIR"])
+        return executor_figures(executor, calls, commands)
+
+
 def ray(calls: int, commands: int) -> Figures:
     os.environ |= {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}  # loopback only
     module = import_module("ray")
@@ -149,6 +163,7 @@ def hyperqueue(_calls: int, commands: int) -> Figures:
 
 SYSTEMS: dict[str, Callable[[int, int], Figures]] = {
     "mesos-actor": ours,
+    "member": member,
     "no-lane": lambda calls, commands: ours(calls // 10 + 1, commands // 10 + 1, lane=False),
     "pool": lambda calls, commands: executor_figures(ProcessPoolExecutor(WORKERS), calls, commands),
     "ray": ray,

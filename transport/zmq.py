@@ -528,7 +528,8 @@ class ZmqTransport:
             connection = self._connections.disconnected(descriptor)
             if connection is not None:
                 self._on_ended(connection)
-        elif event != zmq.EVENT_HANDSHAKE_SUCCEEDED:
+        elif event in (zmq.EVENT_HANDSHAKE_FAILED_AUTH, zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL):
+            # Not a peer that just hangs up: that is how every client probes its route.
             self._state.count("handshakes_refused")
 
     def _on_ended(self, connection: Connection) -> None:

@@ -104,3 +104,20 @@ def test_a_client_is_cut_off_for_what_it_buffers_and_not_for_what_was_read(
     assert dialled is not None
     dialled.socket.send_multipart([PART] * 3, zmq.NOBLOCK)
     world.run_until(lambda: bool(client.lost and master.lost))
+
+
+@pytest.mark.zmq
+@pytest.mark.parametrize(
+    ("greeting", "refusals"), [(b"", 0), (GREETING.replace(b"CURVE", b"PLAIN"), 1)], ids=["probe", "no-encryption"]
+)
+def test_a_peer_that_only_hangs_up_was_not_refused(
+    world: ZmqWorld, master: ZmqEnd, greeting: bytes, refusals: int
+) -> None:
+    handshakes = master.transport._guard.handshakes
+    with socket.create_connection(("127.0.0.1", int(master.node.split(":")[2]))) as stranger:
+        world.run_until(lambda: len(handshakes) == 1)
+        stranger.sendall(greeting)
+        stranger.shutdown(socket.SHUT_WR)
+        world.run_until(lambda: len(handshakes) == 0)
+
+    assert master.transport.counters["handshakes_refused"] == refusals

@@ -110,9 +110,8 @@ def test_a_client_is_cut_off_for_what_it_buffers_and_not_for_what_was_read(
 @pytest.mark.parametrize(
     ("greeting", "refusals"), [(b"", 0), (GREETING.replace(b"CURVE", b"PLAIN"), 1)], ids=["probe", "no-encryption"]
 )
-def test_a_peer_that_only_hangs_up_was_not_refused(
-    world: ZmqWorld, master: ZmqEnd, greeting: bytes, refusals: int
-) -> None:
+def test_a_peer_that_only_hangs_up_was_not_refused(world: ZmqWorld, keys: Keys, greeting: bytes, refusals: int) -> None:
+    master = world.listening(keys)
     handshakes = master.transport._guard.handshakes
     with socket.create_connection(("127.0.0.1", int(master.node.split(":")[2]))) as stranger:
         world.run_until(lambda: len(handshakes) == 1)

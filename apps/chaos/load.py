@@ -24,7 +24,8 @@ from ...features.jobs.batch.records import Records
 from ...features.jobs.batch.scheduler import OUTCOME, Batch
 from ...features.jobs.service.copies import Copy
 from ...features.jobs.service.scheduler import Service
-from ...features.jobs.specs.jobs import batch_spec, service_spec
+from ...features.jobs.specs.jobs import batch_spec
+from ...features.jobs.specs.services import service_spec
 from ...protocol.errors import PeerError
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.values import Offer, Status, Task

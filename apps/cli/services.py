@@ -23,7 +23,7 @@ from .output import Column, Row, fail, note, print_rows, printable
 from .submission import jobs
 
 if TYPE_CHECKING:
-    from ...features.jobs.specs.jobs import ServiceSpec
+    from ...features.jobs.specs.services import ServiceSpec
     from ...protocol.rows.jobs import JobRow
     from .submission.service_file import Definition
 
@@ -120,7 +120,7 @@ def _with_pinned_images(cluster: Connection, spec: ServiceSpec, data: dict[str, 
 
 
 def _with_role(cluster: Connection, service: Definition, role: str) -> Definition:
-    from ...features.jobs.specs.jobs import service_spec
+    from ...features.jobs.specs.services import service_spec
 
     volume_owner = service.spec.name if service.spec.volume else ""
     data = jobs.with_role(cluster, service.data, role, volume_owner)

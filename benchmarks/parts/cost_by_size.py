@@ -24,7 +24,8 @@ from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.hosting.log import JobLog
 from mesos_actor.features.jobs.service.drain import MovableService
 from mesos_actor.features.jobs.service.scheduler import CopyCounts, ServicePlan
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import Address, AgentId, OfferId, OperationId, Role
 from mesos_actor.protocol.messages.clients import MAX_PAGE
 from mesos_actor.protocol.messages.history import HistoryRows, QueryHistory, ReadHistory, TaskHistory

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from ...protocol.errors import InvalidInput
 from ...protocol.variables import ESCAPE
-from .specs.jobs import STOP_FIRST, service_spec
+from .specs.services import STOP_FIRST, service_spec
 
 T = TypeVar("T")
 Table = dict[str, Any]

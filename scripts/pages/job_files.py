@@ -15,8 +15,9 @@ import msgspec
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, CronSpec
 from mesos_actor.features.jobs.specs.fields import MAX_COPIES, MAX_INSTANCES
-from mesos_actor.features.jobs.specs.jobs import BatchSpec, ServiceSpec, TaskSpec, UpdateSpec
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.scale import ScaleTable
+from mesos_actor.features.jobs.specs.services import ServiceSpec, UpdateSpec
 from mesos_actor.features.jobs.specs.sidecars import OF_THE_MAIN_TASK, GroupShape, InitSpec, SidecarSpec
 from mesos_actor.features.jobs.specs.tables import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
 from mesos_actor.features.jobs.specs.templates import TemplateTable

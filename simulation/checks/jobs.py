@@ -19,7 +19,8 @@ from ...features.jobs.hosting.pools import SchedulerPools
 from ...features.jobs.hosting.submission import read_state
 from ...features.jobs.service.scheduler import Service
 from ...features.jobs.specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
-from ...features.jobs.specs.jobs import START_FIRST, BatchSpec
+from ...features.jobs.specs.jobs import BatchSpec
+from ...features.jobs.specs.services import START_FIRST
 from ...features.jobs.summary import CRON_LABEL
 from ...protocol.arrays import task_ids
 from ...protocol.environment import INDEX

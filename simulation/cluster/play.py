@@ -17,7 +17,7 @@ from ...features.jobs.hosting.runner import make_scheduler
 from ...features.jobs.hosting.submission import Submission
 from ...features.jobs.service.scheduler import Service
 from ...features.jobs.shell.cron_schedule import CronSchedule
-from ...features.jobs.specs.jobs import service_spec
+from ...features.jobs.specs.services import service_spec
 from ...protocol.errors import ConfigError
 from ...protocol.ids import FrameworkId, OperationId, Role, node_of
 from ...protocol.messages.base import Message

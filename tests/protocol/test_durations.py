@@ -8,7 +8,7 @@ import pytest
 
 from mesos_actor.apps.cli.options import seconds
 from mesos_actor.apps.terminal.parameters import BadParameter
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.resources.bundle import Resources

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from mesos_actor.apps.cli.submission.task_options import _of_image, _program
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.service.state import ServiceState
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.protocol import ids
 from mesos_actor.protocol.errors import InvalidInput

@@ -12,7 +12,8 @@ import pytest
 
 from mesos_actor.apps.daemon.config import load_config
 from mesos_actor.features.jobs.specs.cron import cron_spec
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import Node, OperationId, Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import WeightRecord

@@ -46,7 +46,7 @@ from mesos_actor.features.jobs.batch import order as batch_order
 from mesos_actor.features.jobs.batch.records import Records
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.service.state import ServiceState
-from mesos_actor.features.jobs.specs.jobs import ServiceSpec
+from mesos_actor.features.jobs.specs.services import ServiceSpec
 from mesos_actor.isolation.pipeline.exit_reports import ExitReporter
 from mesos_actor.protocol.errors import DiskFull
 from mesos_actor.protocol.ids import ContainerId

@@ -7,7 +7,8 @@ import tomllib
 from pathlib import Path
 
 from mesos_actor.features.jobs.specs.cron import cron_spec
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.features.pools.spec import read_pool
 from tests.job_files import as_read
 from tests.structure.sources import ROOT

@@ -12,7 +12,7 @@ import msgspec
 
 from ....features.jobs.hosting.submission import check_record_size
 from ....features.jobs.specs.fields import nearest
-from ....features.jobs.specs.jobs import ServiceSpec, service_spec
+from ....features.jobs.specs.services import ServiceSpec, service_spec
 from ....protocol.errors import InvalidInput
 from .job_file import JobFile
 

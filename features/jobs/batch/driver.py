@@ -17,7 +17,8 @@ from ....protocol.messages.scheduler import OperationResult
 from ....protocol.messages.values import Demand
 from ..hosting.submission import Submission
 from ..service.scheduler import Service
-from ..specs.jobs import BatchSpec, service_spec
+from ..specs.jobs import BatchSpec
+from ..specs.services import service_spec
 from ..specs.workers import worker_specs, worker_table
 from .pending import PendingQueue
 from .scheduler import Batch

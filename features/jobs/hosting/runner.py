@@ -20,7 +20,8 @@ from ..batch.scheduler import Batch
 from ..cron import Cron
 from ..service.scheduler import Service
 from ..specs.cron import MakeSchedule, cron_spec
-from ..specs.jobs import batch_spec, service_spec
+from ..specs.jobs import batch_spec
+from ..specs.services import service_spec
 from .hosted import HostedScheduler
 from .submission import Submission
 

@@ -25,7 +25,7 @@ from ....protocol.task_state import Reason, TaskState, is_terminal
 from ..batch.attempts import agents_lost
 from ..batch.state import remember
 from ..scoring import Sites
-from ..specs.jobs import STOP_FIRST, ServiceSpec
+from ..specs.services import STOP_FIRST, ServiceSpec
 from .version import MAIN, Version
 
 T = TypeVar("T")

@@ -18,7 +18,7 @@ from ....protocol.messages.values import Status
 from ....protocol.task_state import TaskState
 from ..scoring import SPREAD
 from ..specs.fields import MAX_COPIES
-from ..specs.jobs import STOP_FIRST, ServiceSpec
+from ..specs.services import STOP_FIRST, ServiceSpec
 from .copies import HARMLESS_US, Copy, ServiceCopies, Successor, Trial, is_over, is_ready
 from .version import MAIN, Version
 

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.messages.values import Status
-from ..specs.jobs import ServiceSpec
+from ..specs.services import ServiceSpec
 from .copies import Copy, is_over, is_ready
 from .state import Missing, ServiceState, part_of
 from .version import MAIN

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES
 from ....protocol.messages.values import Offer, Status, Task
-from ..specs.jobs import ServiceSpec
+from ..specs.services import ServiceSpec
 from .copies import Kills, ServiceCopies, is_over, is_own_fault, is_refused
 from .version import Version
 

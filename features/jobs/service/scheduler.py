@@ -34,7 +34,7 @@ from ....protocol.priorities import PREEMPTIBLE_LABEL
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from ..placement import HostPorts, lowest_ports, named_ports, take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, has_zone
-from ..specs.jobs import ServiceSpec, service_spec
+from ..specs.services import ServiceSpec, service_spec
 from ..specs.sidecars import launches
 from .autoscaler import Autoscaler, Reading
 from .copies import Copy, is_over

@@ -23,7 +23,7 @@ from ....protocol.message_sizes import MAX_TASKS_BYTES
 from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Source, TaskState, is_terminal
-from ..specs.jobs import ServiceSpec
+from ..specs.services import ServiceSpec
 from .copies import Copy, Kills, Successor, Trial, holder_of, is_over, is_own_fault, is_ready, is_refused
 from .desired import FAILED, GOOD, DesiredService
 from .version import MAIN, Version

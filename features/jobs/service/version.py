@@ -15,7 +15,7 @@ from ....protocol.message_sizes import task_bytes
 from ....protocol.messages.values import Offer, Task
 from ....protocol.resources.bundle import Resources
 from ..placement import fill, listed
-from ..specs.jobs import ServiceSpec
+from ..specs.services import ServiceSpec
 from ..specs.sidecars import MAX_GROUPS_PER_VERSION
 
 MAIN = ""

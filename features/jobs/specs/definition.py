@@ -7,7 +7,8 @@ from typing import Any
 import msgspec
 
 from .cron import cron_spec
-from .jobs import batch_spec, service_spec
+from .jobs import batch_spec
+from .services import service_spec
 from .workers import worker_specs
 
 MAX_ITEMS = 50

@@ -11,6 +11,7 @@ import msgspec
 
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role, id_error, is_plain, plain_name, role_error
+from ....protocol.priorities import priority_error
 from ....protocol.resources.ranges import canonical
 from ....protocol.resources.text import shown
 
@@ -84,6 +85,13 @@ def check_range(value: int, least: int, most: int, field: str) -> None:
     """Refuse a number that is too small or too large."""
     if not least <= value <= most:
         raise InvalidInput(f"{field}: {value} is not from {least} to {most}")
+
+
+def check_priority(priority: int) -> None:
+    """Raise InvalidInput for a priority that is out of range."""
+    problem = priority_error(priority)
+    if problem:
+        raise InvalidInput(problem)
 
 
 def check_role(role: str) -> None:

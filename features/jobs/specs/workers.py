@@ -10,7 +10,8 @@ import msgspec
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import id_number
 from ..hosting.submission import check_record_size
-from .jobs import BatchSpec, ServiceSpec, service_spec
+from .jobs import BatchSpec
+from .services import ServiceSpec, service_spec
 
 MAX_SERVICES = 10
 _REFUSED_KEYS = {

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts import tasks as agent_tasks
 from mesos_actor.actors.framework import command_task
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.features.mesos_api.agent.view import AgentView
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.ids import Principal

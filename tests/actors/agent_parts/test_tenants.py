@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from mesos_actor.actors.actor import Context
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.messages.containers import LaunchContainer, StartCheck
 from mesos_actor.testing import cluster

@@ -9,7 +9,8 @@ import pytest
 
 from mesos_actor.apps.cli.submission.advice import unsent_file, warn_of_missing_mpi
 from mesos_actor.apps.cli.submission.local_files import with_local_files
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,8 @@ import pytest
 
 from mesos_actor.apps.cli.submission.local_files import with_local_files
 from mesos_actor.features.jobs.specs.definition import secrets_of
-from mesos_actor.features.jobs.specs.jobs import ServiceSpec, batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.variables import expand
 

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli.submission.local_files import with_local_files
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.isolation.pipeline.fetch import fetch
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES

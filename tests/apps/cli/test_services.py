@@ -19,7 +19,7 @@ from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.services import SERVICES, why_blocked
 from mesos_actor.apps.cli.submission import advice, jobs
 from mesos_actor.features.jobs.shell import orders
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import mesos_actor
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from tests.cluster.real_cluster import Cluster, until
 
 ROOT = Path(__file__).resolve().parents[3]

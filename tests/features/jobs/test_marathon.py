@@ -11,7 +11,7 @@ import pytest
 import tomli_w
 
 from mesos_actor.features.jobs.marathon import import_marathon
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from tests.repetitions import thorough
 

@@ -25,7 +25,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from mesos_actor.features.gateway.shell.origins import Origin, origin_of
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.features.mesos_api.conversion.translation import uri_of
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.source import open_regular

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from mesos_actor.features.jobs.service.scheduler import Service
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.hosts import (
     CordonAgent,

@@ -9,7 +9,8 @@ import pytest
 
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
-from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.cluster.workload import Submit, Transfer
 from mesos_actor.testing import Run, SimCluster, cluster

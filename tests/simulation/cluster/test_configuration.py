@@ -10,7 +10,7 @@ import pytest
 from mesos_actor.actors.agent_parts.configuration import Configuration
 from mesos_actor.actors.problems import listing
 from mesos_actor.features.jobs.service.scheduler import Service
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import FrameworkId, OperationId, TaskId
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator
 from mesos_actor.protocol.messages.containers import LaunchContainer

@@ -10,7 +10,8 @@ from mesos_actor.actors.allocator import drf_allocator
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.scoring import Sites
 from mesos_actor.features.jobs.service.scheduler import Service
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.messages.scheduler import Offers
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.world.world import InvariantViolation

@@ -10,7 +10,7 @@ import pytest
 
 from mesos_actor.features.jobs.service import state
 from mesos_actor.features.jobs.service.scheduler import Service
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.messages.clients import Instruct, MarkAgentGone
 from mesos_actor.protocol.messages.hosts import CordonAgent
 from mesos_actor.simulation.cluster.frameworks import SimFramework

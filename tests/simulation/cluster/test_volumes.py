@@ -18,7 +18,8 @@ from mesos_actor.actors.reservations import plans
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.service.volumes import ServiceVolumes
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import OperationId, Principal, Role
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess

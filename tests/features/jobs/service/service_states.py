@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mesos_actor.features.jobs.service.state import ServiceState
-from mesos_actor.features.jobs.specs.jobs import ServiceSpec, service_spec
+from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
 from mesos_actor.protocol.ids import AgentId, OfferId, Role, TaskId
 from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.resources.bundle import Resources

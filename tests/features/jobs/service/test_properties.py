@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 
 from mesos_actor.features.jobs.service.state import ServiceState
-from mesos_actor.features.jobs.specs.jobs import START_FIRST, STOP_FIRST
+from mesos_actor.features.jobs.specs.services import START_FIRST, STOP_FIRST
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.task_state import TaskState
 from tests.features.jobs.service.service_states import S, note, offer, running, spec

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import UNLIMITED, Command, ContainerSpec, RLimit, TaskLimits, Volume

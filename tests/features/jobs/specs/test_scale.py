@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from mesos_actor.features.jobs.specs.jobs import service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
 
 WEB = {"name": "web", "command": ["serve"], "ports": 1}

@@ -9,7 +9,8 @@ import pytest
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.service.version import Version
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.resources.bundle import Resources

@@ -1,0 +1,269 @@
+"""Specs of services, as read from TOML or JSON. They are validated like those of batches in `jobs`."""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Literal
+
+import msgspec
+
+from ....protocol.durations import duration_ms
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.values import VolumeMount
+from ....protocol.resources.bundle import Resources
+from ....protocol.resources.text import shown
+from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
+from ....protocol.validation.mounts import mounts_error
+from .conversion import convert
+from .fields import (
+    MAX_COPIES,
+    Duration,
+    check_name,
+    check_plain,
+    check_priority,
+    check_range,
+    check_role,
+    check_text,
+)
+from .scale import ScaleTable
+from .sidecars import GroupShape
+from .tables import VolumeTable, check_volumes
+
+SHUTDOWN_DELAY_MS = 3_000
+"""The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
+START_FIRST = "start-first"
+STOP_FIRST = "stop-first"
+
+
+class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """How a changed service replaces its copies. (Marathon: upgradeStrategy; the values of `order` are Docker's)"""
+
+    parallel: int = 1
+    """How many copies are replaced at a time."""
+    order: str = START_FIRST
+    """`start-first`: a copy is killed once its replacement is healthy, which needs resources for `parallel` extra
+    copies. `stop-first`: it is killed first, so `parallel` copies are missing meanwhile. Use `stop-first` if there are
+    no spare resources, or if two copies cannot run side by side."""
+    healthy_after: Duration = "2s"
+    """A copy is healthy once it and its sidecars have been ready (running, with passing checks) for this long."""
+    start_within: Duration = "5m"
+    """The update fails if no replacement is ready this long after `apply`, or after the last one became healthy. Time
+    spent waiting for a host counts."""
+    max_failures: int = 3
+    """The update fails when this many replacements in a row have ended before they were healthy, or when healthy ones
+    have ended or turned unready this often (once more for every ten copies)."""
+    canary: int = 0
+    """How many copies of a new version start first. The update then waits for `service promote`."""
+    auto_rollback: bool = True
+    """Whether a failed update returns to the last good version. Otherwise it stops where it is."""
+
+    def check(self, where: str) -> None:
+        """Raise InvalidInput for the first invalid field."""
+        check_range(self.parallel, 1, MAX_COPIES, f"{where}.parallel")
+        if self.order not in (START_FIRST, STOP_FIRST):
+            raise InvalidInput(f"{where}.order: {shown(self.order)} is not one of {START_FIRST}, {STOP_FIRST}")
+        check_range(self.max_failures, 1, 1_000, f"{where}.max_failures")
+        check_range(self.canary, 0, MAX_COPIES, f"{where}.canary")
+        for field in ("healthy_after", "start_within"):
+            duration_ms(getattr(self, field), f"{where}.{field}")
+
+
+class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """N copies of one task, kept running."""
+
+    of_the_service: ClassVar = (
+        "instances",
+        "min_instances",
+        "placement",
+        "scale",
+        "scale_down",
+        "update",
+        "labels",
+        "backoff",
+        "backoff_max",
+        "failover_timeout",
+        "max_agent_losses",
+        "at_most_one",
+        "after",
+    )
+    """The service-level fields: changing them replaces no copy."""
+
+    name: str
+    """The service's name. Applying a file with the same name updates the service."""
+    instances: int = 1
+    """How many copies to keep running. If the file leaves it out, `apply` keeps the number of a running service."""
+    # Unset rather than None, so that it is not encoded: release 0.2.0 refuses a spec with an unknown key.
+    scale: ScaleTable | msgspec.UnsetType = msgspec.UNSET
+    """Lets the number of copies [follow the load](../work/autoscaling.md), in place of `instances`."""
+    every_host: bool = False
+    """Run one copy on each host that meets the constraints, in place of a number of `instances`."""
+    at_most_one: bool = False
+    """Never run a copy twice at a time. One whose host is cut off is replaced only when the host is back, or an
+    operator has declared it gone. Updates are then `stop-first`."""
+    after: tuple[str, ...] = ()
+    """Other `[[service]]` tables of the file, which must be ready before `apply` starts or changes this one."""
+    scale_down: Literal["spread", "highest"] = "spread"
+    """Which copies stop when there are to be fewer. `spread` keeps the rest spread over zones and hosts, which can
+    leave gaps in their numbers. `highest` stops the highest numbers, as a service with a volume always does."""
+    role: str = "*"
+    """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
+    priority: int = 0
+    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
+    parent: str | msgspec.UnsetType = msgspec.UNSET
+    """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this one: its end cancels this one."""
+    backoff: Duration = "1s"
+    """The delay before a failed copy is restarted; doubles up to `backoff_max`, and resets after success."""
+    backoff_max: Duration = "1m"
+    """The longest delay before a restart."""
+    update: UpdateSpec = UpdateSpec()
+    """How the copies are replaced when the service changes."""
+    failover_timeout: Duration = "7d"
+    """How long the copies keep running if the scheduler keeps failing. A change takes effect at its next start."""
+    labels: dict[str, str] = {}
+    """Arbitrary metadata, shown by `service list --json`."""
+    kill_grace: Duration = "10s"
+    """The time from the stop signal to SIGKILL, which goes to all processes."""
+    shutdown_delay: Duration | None = None
+    """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
+    min_instances: int | None = None
+    """The ready copies that a drain or an update must leave. By default all; with `stop-first`, all but
+    `update.parallel`. With `scale`, a drain leaves `scale.min`."""
+    volume: VolumeTable | tuple[VolumeTable, ...] | None = None
+    """One or several persistent volumes for each copy, which then always runs on the same host. The default of `role`
+    is then the service's name if you may use that role, and that of `update.order` is `stop-first`."""
+
+    @property
+    def scaling(self) -> ScaleTable | None:
+        """The table `scale`, if it has one."""
+        return None if self.scale is msgspec.UNSET else self.scale
+
+    def with_instances(self, instances: int) -> ServiceSpec:
+        """This spec with so many copies, or as near to that as its table `scale` allows."""
+        if self.scaling is not None:
+            instances = self.scaling.bounded(instances)
+        return msgspec.structs.replace(self, instances=instances)
+
+    @property
+    def parent_id(self) -> str:
+        """Its `parent`, or empty."""
+        return "" if self.parent is msgspec.UNSET else self.parent
+
+    @property
+    def volumes(self) -> tuple[VolumeTable, ...]:
+        """The tables of `volume`, however many there are."""
+        if isinstance(self.volume, VolumeTable):
+            return (self.volume,)
+        return self.volume or ()
+
+    def mounts(self, index: int) -> tuple[VolumeMount, ...]:
+        """Where copy `index` sees its volumes."""
+        return tuple(
+            VolumeMount(self.role, volume.id_of(self.name, index), volume.path or volume.name)
+            for volume in self.volumes
+        )
+
+    @property
+    def minimum(self) -> int:
+        """The value of `min_instances` in effect; at most `instances`."""
+        if self.min_instances is not None:
+            return min(self.min_instances, self.instances)
+        if self.update.order == STOP_FIRST:
+            return max(0, self.instances - self.update.parallel)
+        return self.instances
+
+    @property
+    def drain_minimum(self) -> int:
+        """The ready copies that a drain must leave. A service that scales may want more than will ever find room."""
+        if self.scaling is None or self.min_instances is not None:
+            return self.minimum
+        return min(self.minimum, self.scaling.min)
+
+    def shutdown_delay_ms(self, where: str) -> int:
+        """The shutdown delay, or its default. Raises InvalidInput."""
+        if self.shutdown_delay is None:
+            if self.ports or self.fixed_ports():
+                return SHUTDOWN_DELAY_MS
+            return 0
+
+        delay_ms = duration_ms(self.shutdown_delay, f"{where}.shutdown_delay")
+        if delay_ms > MAX_SHUTDOWN_DELAY_MS:
+            raise InvalidInput(
+                f"{where}.shutdown_delay: {shown(self.shutdown_delay)} is longer than "
+                f"{MAX_SHUTDOWN_DELAY_MS // 1_000} s; use kill_grace for requests that take long"
+            )
+        return delay_ms
+
+    def check(self, where: str = "service") -> None:
+        GroupShape.check(self, where)
+        check_name(self.name, where)
+        self._check_scale(where)
+        check_range(self.instances, 0, MAX_COPIES, f"{where}.instances")
+        check_role(self.role)
+        check_priority(self.priority)
+        for field in ("backoff", "backoff_max", "failover_timeout"):
+            duration_ms(getattr(self, field), f"{where}.{field}")
+
+        check_text(self.parent_id, f"{where}.parent")
+        self.shutdown_delay_ms(where)
+        self.update.check(f"{where}.update")
+        if any(self.name in shape.restarts_with() for shape in (self, *self.sidecar)):
+            raise InvalidInput(
+                f"{where}: it would be restarted whenever its own copies change; name {self.name} only in a template "
+                "whose on_change is a signal or 'nothing'"
+            )
+
+        check_range(self.min_instances or 0, 0, MAX_COPIES, f"{where}.min_instances")
+        for name in self.after:
+            check_text(name, f"{where}.after")
+        if self.at_most_one and self.update.order != STOP_FIRST:
+            raise InvalidInput(f"{where}.at_most_one: with {START_FIRST} a copy runs twice; leave out update.order")
+        if self.every_host and self.volumes:
+            raise InvalidInput(f"{where}.every_host: a copy with a volume cannot follow the hosts; give `instances`")
+        if self.volumes:
+            check_volumes(self.volumes, self.name, self.instances)
+            problem = mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.mounts(0)), Resources())
+            if problem:
+                raise InvalidInput(f"{where}.volume: {problem}")
+            if self.role == "*" or self.update.order != STOP_FIRST:
+                raise InvalidInput(f"{where}.volume: needs a role other than '*', and update.order = '{STOP_FIRST}'")
+
+    def _check_scale(self, where: str) -> None:
+        table = self.scaling
+        if table is None:
+            return
+
+        table.check(self.resources(where).millicpus())
+        if self.every_host:
+            raise InvalidInput("scale: with every_host there are as many copies as hosts; leave out one of them")
+        if table.job == self.name:
+            raise InvalidInput("scale.job: names the service itself; leave it out")
+        if isinstance(table.port, str) and not table.job:
+            names = {
+                name for index, port in enumerate(self.port_list()) for name in (port.name.lower(), f"port{index}")
+            }
+            if table.port.lower() not in names:
+                raise InvalidInput(f"scale.port: the copies have no port {shown(table.port)}; add it to `ports`")
+        if (table.http or table.https) and not (table.job or self.ports or self.fixed_ports()):
+            raise InvalidInput(
+                f"scale.{table.kind}: the copies have no port to ask; add `ports`, or name another `job`"
+            )
+        if self.volumes:
+            check_volumes(self.volumes, self.name, table.max)
+
+    def check_names(self) -> None:
+        """Raise InvalidInput for a name that would need quotes in a shell. Only for new services: a running service
+        keeps its name."""
+        check_plain(self.name, "service")
+
+
+def service_spec(data: Any) -> ServiceSpec:
+    """Build and validate a service spec from parsed TOML or JSON. Raises InvalidInput."""
+    spec = convert(data, ServiceSpec)
+    if spec.scaling is not None:
+        spec = spec.with_instances(data.get("instances", 0))
+    if spec.volumes:
+        spec = msgspec.structs.replace(spec, role=data.get("role", spec.name))
+    if spec.volumes or spec.fixed_ports() or spec.at_most_one:  # a copy cannot run beside its replacement
+        update = msgspec.structs.replace(spec.update, order=data.get("update", {}).get("order", STOP_FIRST))
+        spec = msgspec.structs.replace(spec, update=update)
+    spec.check()
+    return spec

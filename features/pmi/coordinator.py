@@ -27,7 +27,7 @@ class Initialized(_Message, frozen=True):
 
 
 class Finalized(_Message, frozen=True):
-    """A rank has called MPI_Finalize. From the hub: the rank with which the hub will end has."""
+    """A rank has called MPI_Finalize. The hub of a gang broadcasts this for its own rank, with which it ends."""
 
     rank: int
 

@@ -49,7 +49,10 @@ class Mailer:
         term.registry.commit_listeners.append(self._committed)
 
     def _answer(self, _view: View, _match: Mapping[str, str], after: int) -> list[Candidate]:
-        return [("1", {"enabled": True}.copy, 1)] if after < 1 else []
+        """One row. A client only needs to see that the query exists."""
+        if after >= 1:
+            return []
+        return [("1", lambda: {"enabled": True}, 1)]
 
     @on_event("framework_loaded")
     def recover(self, ctx: Context, framework: FrameworkEntry) -> None:
@@ -66,7 +69,8 @@ class Mailer:
                 self._watch(ctx, record)
 
     def _watch(self, ctx: Context, job: FrameworkEntry | FrameworkRecord) -> None:
-        self._keep_row(ctx, job.framework_id, msgspec.json.encode(job_row(self._cluster, ctx.now_us, job, [])))
+        row = job_row(self._cluster, ctx.now_us, job, tasks=[])
+        self._keep_row(ctx, job.framework_id, msgspec.json.encode(row))
         self._timers.arm(ctx, "mail-clock", CLOCK_US)
 
     def _keep_row(self, ctx: Context, framework_id: FrameworkId, row: bytes) -> None:

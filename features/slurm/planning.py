@@ -106,6 +106,7 @@ class Plan(NamedTuple):
 def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 0, default_limit_s: int = 0) -> Plan:
     """Return the plan for a job, without its dependencies and its start time. `signal` is the number of the one in
     `--signal`. Raises BadOption, and InvalidInput for what this cluster does not have."""
+    # These are read only to refuse invalid values now, and not when the job runs.
     read_gpu_binding(options)
     read_choice(options, "exclusive", "")
     read_choice(options, "open-mode", "truncate", "append")

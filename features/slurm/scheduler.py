@@ -142,7 +142,8 @@ class GatedState(SlurmState):
     verdict lets it start."""
 
     def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes], request: Request) -> None:
-        self._each = read_verdicts(request, kept)
+        #: The verdicts of each task dependency, and below those of all dependencies together.
+        self._by_dependency = read_verdicts(request, kept)
         self._verdicts = bytes([UNMET]) * len(request.indexes())
         #: The instances that run a script and may start. A gang has only its first rank here.
         self._released: set[Instance] = set()
@@ -160,7 +161,7 @@ class GatedState(SlurmState):
     def polled(self) -> list[int]:
         if UNMET not in self._verdicts:
             return []
-        pairs = zip(self.request.task_dependencies, self._each, strict=True)
+        pairs = zip(self.request.task_dependencies, self._by_dependency, strict=True)
         return sorted({dependency.number for dependency, verdicts in pairs if UNMET in verdicts})
 
     def _open(self, group: Group) -> None:
@@ -186,10 +187,10 @@ class GatedState(SlurmState):
             if dependency.number != number:
                 continue
 
-            pairs = zip(self._each[position], judge(dependency, self.request, awaited), strict=True)
+            pairs = zip(self._by_dependency[position], judge(dependency, self.request, awaited), strict=True)
             verdicts = bytes(new if old == UNMET else old for old, new in pairs)
-            if verdicts != self._each[position]:
-                self._each[position] = verdicts
+            if verdicts != self._by_dependency[position]:
+                self._by_dependency[position] = verdicts
                 self.changed[record_key(position)] = encode_verdicts(verdicts)
                 has_changed = True
 
@@ -199,7 +200,7 @@ class GatedState(SlurmState):
 
     def _apply_verdicts(self) -> None:
         before = self._verdicts
-        self._verdicts = combine_verdicts(self.request, self._each, self._outcomes())
+        self._verdicts = combine_verdicts(self.request, self._by_dependency, self._outcomes())
 
         impossible = []
         for index, old, new in zip(self.request.indexes(), before, self._verdicts, strict=True):

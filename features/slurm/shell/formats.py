@@ -163,6 +163,11 @@ def array_task_id(entry: Entry) -> str:
     return entry.index_text
 
 
+def account_name(role: str) -> str:
+    """A role as `sshare` and `sacctmgr` list it."""
+    return "default" if role == "*" else role
+
+
 def qos(entry: Entry) -> str:
     """The quality of service that it has named."""
     return entry.job.request.variables.get("SLURM_JOB_QOS", "normal")

@@ -70,7 +70,7 @@ def _rows(names: list[str], filters: dict[str, list[str]]) -> list[tuple[str, ..
     if not own_names.issuperset(filters.get("user", ())):
         raise InvalidInput("only your own accounts can be listed; for other users see: sshare -a")
 
-    accounts = ["default" if role == "*" else role for role in identity.accounts]
+    accounts = [formats.account_name(role) for role in identity.accounts]
     values = {
         "user": identity.name,
         "defaultaccount": accounts[0],

@@ -30,7 +30,6 @@ from ..scheduler import SlurmJob
 from ..tables.jobs import SBATCH
 from ..tables.rows import Table
 from . import cluster, sandbox
-from .awaited import add_dependencies
 from .inherited import passed, read_node_files, refuse_overwritten_input, working_directory
 
 OPTIONS = SBATCH
@@ -94,7 +93,12 @@ async def draft_job(client: Client, components: list[Options], command: str, pro
     hosts = await cluster.read_hosts(client)
     plans = [await _plan_component(client, component, origin, hosts, role) for component in components]
     request, group, fits = heterogeneous.join_plans(plans, len(hosts))
-    request, awaited_ids = await add_dependencies(client, request, options.get("dependency", ""))
+
+    awaited_ids: list[FrameworkId] = []
+    if "dependency" in options:
+        from .awaited import add_dependencies  # most jobs have none
+
+        request, awaited_ids = await add_dependencies(client, request, options["dependency"])
 
     begin_s = 0
     if "begin" in options:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 OPTIONS = SCONTROL
-NONE_TO_SHOW = {"reservation": "No reservations in the system", "licenses": "No licenses configured in Slurm."}
+NONE_TO_SHOW = {"reservation": sinfo.NO_RESERVATIONS, "licenses": "No licenses configured in Slurm."}
 CONFIG = {
     "ClusterName": CLUSTER_NAME,
     "KillWait": "30 sec",

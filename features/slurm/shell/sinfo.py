@@ -17,6 +17,7 @@ from .commands import SLURM_VERSION
 from .formats import NULL, Field, Format, constant_field, date, duration
 
 OPTIONS = SINFO
+NO_RESERVATIONS = "No reservations in the system"
 SHORT_STATES = {"mixed": "mix", "allocated": "alloc", "draining": "drng", "drained": "drain"}
 BUSY = ("mixed", "allocated", "draining")
 FREE = ("idle",)
@@ -211,7 +212,7 @@ def main(options: Options, words: list[str]) -> None:
     """List the partitions and their nodes."""
     cluster.refuse_words(words)
     if "reservation" in options:
-        print("No reservations in the system")
+        print(NO_RESERVATIONS)
         return
 
     hosts, times = cluster.connection().ask(cluster.read_partitions)

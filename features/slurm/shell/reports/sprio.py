@@ -29,7 +29,7 @@ FIELDS = [
     Field[Entry]("r", "", "PARTITION", lambda entry: entry.job.request.partition),
     Field[Entry]("u", "", "USER", lambda entry: entry.job.user),
     Field[Entry]("o", "", "ACCOUNT", lambda entry: entry.job.request.account),
-    Field[Entry]("n", "", "QOSNAME", lambda entry: entry.job.request.variables.get("SLURM_JOB_QOS", "normal")),
+    Field[Entry]("n", "", "QOSNAME", formats.qos),
     Field[Entry]("c", "", "CLUSTER", lambda _: CLUSTER_NAME),
     Field[Entry]("N", "", "NICE", lambda entry: entry.job.nice),
     Field[Entry]("Y", "", "PRIORITY", priority),

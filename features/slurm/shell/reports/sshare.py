@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .....protocol.errors import InvalidInput
 from .....protocol.validation.quotas import lineage
 from .....runtime.client import Client
 from ...allocation import CLUSTER_NAME
@@ -13,7 +12,7 @@ from ...options import Options
 from ...tables.fields import SSHARE_EMPTY
 from ...tables.queries import SSHARE
 from .. import cluster, formats
-from ..sacct import Column, print_table
+from ..sacct import parse_column, print_table
 
 if TYPE_CHECKING:
     from .....protocol.rows.queue import ShareRow
@@ -37,13 +36,11 @@ class Association(NamedTuple):
     """As in Slurm's Fair Tree: the user's rank among all users, from 1 for the first down towards 0."""
 
 
-def _account_name(role: str) -> str:
-    return "default" if role == "*" else role
-
-
 def _indented_account(line: Association) -> str:
-    depth = line.role.count("/") + bool(line.user)
-    return " " * depth + _account_name(line.role)
+    depth = line.role.count("/")
+    if line.user:
+        depth += 1
+    return " " * depth + formats.account_name(line.role)
 
 
 FIELDS: dict[str, tuple[int, Callable[[Association], object]]] = {
@@ -67,6 +64,7 @@ def _use(row: ShareRow) -> float:
 
 
 def _parent(row: ShareRow) -> str:
+    """Equal for siblings. The users of a role are not siblings of the roles below it."""
     return f"{row['role']}/." if row["principal"] else row["role"].rpartition("/")[0]
 
 
@@ -115,7 +113,8 @@ async def read_associations(client: Client, identity: cluster.Identity) -> list[
             fair_share=1 - users_ahead / users,
         )
         associations.append(association)
-        users_ahead += bool(association.user)
+        if association.user:
+            users_ahead += 1
     return associations
 
 
@@ -123,7 +122,7 @@ async def _read_lines(client: Client, options: Options) -> list[Association]:
     identity = await cluster.read_identity(client)
     lines = await read_associations(client, identity)
     if "accounts" in options:
-        lines = [line for line in lines if _account_name(line.role) in options["accounts"].split(",")]
+        lines = [line for line in lines if formats.account_name(line.role) in options["accounts"].split(",")]
     if "Users" in options:
         lines = [line for line in lines if line.user]
     if "all" in options:
@@ -134,17 +133,6 @@ async def _read_lines(client: Client, options: Options) -> list[Association]:
     return [line for line in lines if not line.user or line.user in users]
 
 
-def _parse_column(item: str) -> Column:
-    prefix, _, width = item.partition("%")
-    names = [name for name in FIELDS if name.lower().startswith(prefix.lower())]
-    if not names or (width and not width.removeprefix("-").isdecimal()):
-        raise InvalidInput(f'Invalid field requested: "{item}"; see: sshare --helpformat')
-
-    default_width, _ = FIELDS[names[0]]
-    signed_width = int(width or default_width)
-    return Column(names[0], abs(signed_width), aligns_left=signed_width < 0)
-
-
 def main(options: Options, words: list[str]) -> None:
     """List the shares of accounts and users."""
     cluster.refuse_words(words)
@@ -153,7 +141,8 @@ def main(options: Options, words: list[str]) -> None:
         return
 
     text = options.get("format", LONG if "long" in options else DEFAULT)
-    columns = [_parse_column(item) for item in text.split(",") if item]
+    widths = {name: width for name, (width, _) in FIELDS.items()}
+    columns = [parse_column(item, widths, "sshare") for item in text.split(",") if item]
     values = [value for _, value in (FIELDS[column.name] for column in columns)]
     lines = cluster.connection().ask(lambda client: _read_lines(client, options))
     print_table([[formats.text_of(value(line)) for value in values] for line in lines], columns, options)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import re
 import shlex
 import shutil
 import subprocess
@@ -115,8 +116,10 @@ def check_worlds(site: Site, library: str) -> None:
     site.run("srun -N3 -n4 ./ranks abort", status=7)
 
     # A peer may notice the loss before we do, and abort with a code of its own.
-    complaints = site.run("! srun -N3 -n4 ./ranks leave 2>&1")
+    *complaints, status = site.run("srun -N3 -n4 ./ranks leave 2>&1; echo $?")
     assert any("task 1: Exited with exit code 7" in line for line in complaints), complaints
+    blames_peer = any(re.search("rank [023] (called MPI_Abort|ended without)", line) for line in complaints)
+    assert status == "7" or (blames_peer and status != "0"), (status, complaints)
 
     if "openmpi" in library:
         complaints = site.run("MESOS_ACTOR_LIBPMIX=/missing srun -N2 ./ranks 2>&1", status=1)

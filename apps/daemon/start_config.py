@@ -213,6 +213,10 @@ class ProcessRole(NamedTuple):
     """0: any free one."""
 
 
+def _is_program(path: Path) -> bool:
+    return os.access(path, os.X_OK) and path.is_file()
+
+
 def role_of(config: StartConfig, own: Collection[str]) -> ProcessRole:
     """Return the role of this process. `own` holds the local hosts among `config.masters` (see `own_hosts`).
 
@@ -233,7 +237,7 @@ def role_of(config: StartConfig, own: Collection[str]) -> ProcessRole:
         raise refused("otlp_endpoint", config.otlp_endpoint, "is for masters that keep a history", "leave it out")
     if config.otlp_endpoint and importlib.util.find_spec("opentelemetry") is None:
         raise refused("otlp_endpoint", config.otlp_endpoint, "needs OpenTelemetry", "install mesos-actor[tracing]")
-    if config.mail_program and (part.role == "agent" or not os.access(config.mail_program, os.X_OK)):
+    if config.mail_program and (part.role == "agent" or not _is_program(config.mail_program)):
         raise refused(
             "mail_program", str(config.mail_program), "must be a program on a master", "give its path, or leave it out"
         )

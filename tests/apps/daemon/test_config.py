@@ -40,6 +40,13 @@ def test_an_agents_http_port_is_refused_where_it_would_be_ignored(options: dict[
         role_of(load_config({"agent_http_port": "5052", **options}, {}), ())
 
 
+@pytest.mark.parametrize("path", ["/missing/mail", "/etc/passwd", "/usr/bin"])
+def test_the_mail_program_must_be_a_program(path: str) -> None:
+    assert role_of(load({"mail_program": "/bin/sh"}), ()).role == "both"
+    with pytest.raises(ConfigError, match="must be a program"):
+        role_of(load({"mail_program": path}), ())
+
+
 def test_nothing_given_is_a_cluster_of_this_host_with_every_default() -> None:
     config = load()
 

@@ -93,16 +93,6 @@ async def read_hosts(client: Client) -> list[Host]:
     return hosts
 
 
-async def require_upgraded_leader(client: Client, feature: str) -> None:
-    """Raise InvalidInput if the leader is of 0.2.0, which a query that it lacks shows."""
-    try:
-        await client.query("time-limits")
-    except InvalidInput as error:
-        if "Query.what" not in str(error):
-            raise
-        raise InvalidInput(f"masters of 0.2.0 do not have {feature}; upgrade them") from None
-
-
 class PartitionTimes(NamedTuple):
     """A partition's time limits; 0: none."""
 

@@ -18,6 +18,7 @@ from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, SecretValu
 from ....protocol.messages.bounds import MAX_CARRIED_BYTES
 from ....runtime.client import Client, new_id
 from ...jobs.hosting.submission import Submission
+from ...jobs.shell.orders import require_upgraded_leader
 from ...jobs.summary import is_over
 from .. import heterogeneous, mail
 from ..allocation import PACKED
@@ -87,7 +88,7 @@ async def draft_job(client: Client, components: list[Options], command: str, pro
         role = options["account"]
 
     if read_nice(options):  # such a leader would take the job, and never start it
-        await cluster.require_upgraded_leader(client, "--nice")
+        await require_upgraded_leader(client, "--nice")
 
     origin = _origin(identity.name, command)
     hosts = await cluster.read_hosts(client)
@@ -172,7 +173,7 @@ def test_only(components: list[Options], command: str, program: str) -> int:
     from .estimate import describe_start
 
     async def ask(client: Client) -> str:
-        await cluster.require_upgraded_leader(client, "--test-only")
+        await require_upgraded_leader(client, "--test-only")
         draft = await draft_job(client, components, command, program)
         if not draft.fits:
             raise InvalidInput("allocation failure: Requested node configuration is not available; see: sinfo -Nl")

@@ -6,6 +6,7 @@ import ast
 import difflib
 import hashlib
 import random
+import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from itertools import chain
@@ -28,8 +29,28 @@ AREAS = {
     " actors/master_parts/tasks.py actors/framework_parts/update_dedup.py",
     "batch state": "features/jobs/batch/state.py features/jobs/batch/records.py features/jobs/batch/attempts.py",
     "service state": "features/jobs/service/state.py features/jobs/service/desired.py features/jobs/service/copies.py",
+    "queue": "actors/allocator/backfill.py actors/allocator/placement.py actors/allocator/planning.py"
+    " actors/allocator/plans.py actors/allocator/usage.py actors/sharing/host_facts.py actors/sharing/past_use.py"
+    " actors/forecast/*.py",
+    "reuse": "isolation/reuse/*.py",
+    "scaling": "features/jobs/service/autoscaler.py features/jobs/service/probe_task.py features/jobs/specs/scale.py"
+    " features/jobs/hosting/sampling.py actors/agent_parts/samples.py actors/allocator/elastic.py"
+    " actors/sharing/elastic_victims.py",
+    "pools": "features/pools/*.py",
+    "steps": "features/slurm/link.py features/slurm/step_log.py features/slurm/shell/steps/*.py"
+    " features/slurm/shell/nodes/bridge.py features/slurm/shell/nodes/keeper.py features/slurm/shell/nodes/step.py",
 }
-FILES = [file for files in AREAS.values() for file in files.split()]
+
+
+def list_files(root: Path, *areas: str) -> list[str]:
+    patterns = [pattern for area in areas for pattern in AREAS[area].split()]
+    return [str(path.relative_to(root)) for path in find_paths(root, patterns)]
+
+
+def find_paths(root: Path, patterns: list[str]) -> Iterator[Path]:
+    """Exits at a pattern without a match, or a renamed file would drop out unnoticed."""
+    for pattern in patterns:
+        yield from sorted(root.glob(pattern)) or sys.exit(f"scripts/mutants: there is no {pattern}")
 
 
 class Mutant(NamedTuple):
@@ -57,7 +78,7 @@ def draw(root: Path, area: str, seed: int) -> Iterator[Mutant]:
 
     Places are drawn first, or the eleven replacements of each `+`, which mostly raise at once, would flatter the tests.
     """
-    places = [place for file in AREAS[area].split() for place in _places(root, file)]
+    places = [place for file in list_files(root, area) for place in _places(root, file)]
     for name, place, changes in sorted(places, key=lambda one: hashlib.sha256(f"{seed} {one[0]}".encode()).digest()):
         after = mutate_code(place.source, *random.Random(f"{seed} {name}").choice(changes))
         try:

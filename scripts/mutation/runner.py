@@ -1,7 +1,8 @@
 """Runs tests with and without a mutant, in the current directory, which is a copy of the checkout.
 
 Importing and collecting take longer than killing most mutants. So they are done once, each run is a fork, and a mutant
-in a function's body replaces that function's code. Only the other mutants are written to their file, for a new pytest.
+in a function's body replaces that function's code. The other mutants, and those for code that tests run in
+subprocesses, are written to their file, for a new pytest.
 """
 
 from __future__ import annotations
@@ -28,11 +29,13 @@ import msgspec
 import pytest
 from _pytest.runner import runtestprotocol
 
-from .draw import FILES, Mutant
+from .draw import Mutant
 
-OPTIONS = ("-qx", "--assert=plain", "-p", "no:cacheprovider", "--basetemp=tmp")
+OPTIONS = ("-qx", "--assert=plain", "-p", "no:cacheprovider", "--basetemp=../tmp")
 ENDLESS_CPU_S = 10
 """After this, a quick test is taken to loop forever."""
+ENDLESS_PROCESS_CPU_S = 60
+"""The same for a new pytest, and for each process that it starts."""
 SILENCE_S = 600
 MEMORY_BYTES = 4 << 30
 BROKEN = "(import)"
@@ -50,20 +53,21 @@ class Measured(msgspec.Struct):
 class Runner:
     """Runs the collected tests, by their ids."""
 
-    def __init__(self, items: Sequence[pytest.Item]) -> None:
+    def __init__(self, items: Sequence[pytest.Item], files: Sequence[str]) -> None:
+        self.files = files
         self.items = {item.nodeid: item for item in items}
         gc.unfreeze()  # by tests/conftest.py
         functions = [one for one in gc.get_objects() if type(one) is FunctionType]
         gc.freeze()
         self._functions = {
-            file: [one for one in functions if one.__code__.co_filename.endswith(f"/{file}")] for file in FILES
+            file: [one for one in functions if one.__code__.co_filename.endswith(f"/{file}")] for file in files
         }
 
     def measure(self, tests: Sequence[str]) -> list[Measured]:
         """Run the tests without a mutant. Exits unless all pass."""
 
         def work(pipe: Connection) -> None:
-            tracer = coverage.Coverage(data_file=None, config_file=False, include=FILES)
+            tracer = coverage.Coverage(data_file=None, config_file=False, include=self.files)
             tracer.set_option("run:disable_warnings", ["no-data-collected"])
             times_s = {}
             with tracer.collect():
@@ -76,7 +80,7 @@ class Runner:
             data = tracer.get_data()
             for test, cpu_s in times_s.items():
                 data.set_query_context(test)
-                lines = {file: set(found) for file in FILES if (found := data.lines(str(Path(file).resolve())))}
+                lines = {file: set(found) for file in self.files if (found := data.lines(str(Path(file).resolve())))}
                 pipe.send(Measured(test, cpu_s, lines))
 
         results = _fork(work, None)
@@ -85,7 +89,7 @@ class Runner:
     def killer(self, tests: Sequence[str], mutant: Mutant | None) -> str:
         """Return the first test that fails or does not end, or BROKEN; empty if all pass."""
         if mutant is not None and not mutant.body_line:
-            return _killer_after_import(tests, mutant)
+            return killer_in_new_process(tests, mutant)
 
         def work(pipe: Connection) -> None:
             if mutant is not None:
@@ -127,6 +131,11 @@ def _limit_memory() -> None:
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
 
 
+def _limit_memory_and_cpu() -> None:
+    _limit_memory()
+    resource.setrlimit(resource.RLIMIT_CPU, (ENDLESS_PROCESS_CPU_S, ENDLESS_PROCESS_CPU_S))
+
+
 def _fork(work: Callable[[Connection], None], silence_s: float | None) -> list[Any]:
     """Return all that `work` sends from a process of its own, until that ends or falls silent."""
     reader, writer = multiprocessing.Pipe(duplex=False)
@@ -144,18 +153,38 @@ def _fork(work: Callable[[Connection], None], silence_s: float | None) -> list[A
     return sent
 
 
-def _killer_after_import(tests: Sequence[str], mutant: Mutant) -> str:
+def killer_in_new_process(tests: Sequence[str], mutant: Mutant | None) -> str:
+    """Like `Runner.killer`, but the mutant also reaches every process that the tests start."""
+    if mutant is None:
+        return _run_pytest(tests)
+
     path = Path(mutant.file)
     original = path.rename(path.with_suffix(".original"))
     path.write_text(mutant.source)
     os.utime(path, (0, zlib.crc32(mutant.source.encode())))  # Python tells versions of a file only by second and size
-    command = [sys.executable, "-m", "pytest", *OPTIONS, "-vv", "--tb=no", *tests]
+    module = ".".join(("mesos_actor", *path.with_suffix("").parts))
     try:
-        done = subprocess.run(command, capture_output=True, timeout=SILENCE_S, preexec_fn=_limit_memory)
+        imported = subprocess.run(
+            [sys.executable, "-c", f"import {module}"], capture_output=True, preexec_fn=_limit_memory_and_cpu
+        )
+        return BROKEN if imported.returncode else _run_pytest(tests)
+    finally:
+        original.replace(path)
+
+
+def _run_pytest(tests: Sequence[str]) -> str:
+    command = [sys.executable, "-m", "pytest", *OPTIONS, "-vv", "--tb=short", *tests]
+    try:
+        done = subprocess.run(command, capture_output=True, timeout=SILENCE_S, preexec_fn=_limit_memory_and_cpu)
         output, status = done.stdout, done.returncode
     except subprocess.TimeoutExpired as error:
+        print(f"    no end within {SILENCE_S} s")
         output, status = error.stdout or b"", None
-    original.replace(path)
+
+    # Tests in real time can also fail because the host is too busy, so the reader needs the cause.
+    for cause in re.findall(r"^E +(.*)", output.decode(), re.MULTILINE)[-3:]:
+        print(f"    {cause[:200]}")
+
     lines = re.findall(r"^tests/.*", output.decode(), re.MULTILINE)
     begun = [test for line in lines for test in tests if line.startswith(f"{test} ")]
     return "" if status == 0 else begun[-1] if begun else BROKEN

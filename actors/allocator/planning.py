@@ -136,20 +136,32 @@ class Planner:
         else:
             choices = [[_Need(demand, shape, 1)] for demand, shape, _ in wanted.missing()[:MAX_SHAPES_TRIED]]
 
-        hosts = self._hosts_for(client)
-        kept: dict[AgentPool, Vector] = {}
-        for earlier in self.plans:
-            if not earlier.is_certain or earlier.is_outlasted_by(client, self._now_us):
-                for pool, size in earlier.hosts.items():
-                    kept[pool] = tuple(map(add, kept.get(pool, self._state.kinds.zero), size))
-
         for needs in choices:
-            search = _Search(self._state, self._now_us, client, needs, kept)
-            plan = search.find_start(hosts)
-            self.work += search.work + len(hosts) * (len(needs) + wanted.constraint_work)
+            plan = self._plan_beside_earlier(client, needs)
             if plan is not None:
                 return plan
         return None
+
+    def _plan_beside_earlier(self, client: RoleMember, needs: list[_Need]) -> PlannedStart | None:
+        """A job that would end before an earlier plan if it started now may still meet that plan from its own start."""
+        avoided = [plan for plan in self.plans if not plan.is_certain or plan.is_outlasted_by(client, self._now_us)]
+        plan = self._search(client, needs, avoided)
+        if plan is not None and any(plan.overlaps(earlier) and earlier not in avoided for earlier in self.plans):
+            return self._search(client, needs, self.plans)
+        return plan
+
+    def _search(self, client: RoleMember, needs: list[_Need], avoided: list[PlannedStart]) -> PlannedStart | None:
+        assert client.wanted is not None
+        kept: dict[AgentPool, Vector] = {}
+        for earlier in avoided:
+            for pool, size in earlier.hosts.items():
+                kept[pool] = tuple(map(add, kept.get(pool, self._state.kinds.zero), size))
+
+        hosts = self._hosts_for(client)
+        search = _Search(self._state, self._now_us, client, needs, kept)
+        plan = search.find_start(hosts)
+        self.work += search.work + len(hosts) * (len(needs) + client.wanted.constraint_work)
+        return plan
 
     def add(self, plan: PlannedStart) -> None:
         """Make later plans keep out of this one's way."""
@@ -181,6 +193,7 @@ class _Search:
     def find_start(self, hosts: Sequence[AgentPool]) -> PlannedStart | None:
         for need in self._needs:
             need.room = {pool: 0 for pool in hosts if self._suits(need, pool)}
+            need.total_room = 0
         suitable = list(dict.fromkeys(pool for need in self._needs for pool in need.room))
 
         found = self._find_hosts(suitable)

@@ -119,6 +119,12 @@ class PlannedStart(msgspec.Struct, eq=False):
         wanted = client.wanted
         return wanted is None or not wanted.time_limit_us or now_us + wanted.time_limit_us > self.start_us
 
+    def overlaps(self, other: PlannedStart) -> bool:
+        """Whether the two jobs may run on one host at the same time."""
+        if self.hosts.keys().isdisjoint(other.hosts):
+            return False
+        return self.is_outlasted_by(other.client, other.start_us) and other.is_outlasted_by(self.client, self.start_us)
+
     def shared_meters(self, client: RoleMember) -> list[Meter]:
         """The meters of `spare_quota` on which the client's offers count."""
         if client.account is None:

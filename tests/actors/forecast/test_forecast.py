@@ -103,6 +103,17 @@ def test_no_time_is_given_behind_a_task_without_a_limit(limits_s: tuple[int, ...
     assert all(("without a time limit" in row["text"]) != bool(row["start_us"]) for row in queue(sim).values())
 
 
+@pytest.mark.parametrize("limit_s", [300, 1200])
+@pytest.mark.parametrize(("cpus", "told"), [(1, "cpu resources 10"), (3, "cpu priority ~20")])
+def test_jobs_with_and_without_gpus_are_not_planned_on_the_same_cpus(limit_s: int, cpus: int, told: str) -> None:
+    sim = cluster(1, resources="cpus:4;mem:1024;gpus:1")
+    batch(sim, "full", 600)
+    batch(sim, "gpu", 600, cpus=3, gpus=1)
+    batch(sim, "cpu", limit_s, cpus=cpus)
+
+    assert table(sim) == ["gpu resources 10", told]
+
+
 def test_each_obstacle_is_named_and_only_a_lasting_one_asks_for_a_host() -> None:
     sim = cluster(4)
     set_quotas(sim, quota("small", "", "cpus:1"))

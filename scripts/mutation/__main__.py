@@ -98,12 +98,22 @@ SUITES = (
     Suite(("reuse",), {"isolation/reuse": "*"}, uses_subprocesses=True),
     Suite(
         ("scaling",),
-        {"features/jobs/specs": "scale", "simulation/checks": "elastic workers", "simulation/cluster": "autoscaling"},
+        {
+            "actors/sharing": "elastic_victims",
+            "features/jobs/service": "autoscaler",
+            "features/jobs/specs": "scale",
+            "simulation/checks": "elastic workers",
+            "simulation/cluster": "autoscaling",
+        },
     ),
     Suite(("pools",), {"features/pools": "*"}),
     Suite(
         ("steps",),
-        {"features/slurm": "link step_log", "cluster/slurm": "table lasting_steps everyday plain_jobs"},
+        {
+            "features/slurm": "link step_log",
+            "features/slurm/shell": "*",
+            "cluster/slurm": "table lasting_steps everyday plain_jobs",
+        },
         uses_subprocesses=True,
         cluster_words=("srun", "step", "each_signal"),
     ),

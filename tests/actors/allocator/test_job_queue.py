@@ -7,9 +7,10 @@ from unittest.mock import patch
 
 import pytest
 
-from mesos_actor.actors.allocator import usage
+from mesos_actor.actors.allocator import backfill, usage
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.allocator.nodes import Preferences
+from mesos_actor.actors.allocator.placement import LASTING_PATIENCE_US
 from mesos_actor.actors.allocator.run import DEEP_RUN_US, WORK_PER_EVENT, _Run
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, id_number
 from mesos_actor.protocol.messages.values import Demand
@@ -85,6 +86,38 @@ def test_a_burst_of_hosts_is_shared_also_with_a_framework_that_declares_nothing(
 
     numbers = served(allocator)
     assert (numbers.count(1), numbers.count(2), len(numbers)) == (10, 10, 30)
+
+
+def with_a_wide_job_between_two_small_ones() -> DrfAllocator:
+    allocator = with_hosts("cpus:2")
+    for number, shape in enumerate(("cpus:1", "cpus:2", "cpus:0.5")):
+        add_job(allocator, number, shape)
+    return allocator
+
+
+def test_room_that_is_kept_on_a_guess_is_reviewed_without_any_event() -> None:
+    allocator = with_a_wide_job_between_two_small_ones()
+
+    assert served(allocator) == [0]
+    assert allocator.next_expiry_us() == backfill.GUESS_AGAIN_US
+
+
+@pytest.mark.parametrize("bound", ["MAX_WORK", "MAX_WORK_PER_USER"])
+def test_no_plan_begins_beyond_either_bound_of_work(monkeypatch: pytest.MonkeyPatch, bound: str) -> None:
+    monkeypatch.setattr(backfill, bound, 0)
+
+    assert served(with_a_wide_job_between_two_small_ones()) == [0, 2]
+
+
+def test_a_job_waits_a_moment_for_a_lasting_host_that_the_same_run_has_offered(monkeypatch: pytest.MonkeyPatch) -> None:
+    allocator = with_hosts("cpus:2", "cpus:2")
+    monkeypatch.setattr(allocator.state.hosts, "ephemeral_hosts", lambda: {"a1"})
+    add_job(allocator, 1, "cpus:1")
+    allocator.set_demand(FrameworkId("c-0001"), [Demand(ANY, Resources.of(cpus=1), 1)])  # it gets the whole host
+    add_job(allocator, 2, "cpus:1")
+
+    assert served(allocator) == [1]
+    assert served(allocator, LASTING_PATIENCE_US) == [2]
 
 
 def test_past_use_halves_in_a_half_life_and_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

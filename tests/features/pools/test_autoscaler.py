@@ -194,6 +194,19 @@ def test_a_submission_is_compared_with_the_hosts_that_could_start() -> None:
     assert "the largest has 2 cpus" in obstacle(3, 1)
 
 
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_pool_that_may_start_nothing_promises_no_host(is_removed: bool) -> None:
+    sim = with_pool(1, resources="cpus:8;mem:1024", min=1)
+    sim.until(lambda: bool(sim.cloud.running))  # a removed pool stays until its last host has ended
+    if is_removed:
+        data_of(ask(sim, RemovePool(new_id(sim), "spot"), "cluster"))
+    else:
+        apply(sim, resources="cpus:8;mem:1024", max=0)
+
+    needs = Needs(Role("*"), Resources.of(cpus=8))
+    assert "the largest has 2 cpus" in str(rows(sim, "fit", **needs.match()))
+
+
 def test_only_operators_define_pools_and_read_their_commands() -> None:
     sim = with_pool()
     for order in (ApplyPool(new_id(sim), read_pool(FILE)), RemovePool(new_id(sim), "spot")):

@@ -9,10 +9,11 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.features.pools.lifecycle import Lifecycle
+from mesos_actor.features.pools.lifecycle import BUSY_LIST_US, CALM_LIST_US, Lifecycle
 from mesos_actor.features.pools.names import make_name
 from mesos_actor.features.pools.spec import read_pool
-from mesos_actor.protocol.messages.hosts import PoolHost, PoolState
+from mesos_actor.protocol.messages.hosts import PoolHost, PoolState, ProviderAnswer
+from mesos_actor.protocol.messages.registry import PoolRecord
 from mesos_actor.simulation.cluster.cloud import Instance, Weather
 from mesos_actor.testing import InvariantViolation, SimCluster
 from tests.features.jobs.job_cluster import rows
@@ -126,6 +127,38 @@ def test_hosts_that_do_not_join_are_terminated_and_tried_ever_more_rarely() -> N
     assert [round((later.since_us - first.since_us) / 10e6) for first, later in pairwise(probes)] == [5, 7]
     assert not sim.cloud.running
     assert "did not join within 30s" in problems(sim)["pool-launch"]
+
+
+def test_a_new_leader_waits_ten_seconds_for_a_missing_agent_before_it_starts_a_host() -> None:
+    sim = with_pool(1)
+    sim.agents[0].host.crash()
+    restart_leader(sim)
+    sim.until(lambda: sim.leading() is not None)
+    batch(sim, 1)
+
+    sim.run(7)
+    assert not sim.cloud.instances
+    sim.until(lambda: bool(sim.cloud.running), within_s=5)
+
+
+def test_a_host_that_never_joins_counts_as_paid_for() -> None:
+    sim = with_pool()
+    sim.cloud.weather.dead_share = 1
+    batch(sim, 1)
+    sim.run(20)
+
+    assert rows(sim, "pools/list")[0]["host_hours"] * 3_600 == pytest.approx(20, abs=3)
+
+
+@pytest.mark.parametrize(("error", "pause_us"), [("", CALM_LIST_US), ("Request limit exceeded", BUSY_LIST_US)])
+def test_lists_go_one_at_a_time_and_sooner_after_a_failure(error: str, pause_us: int) -> None:
+    life = Lifecycle("cluster", PoolRecord("spot", read_pool(FILE)))
+    (call,) = life.begin_due_calls(1)
+    assert not life.begin_due_calls(2)
+
+    life.end_call(ProviderAnswer(pool="spot", action="list", host="", asked_us=call.asked_us, error=error), 3)
+    assert not life.begin_due_calls(2 + pause_us)
+    assert [call.action for call in life.begin_due_calls(3 + pause_us)] == ["list"]
 
 
 def test_an_own_instance_without_a_record_is_terminated() -> None:

@@ -125,6 +125,13 @@ class Job(Bench):
         assert parent in tree.children_of(self.launcher_pid()), (self.work_dir / "launcher/launcher.log").read_text()
         return parent
 
+    def stop_idle_runner(self) -> None:
+        """A runner tells its keeper of an exit last. If it were stopped sooner, the next task would get no streams."""
+        runner = self.warm_up()
+        mounts = Path(f"/proc/{runner}/mountinfo")
+        self.until(lambda: f"/{self.last.container_id} " not in mounts.read_text(), "the keeper has unmounted")
+        os.kill(runner, signal.SIGSTOP)
+
     def begin_waiting(self, script: str = "echo ready", **changes: Any) -> tuple[ContainerId, int]:
         """Start a task that exits with 7 at SIGTERM, and return it with its pid."""
         name = self.begin(f"trap 'echo bye; exit 7' TERM; {script}; while :; do sleep 0.01; done", **changes)

@@ -20,6 +20,7 @@ from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution
 from mesos_actor.isolation.reuse.pool import PRICE
+from mesos_actor.isolation.reuse.terms import MAX_REQUEST_BYTES
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
@@ -189,7 +190,7 @@ def test_tasks_end_as_in_a_new_container(job: Job) -> None:
 
 @of("client")
 def test_a_task_is_killed_while_its_runner_is_stopped(job: Job) -> None:
-    os.kill(job.warm_up(), signal.SIGSTOP)
+    job.stop_idle_runner()
     name = job.begin("sleep 100")
     job.until((job.sandbox(name) / "stdout").exists)
     job.send(KillContainer(name, 100_000))
@@ -199,7 +200,7 @@ def test_a_task_is_killed_while_its_runner_is_stopped(job: Job) -> None:
 
 @of("client")
 def test_a_new_agent_finds_a_task_that_is_still_starting(job: Job) -> None:
-    os.kill(job.warm_up(), signal.SIGSTOP)
+    job.stop_idle_runner()
     name = job.begin("sleep 100")
     job.until((job.sandbox(name) / "stdout").exists)
     launcher = job.launcher_pid()
@@ -258,6 +259,24 @@ def test_only_a_job_with_short_tasks_reuses_and_only_its_own_containers(job: Job
 
     job.framework = "f"
     assert job.parent(user="daemon") == job.launcher_pid()
+
+
+@of("client")
+def test_a_launch_that_is_too_large_for_a_request_gets_a_new_container(job: Job) -> None:
+    runner = job.warm_up()
+
+    assert job.parent(env={"LARGE": "x" * MAX_REQUEST_BYTES}) == job.launcher_pid()
+    assert job.parent() == runner
+
+
+@of("client")
+def test_a_task_that_makes_the_runner_its_tracer_ends_and_the_runner_goes_on(job: Job) -> None:
+    ptrace = 101 if os.uname().machine == "x86_64" else 117
+    runner = job.warm_up()
+    name = job.begin(f"exec perl -e 'syscall({ptrace}, 0, 0, 0, 0); kill WINCH => $$; kill KILL => $$'")
+
+    assert job.expect(ContainerExited, name).signal == signal.SIGKILL
+    assert job.parent() == runner
 
 
 @of("client")

@@ -50,6 +50,22 @@ def test_nobody_yields_to_a_richer_user_or_to_itself() -> None:
     assert scene.running(SETTLED_S) == {"ann": 1, "bob": 3}
 
 
+def test_an_unanswered_offer_makes_nobody_richer() -> None:
+    class Hoarder(Framework):
+        roles = ("a",)
+
+        def on_offers(self, offers: Any) -> None:
+            pass
+
+    scene = Scene(4)
+    scene.job("ann", 2, role="a", preemptible=True)
+    scene.job("bob", 3, role="b", constraints=["hostname==host0"])
+    scene.sim.add_agent("cpus:8;mem:4096")
+    scene.sim.add_framework(Hoarder)
+    assert scene.running(SETTLED_S) == {"ann": 2, "bob": 2}
+    assert scene.launches.total() == 4
+
+
 def test_weights_and_limits_count() -> None:
     scene = Scene(8)
     scene.sim.leader.allocator.set_weight(Role("b"), 3_000)

@@ -204,6 +204,15 @@ def test_a_task_without_a_limit_is_awaited_if_its_owners_tasks_run_that_long(mon
     assert queue.starts(28) == {"usual": 0, "wide": 40, "long": 50}
 
 
+def test_a_distant_end_that_a_plan_does_not_need_makes_no_room_spare() -> None:
+    queue = Queue("cpus:4")
+    queue.job("unlimited", 10, cpus=2)
+    queue.job("distant", 999, limit_s=1_000)
+    queue.job("wide", 99, cpus=3)
+    queue.job("long", 99)
+    assert queue.starts(12) == {"unlimited": 0, "distant": 0, "wide": 10}
+
+
 def test_a_long_grace_period_counts_as_running_time() -> None:
     queue = Queue("cpus:2")
     queue.job("first", 50, limit_s=60)

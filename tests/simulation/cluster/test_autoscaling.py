@@ -11,10 +11,12 @@ import pytest
 from mesos_actor.features.jobs.service.autoscaler import Autoscaler
 from mesos_actor.protocol.environment import LAUNCH
 from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
-from tests.features.jobs.job_cluster import ask, instruct, outcome, rows, submit
+from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, rows, submit
+from tests.protocol.access_rules import rule
 from tests.repetitions import thorough
 from tests.simulation.cluster.drain_scene import drain, fail_over, load
 
@@ -106,6 +108,17 @@ def test_only_own_jobs_and_ports_are_asked(owner: str, source: dict[str, Any], e
     submit(sim, "service", {"name": "queue", **IDLE, "ports": 1}, owner)
     submit(sim, "service", web(min=0, **{"job": "queue", **source}))
     assert tasks_after(sim, 3, 12) == 1 and error in scale_of(sim)["error"]
+
+
+@pytest.mark.parametrize(("role", "copies"), [("lab/a", 0), ("lab/b", 3), ("lab/c", 0)])
+def test_a_colleagues_job_is_found_by_name_only_in_the_services_role(role: str, copies: int) -> None:
+    sim = cluster(1, resources=HOST)
+    team = rule("@lab", members="ann bob", roles="lab", users=":agent")
+    data_of(ask(sim, ChangeAccess(OperationId("team"), (team,)), "cluster"))
+    submit(sim, "service", {"name": "queue", **IDLE, "ports": 1, "role": role}, "bob")
+    submit(sim, "service", web(min=0, job="queue", http="/") | {"role": "lab/b"}, "ann")
+
+    assert tasks_after(sim, 3, 12) == 1 + copies
 
 
 def test_a_command_without_copies_runs_in_a_task_that_is_no_endpoint_and_leaves_a_drained_host() -> None:

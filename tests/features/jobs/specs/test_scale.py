@@ -43,3 +43,11 @@ def test_a_table_that_would_mean_something_else_is_refused(table: dict[str, Any]
 
 def test_a_spec_without_the_table_has_no_key_that_the_last_release_would_refuse() -> None:
     assert "scale" not in msgspec.to_builtins(service_spec(WEB))
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_the_gauge_asks_for_the_given_path(scheme: str) -> None:
+    table = service_spec(WEB | {"scale": {"max": 3, scheme: "/metrics"}}).scaling
+
+    assert table is not None
+    assert table.to_gauge().check.path == "/metrics"

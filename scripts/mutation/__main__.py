@@ -32,16 +32,15 @@ from .runner import BROKEN, OPTIONS, Measured, Runner, killer_in_new_process
 
 ROOT = Path(__file__).resolve().parents[2]
 CORE_TESTS = {
-    "protocol": "access ownership",
-    "protocol/validation": "access",
+    "protocol": "access",
     "actors": "*",
     "actors/access": "*",
     "actors/agent_parts": "*",
     "actors/framework_parts": "*",
     "actors/master_parts": "*",
     "actors/sharing": "*",
-    "raft": "accounts backup command_rules files journal* log registry* room segment snapshot* state_machine versions",
-    "runtime": "checksummed commits high_water store*",
+    "raft": "backup command_rules files journal* log registry* room segment snapshot* state_machine versions",
+    "runtime": "commits store*",
     "damage": "*",
     "features/jobs/batch": "*",
     "features/jobs/hosting": "*",

@@ -21,7 +21,7 @@ AREAS = {
     "access rules": "protocol/access.py protocol/ownership.py protocol/validation/access.py"
     " actors/agent_parts/agent_access.py actors/access/authorizer.py actors/access/visibility.py",
     "registry": "raft/registry_state.py raft/state_machine.py raft/command_rules.py raft/accounts.py raft/room.py",
-    "stores": "runtime/store.py runtime/commits.py runtime/storage/checksummed.py runtime/high_water.py"
+    "stores": "runtime/store.py runtime/commits.py runtime/storage/checksummed.py runtime/storage/high_water.py"
     " raft/log.py raft/segment.py raft/snapshot.py",
     "launches": "actors/master_parts/launches.py actors/agent_parts/launches.py actors/agent_parts/tasks.py"
     " actors/agent_parts/task_queues.py",

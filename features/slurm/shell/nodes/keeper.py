@@ -18,6 +18,7 @@ import termios
 import time
 from collections.abc import Callable
 
+from .....isolation.confinement.namespaces import close_from
 from .....isolation.confinement.syscalls import PR_SET_CHILD_SUBREAPER, prctl
 from .....isolation.launcher.process_tree import kill_descendants
 from ...link import Frame, Kind, Link, Start
@@ -67,7 +68,7 @@ class _Command:
     def _prepare_child(self, start: Start, streams: list[int]) -> None:
         for number, descriptor in enumerate(streams):
             os.dup2(descriptor, number)
-        os.closerange(len(streams), max(map(int, os.listdir("/proc/self/fd"))) + 1)
+        close_from(len(streams))
 
         if self._has_terminal:
             os.login_tty(0)

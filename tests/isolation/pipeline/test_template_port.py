@@ -46,6 +46,10 @@ def test_a_file_is_replaced_but_never_through_a_link(tmp_path: Path) -> None:
         ("{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}", "more than 2 s"),
     ],
 )
-def test_a_bad_template_gets_an_error_and_no_file(tmp_path: Path, text: str, said: str) -> None:
+def test_a_bad_template_gets_an_error_and_no_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, said: str
+) -> None:
+    # On a busy host, the limit of wall time could come before that of CPU time.
+    monkeypatch.setattr("mesos_actor.isolation.pipeline.template_port.MAX_WAIT_S", 300)
     done, sandbox = rendered(tmp_path, text)
     assert said in done.error and not any(sandbox.iterdir())

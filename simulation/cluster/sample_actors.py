@@ -21,6 +21,8 @@ from .workload import UseActors
 PACE_US = SECOND_US // 2
 PATIENCE_S = 3_600.0
 """Longer than any trial, so that an order without an answer shows as a lack of progress."""
+PASSING_REFUSALS = ("needs this release on every master", "master takes nothing new", "master can keep nothing now")
+"""A new cluster's leader has not heard from every master yet, or its disk is full."""
 
 
 class Ancestor(Actor):
@@ -84,8 +86,8 @@ class ActorUser(SimProgram):
             try:
                 self._orders.pop().result()
                 break
-            except InvalidInput as error:  # a new cluster's leader has not heard from every master yet
-                if "needs this release on every master" not in str(error):
+            except InvalidInput as error:
+                if not any(refusal in str(error) for refusal in PASSING_REFUSALS):
                     raise
         calls: list[Answer[Any]] = []
         for number in range(step.calls):

@@ -19,7 +19,8 @@ def child_of(number):
         child = os.fork()
         if child == 0:
             signal.alarm(10)
-            signal.pause()
+            while True:  # pause() would miss a signal that Python has noted just before the call
+                time.sleep(0.01)
     except KeyboardInterrupt:  # it came at any time after the fork was done: Python's own way to take it
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)

@@ -42,6 +42,7 @@ ELSEWHERE = (
 LAST = (
     "teardown ID",
     "gone AGENT",
+    "gone HOST",
     "access set @ads --members alice --roles ads --users ads",
     "access set prometheus --rights view",
 )

@@ -29,12 +29,16 @@ class HostSupply(Protocol):
 
     def possible_hosts(self) -> list[PossibleHosts]:
         """Return what could be added to the present hosts."""
+        ...
 
     def wait_of(self, framework_id: FrameworkId) -> HostWait | None:
         """None if no new host would help the job."""
+        ...
 
     def problems(self, now_us: int) -> Iterable[Any]:
         """Return a `Problem` for all that needs a person. That class is in a folder which imports this one."""
+        ...
 
     def metrics(self, now_us: int) -> Metrics:
         """Return its series."""
+        ...

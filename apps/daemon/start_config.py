@@ -33,7 +33,9 @@ KINDS = {"both": "a one-host cluster", "master": "a master", "agent": "an agent"
 
 RoleAs = Literal["auto", "master", "agent", "both"]
 
-RETIRED = dict.fromkeys(("master.demand_patience_ms", "master.hold_timeout_ms"), "planned starts have replaced holds")
+RETIRED: dict[str, str] = dict.fromkeys(
+    ("master.demand_patience_ms", "master.hold_timeout_ms"), "planned starts have replaced holds"
+)
 """Settings of earlier releases, each with why it has no effect. They are accepted, so that files stay valid."""
 _DERIVED = ("role_as", "without", "master", "agent", "sources", "overridden", "lifetime")
 """Fields of StartConfig that are not the name of a setting."""

@@ -30,7 +30,7 @@ class Traces:
         if "own_memory" in confine:
             self._directories.append(confine["own_memory"])
 
-        paths = list(_OF_RUNNER)
+        paths: list[str] = list(_OF_RUNNER)
         if "ipc" in confine.get("namespaces", ()):
             paths += _OF_IPC
         self._files = []

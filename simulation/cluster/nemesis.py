@@ -52,7 +52,7 @@ LATE_US = (10_000, 200_000, 2 * SECOND_US)
 ALL_WRITES = 1_000
 
 _OF_MESSAGES = ("drop", "drop", "duplicate", "delay", "reorder")
-_OF_ANY_HOST = {"cut": 1, "isolate": 2, "stall": 1, "break": 1, "pause": 1, "clock": 0.3}
+_OF_ANY_HOST: dict[str, float] = {"cut": 1, "isolate": 2, "stall": 1, "break": 1, "pause": 1, "clock": 0.3}
 _WEIGHTS: dict[HostKind, dict[str, float]] = {
     "master": _OF_ANY_HOST | {"crash": 8, "lose": 1, "stop": 1, "full": 1},
     "agent": _OF_ANY_HOST | {"crash": 12, "lose": 4, "isolate": 5, "stop": 1, "full": 1, "copy": 0.3, "stuck": 1},
@@ -143,7 +143,7 @@ class Nemesis:
     def _on_random_time(self) -> None:
         if not self._is_active:
             return
-        targets = [
+        targets: list[tuple[Host, HostKind]] = [
             (host, kind) for host in self._world.hosts.values() if host.up and (kind := self._kind_of(host.name))
         ]
         leader = self._sim.leading_host()

@@ -351,7 +351,7 @@ class HostedScheduler(Actor):
             if len(self._held) + len(self._held_next) > MAX_HELD:
                 raise Unavailable(f"more than {MAX_HELD} messages waited for the registry")
             handler(driver)
-            effects = ctx.effects[start:]
+            effects: list[Effect] = ctx.effects[start:]
         except MesosActorError as error:
             effects = [Stop(str(error))]
 

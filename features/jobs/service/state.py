@@ -320,7 +320,7 @@ class ServiceState(DesiredService):
         task_id = next((holder.task_id for holder in unhealthy if holder.task_id), None)
         has_outdated_tasks = any(self.copies[index].task_id for index in self.behind)
 
-        if task_id in self.unready:
+        if task_id and task_id in self.unready:
             self._fail_rollout(f"{task_id} was not ready {limit}: {self.unready[task_id]}")
         elif task_id:
             self._fail_rollout(f"{task_id} did not run {limit}")

@@ -17,9 +17,16 @@ from pathlib import Path
 
 from mesos_actor.runtime.local_processes import START_LIMIT_S, ClusterProcesses, LocalProcess, free_ports
 
-PACKAGES: list[str] = (
-    "libhwloc15 liblua5.1-0 libmunge2 munge slurm-client slurm-wlm-basic-plugins slurmctld slurmd".split()
-)  # noqa: SIM905
+PACKAGES = [
+    "libhwloc15",
+    "liblua5.1-0",
+    "libmunge2",
+    "munge",
+    "slurm-client",
+    "slurm-wlm-basic-plugins",
+    "slurmctld",
+    "slurmd",
+]
 ACCOUNTING_PACKAGES = ["slurmdbd", "slurm-wlm-mysql-plugin", "mariadb-server-core", "libmariadb3"]
 ACCOUNTING_PACKAGES += ["libaio1", "libnuma1", "liburing2"]
 PROGRAMS = ("munged", "mariadbd", "slurmdbd", "slurmctld-wlm", "slurmd-wlm", "slurmstepd-wlm")

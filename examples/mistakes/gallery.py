@@ -119,7 +119,7 @@ EXHIBITS = (
     Exhibit(schedulers.Mailer, no_letter_is_sent_twice, (schedulers.TrustsDropped,)),
     Exhibit(schedulers.Nightly, both_nights_are_done, (schedulers.TrustsOldRecords,)),
     Exhibit(
-        executors.Squarer, all_results_arrive, (executors.StartsOverWhenRegistered, executors.SendsResultsAsMessages)
+        executors.Squarer, all_results_arrive, (executors.SendsResultsAsMessages, executors.StartsOverWhenRegistered)
     ),
     Exhibit(
         accounts.Account,

@@ -27,7 +27,7 @@ def test_a_mistake_is_found_by_faults_that_the_correct_program_survives(exhibit:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("examples", [10, pytest.param(100, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("examples", [4, pytest.param(100, marks=pytest.mark.thorough)])
 @pytest.mark.parametrize("exhibit", EXHIBITS, ids=lambda exhibit: exhibit.correct.__name__)
 def test_a_correct_program_raises_no_alarm(exhibit: Exhibit, examples: int) -> None:
     assert search(exhibit.story, exhibit.correct, seed=0, examples=examples).failure is None

@@ -34,6 +34,7 @@ def test_nothing_imports_a_test_module() -> None:
     found = [
         f"{path.relative_to(ROOT)} imports {imported.name}"
         for path in modules("tests")
+        if re.search(r"(?<!def )\btest_", path.read_text())  # parsing all files takes seconds
         for imported in imported_files(path)
         if imported.name.startswith("test_")
     ]

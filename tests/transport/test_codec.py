@@ -31,7 +31,7 @@ def frame_of(*bodies: object, version: int = codec.PROTOCOL_VERSION) -> bytes:
 
 @pytest.mark.parametrize("name", sorted(MESSAGES))
 def test_every_message_comes_out_as_it_went_in(name: str) -> None:
-    @settings(max_examples=10, deadline=None)
+    @settings(max_examples=settings().max_examples // 6)
     @given(structs(MESSAGES[name]))
     def round_trip(message: Message) -> None:
         assert message == codec.decode_message(codec.encode_message(message))
@@ -41,7 +41,7 @@ def test_every_message_comes_out_as_it_went_in(name: str) -> None:
 
 @pytest.mark.parametrize("name", sorted(RECORDS))
 def test_every_record_comes_out_as_it_went_in(name: str) -> None:
-    @settings(max_examples=10, deadline=None)
+    @settings(max_examples=settings().max_examples // 6)
     @given(structs(RECORDS[name]))
     def round_trip(record: Record) -> None:
         assert record == codec.decode_record(codec.encode_record(record))

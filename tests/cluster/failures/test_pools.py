@@ -50,6 +50,7 @@ def pool_row(cluster: Cluster) -> Any:
     return cluster.json("pool", "show", "spot")
 
 
+@pytest.mark.thorough
 def test_a_members_batch_goes_from_no_host_to_three_and_back(tmp_path: Path, cluster_keys: Path) -> None:
     with contextlib.closing(Masters(tmp_path / "cluster", shutil.copytree(cluster_keys, tmp_path / "keys"))) as cluster:
         cluster.form()
@@ -99,7 +100,6 @@ def test_a_failing_command_is_a_problem_in_its_own_words_without_the_token(bare:
     until(lambda: not bare.json("pool", "list"), "the pool is gone")
 
 
-@pytest.mark.thorough
 def test_python_calls_start_a_host(bare: Cluster) -> None:
     bare.start_master()
     apply_pool(bare)

@@ -379,15 +379,19 @@ def check_distribution(options: Options, layout: Sequence[int]) -> None:
         raise BadOption(f"--distribution={text} is not supported; give block")
 
 
+def split_gres(text: str) -> list[str]:
+    """Return the items of a value of `--gres`, without their optional prefix."""
+    if text.lower() == "none":
+        return []
+    return [re.sub("^gres[:/]", "", item) for item in text.split(",") if item]
+
+
 def read_gres(options: Options) -> dict[str, Gres]:
     """Return the generic resources of `--gres` by name, without those of which it asks for none. Raises BadOption."""
     text = options.get("gres", "")
-    if text.lower() == "none":
-        return {}
-
     resources = {}
-    for item in filter(None, text.split(",")):
-        name, _, amount = re.sub("^gres[:/]", "", item).partition(":")
+    for item in split_gres(text):
+        name, _, amount = item.partition(":")
         gres = _parse_gres(amount or "1")
         if gres is None or name in resources:
             raise BadOption(f"{INVALID_GRES} {text!r}; write NAME[:TYPE][:NUMBER], and each name once")

@@ -113,10 +113,15 @@ class Request(NamedTuple):
         return self._replace(name=name, layout=self.layout[nodes], variables=variables, components=[]), nodes
 
     @property
+    def is_batch(self) -> bool:
+        """Whether the job is that of `sbatch`."""
+        return not self.is_attended and not self.is_allocation
+
+    @property
     def is_plain(self) -> bool:
         """Whether the script can run without a process of ours beside it. `--signal` needs one, to turn the agent's
         warning into the job's signal. So do steps that come from outside, to outlast the agent."""
-        return len(self.layout) == 1 and self.warning is None and not self.is_attended and not self.is_allocation
+        return len(self.layout) == 1 and self.warning is None and self.is_batch
 
     def encode(self) -> str:
         """Return JSON without `{{`, which would begin a variable of a job file."""

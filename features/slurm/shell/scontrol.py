@@ -63,7 +63,7 @@ def _job_record(entry: Entry) -> Record:
         {
             "Requeue": int(request.may_requeue),
             "Restarts": entry.restarts,
-            "BatchFlag": int(not request.is_attended),
+            "BatchFlag": int(request.is_batch),
             "ExitCode": entry.exit_code,
         },
         {"RunTime": duration(formats.elapsed_s(entry)), "TimeLimit": formats.limit(entry)},

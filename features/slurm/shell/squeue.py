@@ -8,7 +8,7 @@ from .. import hostlist
 from ..allocation import CLUSTER_NAME
 from ..hosts import natural
 from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, Entry, parse_ids
-from ..options import Options
+from ..options import Options, split_gres
 from ..tables.fields import SQUEUE_CONSTANTS
 from ..tables.queries import SQUEUE
 from . import cluster, formats
@@ -75,9 +75,9 @@ def _nodes_or_reason(entry: Entry) -> str:
 
 def gres(entry: Entry) -> str:
     """Its generic resources on each node."""
-    asked = entry.job.request.noted.get("gres", "none")
-    if asked.lower() not in ("", "none"):
-        return ",".join(f"gres:{item.removeprefix('gres:')}" for item in asked.split(","))
+    asked = split_gres(entry.job.request.noted.get("gres", ""))
+    if asked:
+        return ",".join(f"gres:{item}" for item in asked)
     if not entry.job.request.gpus:
         return "N/A"
     return f"gres:gpu:{entry.job.request.gpus}"
@@ -154,7 +154,7 @@ FIELDS = [
         "", "PendingTime", "PENDING_TIME", lambda entry: formats.waited_s(entry, entry.job.request.submitted_s)
     ),
     Field[Entry]("", "AllocNodes", "ALLOC_NODES", lambda entry: entry.job.request.submit_host),
-    Field[Entry]("", "BatchFlag", "BATCH_FLAG", lambda entry: int(not entry.job.request.is_attended)),
+    Field[Entry]("", "BatchFlag", "BATCH_FLAG", lambda entry: int(entry.job.request.is_batch)),
     Field[Entry]("", "Cluster", "CLUSTER", lambda _: CLUSTER_NAME),
     Field[Entry]("", "MaxCPUs", "MAX_CPUS", formats.cpus),
     Field[Entry]("", "MaxNodes", "MAX_NODES", lambda entry: len(entry.job.request.layout)),

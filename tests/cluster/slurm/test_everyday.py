@@ -79,6 +79,7 @@ SALLOC = """
 salloc -Q -N2 --mail-type=FAIL sh -c 'echo $SLURM_JOB_ID >id; srun printenv SLURMD_NODENAME | sort; exit 3'
 echo $?
 sacct -nXP -j $(cat id) -o JobName,State,ExitCode
+squeue -h -t all -j $(cat id) -O BatchFlag | xargs
 until [ -s $INBOX ]; do sleep 0.1; done
 sed -E 's/=[0-9]+|time [0-9:]+//g' $INBOX
 """
@@ -86,7 +87,7 @@ sed -E 's/=[0-9]+|time [0-9:]+//g' $INBOX
 
 def test_salloc_runs_steps_ends_as_its_command_and_sends_mail(run: Run) -> None:
     mail = "alice: Slurm Job_id Name=interactive Failed, Run , FAILED, ExitCode 3"
-    assert run(SALLOC) == ["n1", "n2", "3", "interactive|FAILED|3:0", mail]
+    assert run(SALLOC) == ["n1", "n2", "3", "interactive|FAILED|3:0", "0", mail]
 
 
 SALLOC_ENDS = """

@@ -14,7 +14,7 @@ SCRIPT = """
 chmod 777 .
 cat >job <<'END'
 #!/bin/sh
-#SBATCH --gres=gpu:2080ti:2,fpga:1 --ntasks-per-gpu=2 --tmp=1G --hint=nomultithread
+#SBATCH --gres=gpu:2080ti:2,gres/fpga:1, --ntasks-per-gpu=2 --tmp=1G --hint=nomultithread
 srun -l printenv CUDA_VISIBLE_DEVICES | sort | xargs
 srun -n1 --gpu-bind=none printenv CUDA_VISIBLE_DEVICES SLURM_JOB_GPUS SLURM_STEP_GPUS SLURM_LAUNCH_NODE_IPADDR | xargs
 sinfo -h -O Gres:,GresUsed:

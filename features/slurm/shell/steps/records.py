@@ -81,8 +81,7 @@ def parse_step_ids(text: str) -> list[StepId]:
 
 def has_script(entry: Entry) -> bool:
     """Whether it has the step BATCH. Of a heterogeneous job, the first component does."""
-    request = entry.job.request
-    return not (request.is_attended or request.is_allocation or entry.job.component)
+    return entry.job.request.is_batch and not entry.job.component
 
 
 def script_step(entry: Entry) -> JobStep:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.errors import InternalError
+from ...protocol.errors import InternalError, MesosActorError
 from .failure_report import first_difference, tell
 from .replay import DIRECTORY, Replay
 from .shrink import MAX_RUNS, Shrinker
@@ -62,8 +62,12 @@ class Seen(msgspec.Struct):
 
 
 def play_seed(seed: int) -> TrialRun:
-    """Run the trial of a seed to its end."""
-    return play(*draw_trial(seed))
+    """Run the trial of a seed to its end. Raises InternalError if what was drawn is refused."""
+    try:
+        return play(*draw_trial(seed))
+    except MesosActorError as error:
+        again = f"mesos-actor sim --seed {seed} --runs 1"
+        raise InternalError(f"seed {seed} cannot be played: {error}; repeat it with: {again}") from error
 
 
 def play_seeds(seeds: Iterable[int]) -> Seen:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.tables.entries import AgentEntry
+from mesos_actor.protocol.errors import ConfigError, InternalError, InvalidInput
 from mesos_actor.simulation.runs import failure_report as diagram
 from mesos_actor.simulation.runs import fuzzer as swarm
 from mesos_actor.simulation.runs.failure_report import Told, _excerpt, concerning, first_difference, subjects
@@ -51,6 +52,18 @@ def test_seeds_end_well_and_cover_faults_and_rare_branches(seeds: Sequence[int])
     assert seen.runs == len(seeds)
     assert {"drop", "duplicate", "delay", "reorder", "crash", "cut", "dieatsync", "slowsync"} <= set(seen.faults)
     assert sum(taken for _, taken, _ in seen.sites.values()) > 0
+
+
+@pytest.mark.parametrize("stage", ["draw_trial", "play"])
+@pytest.mark.parametrize("error", [InvalidInput, ConfigError])
+def test_a_refused_trial_names_its_seed(stage: str, error: type[Exception], monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise error("too wide")
+
+    monkeypatch.setattr(swarm, stage, refuse)
+
+    with pytest.raises(InternalError, match="seed 7 cannot be played: too wide"):
+        swarm.play_seeds([7])
 
 
 @pytest.mark.slow

@@ -38,7 +38,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.world.host import Host
 from mesos_actor.simulation.world.world import InvariantViolation
-from mesos_actor.testing import Plan, cluster
+from mesos_actor.testing import Plan, Run, cluster
 
 PATTERN = ExecutorInfo(ExecutorId("calls"), Command(("worker",)), Resources.of(mem=64))
 MAX_WORKERS_MADE = 500
@@ -51,7 +51,7 @@ class LaneWorld:
         self, seed: int = 0, agents: int = 2, retries: int = 0, plan: Plan | None = None, near: bool = False
     ) -> None:
         """`near`: the submitter reaches all workers by the local channel."""
-        self.sim = cluster(agents, seed, plan, "cpus:1;mem:1024")
+        self.sim = cluster(agents, seed, plan, "cpus:1;mem:1024", runs=lambda _launch: Run(duration_us=10**10))
         self.rng = random.Random(seed)
         self.loss = 0.0
         """Probability that a frame is lost; likewise that it is repeated, and that it is overtaken."""

@@ -63,6 +63,8 @@ class CallWaits:
         self._waiting = False
         #: Why the latest agent that could not run our workers was given up.
         self.refusal = ""
+        #: Whether the cluster starts hosts by demand.
+        self.has_pools = False
         self._has_demand = False
         self._told = ""
 
@@ -85,7 +87,8 @@ class CallWaits:
             self._framework.query("pools/list", {}, POOLS)
 
     def declare_demand(self, count: int) -> None:
-        """Let pools start hosts for so many calls. It lasts only until one runs, since it would limit the offers."""
+        """Ask for room for so many calls with new workers: elastic work yields, and pools start hosts.
+        The demand lasts only until a call runs, since it would limit the offers."""
         if self._waiting:
             self._has_demand = True
             demand = Demand(Role(self._framework.roles[0]), self._wanted, count)
@@ -108,7 +111,7 @@ class CallWaits:
         """Report the reason, given the list of active agents."""
         if not self._waiting:
             return
-        if self._has_demand and not self.refusal:
+        if self.has_pools and not self.refusal:
             self._report(f"they wait for a host; see: mesos-actor why {id_number(self._framework.framework_id)}")
         elif not result.rows:
             self._report("there is no host; add one with: mesos-actor start --masters HOST:PORT --as agent")
@@ -613,5 +616,9 @@ class CallableFramework(Framework):
     def on_rows(self, result: QueryResult) -> None:
         if result.operation_id != POOLS:
             self.waits.on_agents(result)
-        elif result.rows:
+            return
+
+        self.waits.has_pools = bool(result.rows)
+        # An idle worker needs less than a new one, and the demand would hide such offers. It retires soon.
+        if self.waits.has_pools or not self.workers:
             self.waits.declare_demand(min(len(self.waiting), self.max_workers))

@@ -19,6 +19,7 @@ from tests.features.jobs.job_cluster import instruct, submit
 from tests.repetitions import seeds
 from tests.simulation.checks.elastic_scene import GRACE_S, MIN_AGE_S, Scene, task
 from tests.simulation.checks.sharing_scene import set_quotas
+from tests.simulation.lane_world import LaneWorld
 
 SETTLED_S = MIN_AGE_S + GRACE_S + 3
 
@@ -32,6 +33,21 @@ def test_a_newcomer_gets_half_after_the_minimum_age_and_the_grace(roles: tuple[s
     assert scene.running(GRACE_S + 4) == {"ann": 4, "bob": 3}
     scene.sim.run(SETTLED_S)
     assert scene.launches == {"ann": 7, "bob": 3}
+
+
+@pytest.mark.parametrize("earlier_calls", [0, 1])
+def test_python_calls_get_room_whether_or_not_they_have_an_idle_worker(earlier_calls: int) -> None:
+    world = LaneWorld(agents=2)
+    world.submit(earlier_calls)
+    world.sim.run(3)
+    submit(world.sim, "batch", {"name": "ann", "task": [task("ann", instances=9)], "preemptible": True}, "ann")
+    world.sim.run(3)
+
+    world.submit(5)
+    world.sim.run(40)
+    assert len(world.errors) == earlier_calls
+    world.finish(30)
+    assert not world.lost()
 
 
 def test_nothing_else_is_killed_for_fairness() -> None:

@@ -95,6 +95,8 @@ class Host:
         self.home, self.disk = network.directory, network.directory / name
         self.log = self.disk / "log"
         self._network, self._families, self._behind_nat = network, families, behind_nat
+        # The same after each boot, or the neighbours would send to the old one for a while. Numbers may be used twice.
+        self._hardware_address = f"02:00:00:00:{len(network.hosts):02x}:{number:02x}"
         self._running: list[_Namespaces] = []
         (self.disk / "tmp").mkdir(parents=True)
         self.log.touch()
@@ -131,8 +133,7 @@ class Host:
             router.nft(_NAT)
         plug, edge, switch = f"to-{self.name}", self._running[-1], self._network.switch
         switch.ip(f"link add {plug} type veth peer eth0 netns {edge.pid}", f"link set {plug} master sw0 up")
-        # The same hardware address after each boot, or the neighbours would send to the old one for a while.
-        edge.ip(f"link set eth0 address 02:00:00:00:00:{self.number:02x} up", *self._addresses("add"))
+        edge.ip(f"link set eth0 address {self._hardware_address} up", *self._addresses("add"))
 
     def switch_off(self) -> None:
         """Cut the power: no connection is closed, and no process gets a signal that it could handle."""

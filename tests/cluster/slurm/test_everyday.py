@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -41,7 +42,7 @@ def run(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterato
         cluster.ok("slurm", "install", str(directory / "bin"))
 
         env = cluster.environment()
-        env["PATH"] = f"{directory}/bin:{env['PATH']}"
+        env["PATH"] = f"{directory}/bin:{Path(sys.executable).parent}:{env['PATH']}"
         env["INBOX"] = str(directory / "inbox")
         env["OPERATOR"] = f"env {KEYS}={env[KEYS]}"
         env["BOB"] = f"env {KEYS}={invite(cluster, 'bob')[KEYS]}"

@@ -90,6 +90,7 @@ def stubber(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
         stubber.assert_no_pending_responses()
 
 
+@pytest.mark.slow
 def test_each_host_has_one_client_token(stubber: Any) -> None:
     requests = []
     stubber.client.meta.events.register("before-parameter-build.*.*", lambda params, **_: requests.append(params))
@@ -108,6 +109,7 @@ def page(instance_id: str, **marks: str) -> dict[str, Any]:
     return {"Reservations": [{"Instances": [{"InstanceId": instance_id, "Tags": tags}]}]}
 
 
+@pytest.mark.slow
 def test_only_an_instance_with_all_three_marks_is_terminated(stubber: Any) -> None:
     own = {"cluster": "c1", "pool": "spot", "host": "a"}
     for mark in own:
@@ -118,6 +120,7 @@ def test_only_an_instance_with_all_three_marks_is_terminated(stubber: Any) -> No
 
 
 @pytest.mark.parametrize("code", ["InsufficientInstanceCapacity", "InvalidLaunchTemplateName.NotFound", "AuthFailure"])
+@pytest.mark.slow
 def test_a_refusal_has_ec2s_words_and_wrong_credentials_are_read_again(stubber: Any, code: str) -> None:
     stubber.add_client_error("run_instances", code, "in its own words")
     with pytest.raises(ProviderError, match=f"{code}.*in its own words"):

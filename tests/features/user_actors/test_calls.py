@@ -251,6 +251,7 @@ class Doubler(Actor):
 
 
 @pytest.mark.parametrize("name", ["float32", "float64", "uint8", "int64", "bool_"])
+@pytest.mark.slow
 def test_a_numpy_scalar_arrives_as_annotated(name: str) -> None:
     kind = getattr(pytest.importorskip("numpy"), name)
 
@@ -267,6 +268,7 @@ def test_a_numpy_scalar_arrives_as_annotated(name: str) -> None:
             echo.ask(Echo.echo, 2**63).result()
 
 
+@pytest.mark.slow
 def test_numpy_arrays_travel_without_pickle(actors: BaseCluster) -> None:
     numpy = pytest.importorskip("numpy")
     doubler = actors.spawn(Doubler)

@@ -146,7 +146,8 @@ def test_a_notebook(two_agents: LocalCluster, caplog: pytest.LogCaptureFixture) 
         assert not command_lines(executor.environ()[on_host.SECRET_VARIABLE])
         # With encryption the driver just hangs up, so only the place of the exception shows why.
         errors = join_with_wrong_secret(executor)
-        assert re.search(r'(?s)Exception in thread "main".*AuthClientBootstrap\.doBootstrap', errors), errors
+        assert 'Exception in thread "main"' in errors
+        assert "AuthClientBootstrap.doBootstrap" in errors  # of any attempt: the last may lose a race with the hang-up
         wait_for_tasks(two_agents, 0)
 
     conf["spark.executorEnv.JAVA_HOME"] = "/absent"

@@ -165,6 +165,7 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """The first retry interval of an unacknowledged update, then doubled (Mesos: 10 s)."""
     update_retry_max_ms: int = 600_000
     gc_delay_ms: int = 7 * 24 * 3600 * 1000
+    """How long an ended task's sandbox stays on an empty disk. As the disk fills, that shrinks to a seventh."""
     gc_interval_ms: int = 60_000
     max_tasks: int = 100_000
     max_completed_tasks: int = 1_000

@@ -41,6 +41,7 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
+from ...protocol.sandbox_age import allowed_age_ms
 from ...protocol.validation.network import published_error
 
 SPAWN_US = 1_000
@@ -568,6 +569,6 @@ class FakeSandbox:
         return GarbageCollected(tuple(removed), self._survivors.free_permille, 0, len(self._survivors.ended_us))
 
     def _expired(self, message: CollectGarbage) -> list[ContainerId]:
-        age_us = message.max_age_ms * 1_000 * max(0, self._survivors.free_permille - 100) // 900
+        age_us = allowed_age_ms(message.max_age_ms, self._survivors.free_permille) * 1_000
         oldest_us = self._outlet.now_us() - age_us
         return [name for name, at in self._survivors.ended_us.items() if at < oldest_us and name not in message.keep]

@@ -263,13 +263,15 @@ def test_deletions_are_paced_but_a_backlog_takes_no_longer(
     assert sum(pauses) == pytest.approx(paused_s)
 
 
-def test_full_disk_makes_every_ended_sandbox_go(files: Files) -> None:
-    files.make(A, age_s=5)
-    files.make(B, age_s=5)
-    files.live.add(B)
-    files.free_permille = 100
+@pytest.mark.parametrize("free_permille", [101, 100, 1])
+def test_a_filling_disk_makes_sandboxes_go_sooner_but_keeps_recent_results(files: Files, free_permille: int) -> None:
+    files.make(A, age_s=600)
+    files.make(B, age_s=60)
+    files.free_permille = free_permille
 
     assert files.collect(3_600_000) == {A}
+    files.live.add(B)
+    assert not files.collect(0)
 
 
 @pytest.mark.parametrize("streams", [("stdout", "stderr"), ("stderr",), ()])
@@ -436,7 +438,7 @@ def test_empty_framework_directory_goes_at_the_next_collection(files: Files) -> 
 @given(max_age_ms=st.integers(0, 10**12), free=st.integers(0, 1000))
 def test_age_shrinks_with_the_free_space(max_age_ms: int, free: int) -> None:
     assert allowed_age_ms(max_age_ms, 1_000) == max_age_ms
-    assert allowed_age_ms(max_age_ms, min(free, 100)) == 0
+    assert allowed_age_ms(max_age_ms, min(free, 100)) == max_age_ms // 7
     assert allowed_age_ms(max_age_ms, free) <= allowed_age_ms(max_age_ms, min(1_000, free + 1))
 
 

@@ -73,7 +73,9 @@ def sharing(limit: int = MANY) -> Iterator[Sharing]:
     thread = threading.Thread(target=process.run)
     thread.start()
     with master, theirs:
-        with control:
+        try:
             yield Sharing(port, name, master, f"\0{name}-gateways", control, thread, received_bytes)
-        thread.join(PATIENCE_S)
+        finally:
+            control.close()
+            thread.join(PATIENCE_S)  # it learns of the end through `theirs`, which must still be open
         assert not thread.is_alive()

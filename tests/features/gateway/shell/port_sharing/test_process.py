@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import itertools
 import os
 import socket
 
@@ -9,6 +11,7 @@ import pytest
 
 from mesos_actor.features.gateway.shell.port_sharing import process
 from mesos_actor.features.gateway.shell.port_sharing.process import SILENT_S
+from mesos_actor.transport.handshakes import Handshakes
 from tests.features.gateway.shell.port_sharing.sharing import sharing
 from tests.patience import PATIENCE_S
 
@@ -90,11 +93,18 @@ def test_who_says_nothing_is_closed_after_a_while(monkeypatch: pytest.MonkeyPatc
         assert speaks.recv(100) == b"still there"
 
 
+def limit_with_room_for(count: int) -> int:
+    """The limit at which descriptors run short after `count` more, whichever ones earlier tests have left open."""
+    gc.collect()  # garbage must not give its descriptors back later
+    free = [os.dup(0) for _ in range(count)]
+    for descriptor in free:
+        os.close(descriptor)
+    return next(limit for limit in itertools.count() if not Handshakes(limit).accepted(free[-1]))
+
+
 def test_when_descriptors_run_short_the_oldest_silent_ones_go() -> None:
-    """Sixteen are left free, as in the master itself. The test's own ends take as many: the last few are too many."""
-    free = os.dup(0)
-    os.close(free)
-    with sharing(limit=free + 96) as port, port.connect(GREETING) as speaks, port.accept() as inner:
+    """Both ends of a connection are in this process, so the last few of the 40 clients are too many."""
+    with sharing(limit_with_room_for(80)) as port, port.connect(GREETING) as speaks, port.accept() as inner:
         clients = [port.connect() for _ in range(40)]
         try:
             assert clients[0].recv(1) == b""

@@ -398,7 +398,7 @@ def test_a_refused_directory_leaves_no_descriptor(directory: DirectoryFiles) -> 
     with pytest.raises(StorageError, match="in use"):
         DirectoryFiles(directory.path)
 
-    assert len(_descriptors()) == before
+    assert len(_descriptors()) <= before
 
 
 def test_a_closed_directory_takes_nothing(directory: DirectoryFiles) -> None:

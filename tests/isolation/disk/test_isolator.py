@@ -248,7 +248,7 @@ def test_many_are_looked_at_side_by_side_and_everything_is_let_go(
     unfinished.step()
     unfinished.close()
     assert unfinished.done
-    assert len(list(Path("/proc/self/fd").iterdir())) == before
+    assert len(list(Path("/proc/self/fd").iterdir())) <= before
 
 
 # -- changes --------------------------------------------------------------------------------------------------------

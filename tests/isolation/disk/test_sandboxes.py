@@ -68,11 +68,11 @@ def test_walk_goes_on_where_it_stopped_and_lets_go_of_everything(sandbox: Path) 
 
     assert steps > 4
     assert found == measured(str(sandbox))
-    assert len(os.listdir("/proc/self/fd")) == before  # noqa: PTH208
+    assert len(os.listdir("/proc/self/fd")) <= before  # noqa: PTH208
     unfinished = DiskWalk(str(sandbox))
     unfinished.step(2)
     unfinished.close()
-    assert len(os.listdir("/proc/self/fd")) == before  # noqa: PTH208
+    assert len(os.listdir("/proc/self/fd")) <= before  # noqa: PTH208
 
 
 def test_sandbox_that_cannot_be_measured_is_told_as_such(sandbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,6 @@
 """Parses limits from specs and command-line options. Pure.
 
-`cpus:2;mem:1GiB;io_read:10MiB;hugetlb:2MiB=64MiB` limits the whole container (TaskLimits in messages/values.py);
+`cpus:2;mem:1GiB;io_read:10MiB;hugetlb:2MiB=64MiB` limits the whole container (the protocol's TaskLimits);
 `nofile:1024:4096;core:0` limits each process (RLimit). Mappings use the same names and values.
 """
 

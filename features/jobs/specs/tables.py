@@ -204,7 +204,7 @@ class _PublishedPort(NamedTuple):
 
 
 class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A command's container (ContainerSpec in protocol/messages/values.py), with `volumes` in user syntax."""
+    """A command's container (the protocol's ContainerSpec), with `volumes` in user syntax."""
 
     image: str = ""
     """The root file system: an image in a registry, or `oci:/DIR` or `docker-archive:/FILE.tar` on the task's host."""

@@ -1,0 +1,171 @@
+"""What a task executes, with the files, secrets and output that belong to the command."""
+
+import hashlib
+from typing import Literal
+
+import msgspec
+
+from ..base import Value
+from ..bounds import Few, Id, Many, Strings, Text, Variables
+from .containers import ContainerSpec, GroupVolume, VolumeMount
+from .limits import OutputLimit, RLimit
+
+
+class SecretUse(Value, frozen=True):
+    """A variable or a file in which a command also finds one of its secrets. (Mesos: Secret.Reference)"""
+
+    name: Id[str]
+    variable: Id[str] = ""
+    path: Id[str] = ""
+    """A file name in the sandbox or, with an image, any path."""
+
+
+class Uri(Value, frozen=True):
+    """A file to put into the sandbox before the task starts. It is on the agent, on a web server, or in `data`."""
+
+    path: str
+    """An absolute path or `file://` URL on the agent, or an `http(s)://` URL; with `data` the file's name."""
+    output_file: str = ""
+    """Its name in the sandbox, a relative path; empty: the last part of `path`."""
+    executable: bool = False
+    """Whether the file is made executable."""
+    extract: bool = False
+    """Unpack it in the sandbox: a zip, or a tar that is plain or has gzip, bzip2, xz or zstd."""
+    data: bytes | None = None
+    """The file's content; None: the file is on the agent."""
+    sha256: str = ""
+    """The expected digest of the content, in hexadecimal; a mismatch fails the task. Empty: not checked."""
+    cache: bool = False
+    """Keep a download in the agent's cache. The server is not asked again while the entry lasts."""
+    auto_extract: bool = False
+    """Store the file and, if its name in the sandbox is that of an archive, also unpack it there. (Mesos: extract)"""
+
+    @property
+    def is_download(self) -> bool:
+        """Whether the agent fetches it from a web server."""
+        return self.data is None and self.path.startswith(("http://", "https://"))
+
+
+class OutputFile(Value, frozen=True):
+    """A file outside the sandbox for a command's output. The command's own process creates it before the exec, but only
+    if it sees `marker`. Otherwise, and in Docker Engine, the output stays in the sandbox."""
+
+    streams: Few[Literal["stdout", "stderr"]]
+    """With both, stderr joins stdout in the sandbox too, which keeps their order. For only that, give no marker."""
+    directory: Text
+    """An absolute path."""
+    name: Text
+    """The file's path below `directory`. Missing folders are created, and an earlier file is replaced."""
+    marker: Id[str]
+    """The name of a subdirectory of `directory`, which proves that this is the directory that the submitter means.
+    A new file gets the mode of the file `batch` in it."""
+    receipt: Text
+    """The name of an empty file that is created in the marker if the output is redirected."""
+    series: Text = ""
+    """A second receipt, which several attempts share. If it exists already, the file is continued, not replaced."""
+    array_patterns: tuple[Text, Text, Text] | None = None
+    """`name`, `receipt` and `series` for the copies in an array, with `%a` or `%4a` for the index and `%%` for `%`."""
+
+
+class Template(Value, frozen=True):
+    """A file in the sandbox that is rendered before the task starts, and again when the services that it names change.
+    (Nomad: template)"""
+
+    path: Id[str]
+    text: Text
+    """In Jinja's syntax; see docs/work/configuration.md."""
+    signal: int = 0
+    """What the command gets after the file has changed; 0: nothing."""
+    restarts: bool = False
+    """True: the file stays as it is, and the agent reports `Status.outdated`."""
+    sha256: Id[str] = ""
+    """Set by the agent: the digest of the file."""
+
+    def with_digest_of(self, rendered: str) -> "Template":
+        """Return the template whose file has the text `rendered`."""
+        return msgspec.structs.replace(self, sha256=hashlib.sha256(rendered.encode()).hexdigest())
+
+
+class Command(Value, frozen=True):
+    """What to execute: an argument vector, or one string for `/bin/sh -c` when `shell` was asked for."""
+
+    argv: Strings
+    """Appended to the image's entrypoint, if any. May be empty if the image defines what to run."""
+    shell: bool = False
+    """True: `argv` has exactly one item, given to /bin/sh -c. Costs one more exec."""
+    env: Variables = {}
+    """Environment variables, beside those that the agent sets."""
+    uris: Many[Uri] = ()
+    """Files to put into the sandbox before it starts."""
+    user: str = ""
+    """Unix user to run as; empty: the framework's, else the agent's own. Another user needs an agent run by root."""
+    container: ContainerSpec | None = None
+    """None: run on the agent's host, with the agent's default isolation."""
+    rlimits: Many[RLimit] = ()
+    """At most one per kind. Other kinds are inherited from the agent."""
+    output: OutputLimit = OutputLimit()
+    """How much of its stdout and stderr is kept."""
+    input: bool = False
+    """Its standard input is a pipe that its framework writes to (see WriteFile); else it is empty. (Mesos: none)"""
+    cwd: str = ""
+    """The working directory. An absolute path is on the agent's host or in the container's root; a relative path is in
+    the sandbox. Empty: the sandbox, or the image's setting. The task fails if the directory does not exist."""
+    terminal: bool = False
+    """The standard streams are a pseudo-terminal, to which clients can attach. All output goes to the file `stdout`.
+    Excludes `input`. (Mesos: ContainerInfo.tty_info)"""
+    group_volumes: Few[GroupVolume] = ()
+    """Directories that it shares with the other tasks of its group."""
+    mounts: Few[VolumeMount] = ()
+    """The shared volumes that it uses, and those of its own that it sees elsewhere than at their `path`."""
+    secrets: Few[Id[str]] = ()
+    """Names of secrets of the task's role. Each is a file in the directory that MESOS_ACTOR_SECRETS names."""
+    secret_uses: Few[SecretUse] = ()
+    """Secrets that it gets as variables, or as files at paths of its choice."""
+    output_files: Few[OutputFile] = ()
+    """Has no effect with `terminal`."""
+    ports: Few[int] = ()
+    """The host's ports that a task's command needs. The task is dropped if one is in use. Each is among the task's
+    resources, or among `Offer.unlisted_ports`."""
+    stop_signal: Id[str] | None = None
+    """The signal, such as `QUIT`, that a kill sends to the main process and to the commands of a shell. Empty: the
+    image's, or TERM. None: TERM to all processes, as in Mesos, unless the image has a stop signal."""
+    expands: bool = False
+    """The agent replaces variables such as `{{ host.ip }}` in `argv`, `env` and the commands of the task's checks. Like
+    `templates`, only for a command task."""
+    templates: Few[Template] = ()
+    """Files that the agent renders for it; see docs/work/configuration.md."""
+    given_endpoints: Few[tuple[Id[str], Text]] = ()
+    """Set by the agent: each service that the variables have named, with the host and ports that they got."""
+    credential: bool = False
+    """Its secrets include a key with which it can run and follow work as its framework's owner, until the framework
+    ends. Clients find it by themselves. (Mesos: none)"""
+    fresh_container: bool = False
+    """Never run it in a container that another task of its framework uses before or after it. (Mesos: always so)"""
+    results: Many[Text] = ()
+    """Paths in the sandbox that are saved before its host leaves. `%a` is MESOS_ACTOR_INDEX, `%t` the task's id."""
+
+    @property
+    def image(self) -> str:
+        """The container's image; empty if there is none."""
+        if self.container is None:
+            return ""
+        return self.container.image
+
+    @property
+    def pull_secret(self) -> str:
+        """The name of the secret with the login for the image; empty if there is none."""
+        if self.container is None:
+            return ""
+        return self.container.pull_secret
+
+    @property
+    def needed_secrets(self) -> tuple[str, ...]:
+        """The names of all secrets that its launch needs."""
+        if self.pull_secret:
+            return (*self.secrets, self.pull_secret)
+        return self.secrets
+
+    @property
+    def is_on_host_network(self) -> bool:
+        """Whether it asks for the host's network. The access table may give it another."""
+        return self.container is None or self.container.network == "host"

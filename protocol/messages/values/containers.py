@@ -1,0 +1,87 @@
+"""A command's container: its image, volumes and network."""
+
+from ..base import Value
+from ..bounds import Few, Id, Many, Text
+
+
+class Volume(Value, frozen=True):
+    """A directory or file of the agent's host, seen inside a container. (Mesos: Volume, SourceType HOST_PATH)"""
+
+    host_path: str
+    """An absolute path, which the agent must allow. With an image, `./PATH` is a path in the sandbox."""
+    container_path: str
+    """Absolute, in the container's own root."""
+    read_only: bool = False
+    """Whether the container cannot write it."""
+    name: Text = ""
+    """An existing volume of Docker Engine, in place of `host_path`, which is then empty. (Mesos: DOCKER_VOLUME)"""
+    driver: Text = ""
+    """The driver that the named volume must have; empty: any."""
+
+
+class VolumeMount(Value, frozen=True):
+    """Where a command sees a persistent volume: one among its resources, or a shared volume of its offer."""
+
+    role: Id[str]
+    """The role for which the volume is reserved."""
+    volume_id: Id[str]
+    """The volume's name within that role."""
+    path: Id[str]
+    """A file name in the sandbox or, with an image, any path."""
+    read_only: bool = False
+    """Needs an image."""
+    borrowed: bool = False
+    """The volume is another of the task's own role on that agent, and stays available to whoever holds it."""
+
+
+class GroupVolume(Value, frozen=True):
+    """A directory, empty at first, that tasks of one group share. (Mesos: Volume, SourceType SANDBOX_PATH of PARENT)"""
+
+    name: Id[str]
+    """Tasks that use the same name get the same directory."""
+    path: Id[str]
+    """Where the task sees it: a file name in its sandbox or, with an image, any path."""
+    read_only: bool = False
+    """Needs an image."""
+
+
+class PortMapping(Value, frozen=True):
+    """A host port that is forwarded to a container. (Mesos: NetworkInfo.PortMapping)"""
+
+    host_port: int
+    """Must be among the `ports` resources of the task or its executor, or among `Command.ports`."""
+    container_port: int
+    """Where the container listens, on its own address."""
+    protocol: str = "tcp"
+    """`tcp` or `udp`."""
+
+
+class ContainerSpec(Value, frozen=True):
+    """A command's container: root file system, volumes and network. (Mesos: ContainerInfo)"""
+
+    image: str = ""
+    """The root file system, in the syntax of validation/image_reference.py; empty: the agent host's own."""
+    type: str = ""
+    """`linux` (namespaces and cgroups of our own), `docker` (Docker Engine), or empty: whichever the agent prefers."""
+    volumes: Many[Volume] = ()
+    """Directories and files of the host that the container sees."""
+    network: str = "host"
+    """`host`: the host's network. `bridge`: its own address on the agent's bridge, with full outbound access and
+    inbound access through `ports`. `own`: a namespace with only loopback or, for type `docker`, the network that the
+    Engine provides. `none`: no network."""
+    pull: str = "missing"
+    """When to pull the image: `missing` (if not yet on the agent), `always`, `never`."""
+    read_only_root: bool = False
+    """Whether its root file system cannot be written."""
+    ports: Many[PortMapping] = ()
+    """For network `bridge`: the ports published on the host's addresses."""
+    entrypoint: Few[Text] | None = None
+    """Replaces the image's entrypoint and is followed by the command's arguments; the image's Cmd is then ignored.
+    Empty: run the command itself. None: use the image's entrypoint."""
+    hostname: Id[str] = ""
+    """The host name inside the container; empty: the agent's, or the one that Docker Engine chooses."""
+    dropped_capabilities: Few[Id[str]] = ()
+    """Capabilities to remove from Docker's default set, named as in capabilities(7); `ALL` removes all."""
+    pull_secret: Id[str] = ""
+    """The secret of the task's role that holds the login for the image's registry: `USER:PASSWORD`, or Docker's
+    `config.json`. The task does not get it. Empty: the agent's login, if it has one."""

@@ -1,0 +1,123 @@
+"""Resource offers, and how a framework asks for them, accepts them and declines them."""
+
+from ...ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Role
+from ...resources.bundle import Attributes, Resources
+from ...resources.operations import ResourceOperation
+from ..base import Value
+from ..bounds import Few, Id, Indexes, Many, Tasks
+from .tasks import Task
+
+DEFAULT_REFUSE_MS = 5_000
+"""How long a declined agent is not offered again (Mesos: Filters.refuse_seconds, 5 s)."""
+
+MAX_REFUSE_MS = 365 * 24 * 3600 * 1000
+"""Longer filters are cut to this (Mesos: 365 days)."""
+
+
+class Demand(Value, frozen=True):
+    """The number and size of tasks that a framework is waiting to launch. An allocator may ignore it."""
+
+    role: Id[Role]
+    """The role in which the tasks will run."""
+    shape: Resources
+    """The resources of one task."""
+    count: int
+    """The number of such tasks."""
+    spread: bool = False
+    """True: offer a separate agent for each task, if available. False: offer only as many agents as the tasks need."""
+    gang: bool = False
+    """True: all demands of the role are one gang, which is offered resources for all its tasks at once, or nothing.
+    With `spread`, each task needs a separate agent."""
+    spare: int = 0
+    """How many of `count` are not tasks, but ask for more agents to choose from. Nothing is preempted for them."""
+    constraints: Few[Id[str]] = ()
+    """What an agent must meet (docs/work/placement.md). Agents that suit no demand of the role are rarely offered."""
+    exclusive: bool = False
+    """True: each task needs all cpus and memory of an agent that has at least `shape`. Set `spread` too."""
+    time_limit_ms: int = 0
+    """The longest that a task will run; 0: no limit. With one, it may use room that is kept for a later start."""
+    kill_grace_ms: int = 0
+    """How much longer than that a task may take to stop."""
+    pack: bool = False
+    """True: offer the fullest agents on which a task fits and, without `spread`, only what the tasks need."""
+    needs_ports: bool = False
+    """With `pack`, an offer has the agent's ports only if this is set."""
+    picked_ports: int = 0
+    """How many of the agent's ports each task takes."""
+    for_workers: Id[FrameworkId] = FrameworkId("")
+    """In the gang of a batch with services: the service that is offered this part."""
+    needs_lasting_host: bool = False
+    """True: no ephemeral host will do, as for a task with a volume."""
+
+
+class Unavailability(Value, frozen=True):
+    """A period of planned maintenance, in Mesos' unit."""
+
+    start_ns: int
+    """Nanoseconds since 1970."""
+    duration_ns: int | None = None
+    """None: indefinite."""
+
+
+class Offer(Value, frozen=True):
+    """Resources of one agent, promised to one framework in one role until taken, declined, rescinded or timed out."""
+
+    offer_id: Id[OfferId]
+    """Names the offer in `accept`, `decline` and `on_rescinded`."""
+    agent_id: Id[AgentId]
+    """The agent that has the resources."""
+    hostname: Id[str]
+    """That agent's host."""
+    role: Id[Role]
+    """The role of the framework whose share the resources count against."""
+    resources: Resources
+    """What is offered. Choose a task's part with `take`."""
+    attributes: Attributes = Attributes()
+    """What the operator says of the host, such as its rack."""
+    executor_ids: Many[Id[ExecutorId]] = ()
+    """Custom executors of this framework that already run on the agent."""
+    agent_address: Id[Address] = Address("")
+    """Where the driver reaches the agent directly, to read files for example."""
+    isolation: Id[str] = ""
+    """The agent's isolation mechanism. `process` enforces no limits."""
+    http_port: int = 0
+    """The agent's HTTP port; 0: none."""
+    unavailability: Unavailability | None = None
+    """The agent's planned maintenance."""
+    contended_agents: int = 0
+    """How many agents are on offer only to other frameworks, and may follow soon. Set in the first offer only."""
+    shared_volumes: Resources = Resources()
+    """The agent's shared volumes that the role may use, even if they are in use. See `Command.mounts`."""
+    max_queued: int = 0
+    """How many tasks may be queued behind one task (`Task.queued`)."""
+    unlisted_ports: Many[tuple[int, int]] = ()
+    """For batches and services: the ranges of ports that are neither resources of the agent nor taken by its tasks."""
+    is_whole_host: bool = False
+    """For a framework whose demands are exclusive: the offer has all of the agent's cpus and memory."""
+    max_time_limit_ms: int = 0
+    """The largest `Task.max_completion_ms` that the operator and the host's end allow here; 0: any."""
+    too_long_by_default: Many[tuple[int, int, int]] = ()
+    """The thousandths of cpus, mem and gpus of the declared tasks whose default time limit is above that."""
+    has_queue_options: bool = False
+    """Whether the agent heeds `Task.queued_after`, `Task.tolerated_failures` and `OutputFile.array_patterns`."""
+
+
+class Launch(Value, frozen=True):
+    """Operation: launch these tasks. Each is validated separately. (Mesos: Offer.Operation.Launch)"""
+
+    tasks: Tasks[Task]
+    """The tasks, in the order of their launch."""
+    operation_id: Id[OperationId] = OperationId("")
+    """If it is set, `on_operation` reports the outcome under this id."""
+    preceded_by: ResourceOperation | None = None
+    """Applied to the offers before the tasks, of which there may be none. The order within an accept matters."""
+    queued_indexes: Indexes = ()
+    """Closed ranges. For each index, a copy of the last task is queued behind all `tasks`, and runs when any of them or
+    of the earlier copies has finished. The index replaces what follows the last dot of its id, and is in its variable
+    MESOS_ACTOR_INDEX. Otherwise as `Task.queued`. (Mesos: none)"""
+
+
+class Filters(Value, frozen=True):
+    """Controls when resources left unused by an accept or decline are offered again."""
+
+    refuse_ms: int = DEFAULT_REFUSE_MS

@@ -1,0 +1,155 @@
+"""What is reported about a task: its status, its use of resources, and the cause of its end."""
+
+from ...ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
+from ...ownership import PREEMPTION
+from ...resources.bundle import Resources
+from ...task_state import TERMINAL, Reason, Source, TaskState
+from ..base import Value
+from ..bounds import Few, Id, Many, Variables
+from .checks import CheckStatus
+from .containers import VolumeMount
+from .discovery import Discovery
+
+
+class Statistics(Value, frozen=True):
+    """A container's total resource usage, as counted by the kernel. (Mesos: ResourceStatistics)"""
+
+    cpu_time_ms: int = 0
+    """The CPU time of all its processes."""
+    memory_peak_bytes: int = 0
+    """0: not known."""
+    throttled_ms: int = 0
+    """Time throttled by the CPU limit."""
+    oom_kills: int = 0
+    """Processes killed by the OOM killer."""
+    forks_refused: int = 0
+    """How often its limit on processes was reached."""
+    read_bytes: int = 0
+    """What it has read from disks."""
+    write_bytes: int = 0
+    """What it has written to disks."""
+    empty_streams: Few[Id[str]] = ()
+    """Those of the sandbox's files `stdout` and `stderr` that are known to be empty, so nobody need read them."""
+
+
+class InstanceEnd(Value, frozen=True, array_like=True):
+    """The life of an array's instance that has finished quickly. Times are on its agent's clock."""
+
+    launched_us: int
+    started_us: int
+    ended_us: int
+    statistics: Statistics | None = None
+
+
+class Status(Value, frozen=True):
+    """The status of a task at one moment. (Mesos: TaskStatus)"""
+
+    task_id: TaskId
+    """The id that the framework has given the task."""
+    state: TaskState
+    """The task's state from this update on."""
+    source: Source
+    """Who has made the update."""
+    reason: Reason = Reason.NONE
+    """The cause of the state, for programs."""
+    message: str = ""
+    """The cause of the state, for people."""
+    agent_id: AgentId = AgentId("")
+    """The task's agent; empty if it is not known."""
+    executor_id: ExecutorId = ExecutorId("")
+    """The task's custom executor; empty for a command task."""
+    container_id: ContainerId = ContainerId("")
+    """The container, which also names the sandbox; empty if the task has got none."""
+    timestamp_us: int = 0
+    """Microseconds since 1970, on the clock of the update's source."""
+    update_id: UpdateId = UpdateId("")
+    """Set on reliable updates only: these are repeated until acknowledged."""
+    data: bytes = b""
+    """What a custom executor has attached, such as a small result."""
+    healthy: bool | None = None
+    """With RUNNING: whether the health check and the readiness check pass; False until both have passed; None without
+    them. A RUNNING task is *ready* unless this is False. With KILLED: False if the health check killed the task."""
+    exit_status: int | None = None
+    """The exit code of a command (0..255), when it ended by itself."""
+    signal: int | None = None
+    """The signal that ended a command, when one did."""
+    unreachable_since_us: int = 0
+    """With UNREACHABLE: when the master gave the agent up, in microseconds since 1970."""
+    after_update_id: UpdateId = UpdateId("")
+    """An earlier update of this task that may still be in transit. A receiver that has not seen it ignores this update
+    without acknowledging. Both are then resent in order (actors/agent_parts/update_streams.py)."""
+    statistics: Statistics | None = None
+    """Set in a task's last update, if its agent or its executor can measure usage."""
+    killed_by: Principal = Principal("")
+    """With KILLED: the principal whose KillByOperator ended the task; empty: its framework did, or the leader does not
+    know. (A field, not a Reason: older readers refuse a Reason that they do not know.)"""
+    labels: Many[tuple[str, str]] = ()
+    """Keys and values that an executor of Mesos' HTTP API attaches for its scheduler."""
+    check_status: CheckStatus | None = None
+    """The latest result of `Task.check`."""
+    changed_check: Id[str] = ""
+    """The field of Task whose result caused this update: `health_check`, `readiness_check` or `check`."""
+    group_executor: Id[ExecutorId] = ExecutorId("")
+    """As in Task; set by the agent."""
+    outdated: bool = False
+    """With RUNNING: the endpoints in the task's variables or templates have changed, so it should be replaced."""
+    is_reconciled_end: bool = False
+    """Whether this answers a reconciliation, although `reason` is the cause of the task's end and not
+    RECONCILIATION."""
+    predates_restore: bool = False
+    """For a job: the task ran before the registry was restored from a backup, so the job's log may lack it."""
+
+    @property
+    def is_preempted(self) -> bool:
+        """Whether the task was killed to make room for another. (Mesos: REASON_CONTAINER_PREEMPTED)"""
+        return self.killed_by == PREEMPTION
+
+    @property
+    def is_killed_as_unhealthy(self) -> bool:
+        """Whether the task was killed because it failed its health check."""
+        return self.state is TaskState.KILLED and self.healthy is False
+
+
+class EndCause(Value, frozen=True):
+    """Why a task has ended other than FINISHED: the fields of its last Status by which a scheduler decides."""
+
+    reason: Reason = Reason.NONE
+    exit_status: int | None = None
+    signal: int | None = None
+    healthy: bool | None = None
+    killed_by: Id[Principal] = Principal("")
+
+    @classmethod
+    def of(cls, status: Status) -> "EndCause | None":
+        """Return the cause in `status`; None if the task is live or has finished."""
+        if status.state is TaskState.FINISHED or status.state not in TERMINAL:
+            return None
+        return cls(status.reason, status.exit_status, status.signal, status.healthy, status.killed_by)
+
+
+class TaskReport(Value, frozen=True):
+    """A task as its agent knows it; sent when an agent registers again."""
+
+    framework_id: Id[FrameworkId]
+    task_id: Id[TaskId]
+    resources: Resources
+    role: Id[Role]
+    state: TaskState
+    """The newest state, acknowledged or not."""
+    executor_id: Id[ExecutorId] = ExecutorId("")
+    container_id: Id[ContainerId] = ContainerId("")
+    name: str = ""
+    labels: Variables = {}
+    update_id: Id[UpdateId] = UpdateId("")
+    """The id of the newest update of its stream, empty when none is waiting."""
+    history: tuple[tuple[int, str, str, str], ...] = ()
+    """`(time_us, state, reason, message)` since launch, oldest first, on the agent's clock (actors/task_history.py)."""
+    healthy: bool | None = None
+    """The newest `Status.healthy` that was not None."""
+    discovery: Discovery | None = None
+    sidecar: bool = False
+    mounts: Few[VolumeMount] = ()
+    unlisted_ports: Few[int] = ()
+    end_cause: EndCause | None = None
+    """Set while the update with that end is unacknowledged."""
+    max_completion_ms: int = 0

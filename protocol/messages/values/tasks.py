@@ -1,0 +1,141 @@
+"""A task as its framework describes it for a launch."""
+
+from ...ids import ExecutorId, TaskId
+from ...resources.bundle import Resources
+from ...resources.ranges import contains
+from ..base import Value
+from ..bounds import Id, Variables
+from .checks import GENERAL, HEALTH, READINESS, Check
+from .commands import Command
+from .containers import VolumeMount
+from .discovery import Discovery
+from .limits import NO_LIMITS, TaskLimits
+
+DEFAULT_KILL_GRACE_MS = 3_000
+"""Time from TERM to KILL for a command task, unless the task or the kill sets it (Mesos: built-in executors, 3 s)."""
+
+
+class ExecutorInfo(Value, frozen=True):
+    """A custom executor: a program that speaks the executor protocol and runs many tasks."""
+
+    executor_id: Id[ExecutorId]
+    """A framework's tasks with this id share one process on each agent."""
+    command: Command
+    """The program, which calls `run_executor`."""
+    resources: Resources = Resources()
+    """What it holds for itself, beside its tasks' resources."""
+    shutdown_grace_ms: int = 5_000
+    """The time from the request to shut down until it is killed."""
+    data: bytes = b""
+    """Opaque to us; given to the executor when it registers."""
+    limits: TaskLimits = NO_LIMITS
+    """The executor's own limits. Its container gets the sum of these and its tasks' limits."""
+    name: str = ""
+    """A name for people."""
+    source: str = ""
+    """Mesos' tag for the origin of an executor."""
+    labels: Variables = {}
+    """Like `name` and `source`, only passed on to the executor."""
+
+
+class LimitWarning(Value, frozen=True):
+    """A signal for a command task before its time limit. An agent that restarts meanwhile sends it again."""
+
+    signal: int
+    before_ms: int
+
+
+class Task(Value, frozen=True):
+    """One task to launch. Exactly one of `command` and `executor` is set. (Mesos: TaskInfo)"""
+
+    task_id: Id[TaskId]
+    """An id that none of the framework's live or unreachable tasks has."""
+    resources: Resources
+    """Its part of the offers, which it holds until it ends."""
+    command: Command | None = None
+    """What the agent executes for it."""
+    executor: ExecutorInfo | None = None
+    """The custom executor that runs it."""
+    name: str = ""
+    """The name that listings show."""
+    data: bytes = b""
+    """Opaque to us; given to the executor with the task."""
+    kill_grace_ms: int = DEFAULT_KILL_GRACE_MS
+    """The time from the first signal to SIGKILL when it is killed."""
+    max_completion_ms: int = 0
+    """Killed with FAILED / MAX_COMPLETION_TIME_REACHED after this long; 0: never."""
+    labels: Variables = {}
+    """Keys and values that describe the task."""
+    limits: TaskLimits = NO_LIMITS
+    """Upper limits on what it uses."""
+    group: Id[str] = ""
+    """The name of its task group, which is one whole Launch of command tasks; empty: none. A group is launched whole or
+    not at all. When a task of it ends in another state than FINISHED, the agent kills the others."""
+    group_executor: Id[ExecutorId] = ExecutorId("")
+    """The id of Mesos' default executor, which several groups may share. It has no process. The framework gets
+    ExecutorLost when it has acknowledged the end of the last task with this id on an agent."""
+    discovery: Discovery | None = None
+    """The name and ports under which others find it."""
+    shutdown_delay_ms: int = 0
+    """For a command task: the time between the KILLING update and the first signal, in which proxies stop using the
+    task. A kill that asks for a grace period of 0 does not wait."""
+    health_check: Check | None = None
+    """Sets `Status.healthy`, and kills the task after repeated failures. A custom executor runs its tasks' checks."""
+    readiness_check: Check | None = None
+    """Sets `Status.healthy`, and never kills. (Mesos: none)"""
+    check: Check | None = None
+    """A general check, which only sets `Status.check_status`."""
+    sidecar: bool = False
+    """The task only serves its group, and is killed after the group's last other task has ended. If a sidecar fails,
+    the other tasks end as FAILED. (Mesos: none)"""
+    queued: bool = False
+    """Run after the previous task of its Launch has finished, on that task's resources; DROPPED if that takes more than
+    a second. See `Offer.max_queued`. (Mesos: none)"""
+    init: bool = False
+    """The sidecar is an init step: the steps of a group run in order, and its other tasks start when the last has
+    finished. (Kubernetes: initContainers)"""
+    warning: LimitWarning | None = None
+    """A signal that its command gets some time before `max_completion_ms`."""
+    queued_after: Id[TaskId] = TaskId("")
+    """The queued task starts only right after this one has finished, or is DROPPED. See `Offer.has_queue_options`."""
+    tolerated_failures: int = 0
+    """If its command fails, its queue goes on, unless more than so many of the queue's commands have then failed."""
+
+    @property
+    def has_checks(self) -> bool:
+        """Whether it has a health check, a readiness check or a general one."""
+        return self.health_check is not None or self.readiness_check is not None or self.check is not None
+
+    @property
+    def mounts(self) -> tuple[VolumeMount, ...]:
+        """The mounts of a command task."""
+        if self.command is None:
+            return ()
+        return self.command.mounts
+
+    @property
+    def unlisted_ports(self) -> tuple[int, ...]:
+        """The ports of a command task that are not among its resources."""
+        if self.command is None or not self.command.ports:
+            return ()
+        listed = self.resources.ranges("ports")
+        return tuple(port for port in self.command.ports if not contains(listed, ((port, port),)))
+
+    def checks(self) -> dict[str, Check]:
+        """Return the task's checks by their purpose."""
+        checks = {HEALTH: self.health_check, READINESS: self.readiness_check, GENERAL: self.check}
+        return {purpose: check for purpose, check in checks.items() if check is not None}
+
+    @property
+    def executor_id(self) -> ExecutorId:
+        """The id of the task's custom executor; empty for a command task."""
+        if self.executor is None:
+            return ExecutorId("")
+        return self.executor.executor_id
+
+
+class ArrayName(Value, frozen=True):
+    """What the ids of an array's tasks and containers are derived from (protocol/arrays.py)."""
+
+    prefix: Id[str]
+    seed: int

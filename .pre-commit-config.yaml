@@ -23,9 +23,9 @@ repos:
         pass_filenames: false
       - id: reference
         name: generated pages
-        entry: scripts/tool python scripts/reference
+        entry: scripts/tool python scripts/generate/reference
         language: system
-        files: \.py$|^scripts/reference$|^docs/reference/
+        files: \.py$|^scripts/generate/reference$|^docs/reference/
         pass_filenames: false
       - id: actionlint
         name: actionlint

@@ -1,4 +1,4 @@
-"""Sphinx settings for `scripts/docs`. The source directory is the checkout, so that relative links keep working."""
+"""Sphinx settings for `scripts/generate/docs`. The source directory is the checkout, so relative links work."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
-from scripts.pages.job_files import EXAMPLES, TABLES, Key, keys_of
+from scripts.generate.pages.job_files import EXAMPLES, TABLES, Key, keys_of
 
 KEYS = [key for kind in TABLES for key in keys_of(kind)]
 _TASK = {"name": "t", "shell": "x"}

@@ -61,7 +61,7 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: package=$(scripts/deb) && mv "$package" "${package%.deb}_${{ matrix.suite }}.deb"
+      - run: package=$(scripts/release/deb) && mv "$package" "${package%.deb}_${{ matrix.suite }}.deb"
       - uses: actions/upload-artifact@v4
         with:
           name: debian-${{ matrix.suite }}

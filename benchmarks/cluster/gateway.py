@@ -98,7 +98,7 @@ def run_pymesos(cluster: LocalCluster, count: int, env: dict[str, str]) -> float
 
 def tasks(divisor: int) -> None:
     count = 3_000 // divisor
-    clients = subprocess.check_output([ROOT / "scripts" / "clients", sys.executable], text=True).strip()
+    clients = subprocess.check_output([ROOT / "scripts/lib/clients", sys.executable], text=True).strip()
     with gateway_with(0) as gateway:
         cluster = gateway.cluster
         cluster.start_agent("agent", resources="cpus:64;mem:512;disk:1000")  # 64 tasks at a time, for both schedulers

@@ -1,10 +1,10 @@
 """Runs a victim next to a resource hog, without and with isolation. Outputs a table, and samples for hog_plot.py.
 
-    scripts/hog [FILE.svg]
+    scripts/measure/hog [FILE.svg]
 
 In both runs the victim computes a little every few milliseconds; after a while a hog starts 64 busy processes; after it
 is killed, another hog allocates more and more memory. Uses the real containerizers `process` and `linux`. Needs root
-and a cgroup v2; scripts/hog runs it in the VM of scripts/vm if this host has none.
+and a cgroup v2; scripts/measure/hog runs it in the VM of scripts/vm if this host has none.
 """
 
 from __future__ import annotations
@@ -168,7 +168,7 @@ def main() -> None:
     given = parser.parse_args()
     missing = find().missing
     if missing:
-        raise SystemExit(f"needs cgroup v2: {'; '.join(map(str, missing))}; or run it by scripts/hog")
+        raise SystemExit(f"needs cgroup v2: {'; '.join(map(str, missing))}; or run it by scripts/measure/hog")
     pieces = calibrated(PIECE_MS)
     # The sampler must not be starved by the hog. Its children get normal priority.
     os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(1))

@@ -19,13 +19,13 @@ if [ ! -x "$WEED" ]; then
 fi
 
 if ! command -v java >/dev/null; then
-  "$root/scripts/may-install" || missing "missing: sudo apt-get install default-jre-headless"
+  "$root/scripts/lib/may-install" || missing "missing: sudo apt-get install default-jre-headless"
   echo "installing default-jre-headless ..." >&2
   apt-get update -qq
   apt-get install -y -qq --no-install-recommends default-jre-headless >/dev/null
 fi
 
-bin=$("$root/scripts/try-integrations" --environment data)/bin
+bin=$("$root/scripts/release/try-integrations" --environment data)/bin
 export PATH=$bin:$PATH
 
 # Flink needs an older protobuf than mesos-actor, and so an environment of its own.

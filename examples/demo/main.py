@@ -272,7 +272,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--keep", action="store_true", help="keep the work directory with logs and sandboxes")
     parser.add_argument("--page", action="store_true", help="at the end, serve the cluster's web page until Ctrl-C")
-    parser.add_argument("--clients", required=True, help="the directory with pymesos, as printed by scripts/clients")
+    parser.add_argument("--clients", required=True, help="pymesos' directory, as printed by scripts/lib/clients")
     options = parser.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="mesos-actor-demo-"))
     keep = True  # after a failure, the logs are needed

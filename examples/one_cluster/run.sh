@@ -2,7 +2,7 @@
 # Installs what the example needs, and runs it. The arguments go to main.py.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-bin=$("$here/../../scripts/try-integrations" --environment one_cluster)/bin
+bin=$("$here/../../scripts/release/try-integrations" --environment one_cluster)/bin
 export PATH=$bin:$PATH
 
 if ! command -v redis-server >/dev/null; then

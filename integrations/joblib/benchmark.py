@@ -1,6 +1,6 @@
 """Compares scikit-learn's `GridSearchCV` on two agents with joblib's own backend loky on as many local workers.
 
-    $(scripts/try-integrations --environment joblib)/bin/python integrations/joblib/benchmark.py [--rounds 5]
+    $(scripts/release/try-integrations --environment joblib)/bin/python integrations/joblib/benchmark.py [--rounds 5]
 
 Each search has 200 fits. The backends alternate, with warm workers. Prints the median times, and the median of the
 rounds' speed ratios: above 1, the cluster is faster.

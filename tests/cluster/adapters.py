@@ -87,7 +87,9 @@ def start(network: Network, behind_nat: bool) -> Host:
 
 def check(name: str, behind_nat: bool) -> bool:
     """Run one example, and print and return whether it went as it should."""
-    environment = subprocess.check_output([ROOT / "scripts/try-integrations", "--environment", name], text=True).strip()
+    environment = subprocess.check_output(
+        [ROOT / "scripts/release/try-integrations", "--environment", name], text=True
+    ).strip()
     source, command, result = EXAMPLES[name]
     expected = ["behind NAT"] if behind_nat and name not in RELAYED else [result, "exit status: 0"]
     with tempfile.TemporaryDirectory() as shared, Network() as network:

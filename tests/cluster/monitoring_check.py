@@ -1,4 +1,4 @@
-"""Run by scripts/monitoring: scrapes a real cluster with Prometheus, and receives its traces with otel-tui."""
+"""Run by scripts/checks/monitoring: scrapes a real cluster with Prometheus, and receives its traces with otel-tui."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reviews the web page in Chromium on the cluster of page_showcase.py. scripts/page-review runs this.
+"""Reviews the web page in Chromium on the cluster of page_showcase.py. scripts/checks/page-review runs this.
 
     python -m tests.cluster.page_review AXE_JS DIRECTORY
 

@@ -45,7 +45,7 @@ from mesos_actor.raft.segment import EntryRecord, Header, VoteRecord
 from mesos_actor.raft.snapshot import Snapshot
 from mesos_actor.raft.state_machine import Image, Proposal
 from mesos_actor.transport.invitations import Token
-from scripts.pages import job_files, python_api
+from scripts.generate.pages import job_files, python_api
 from tests.damage.specimens import SPECIMENS
 
 FROZEN = Path(__file__).with_name(".frozen")

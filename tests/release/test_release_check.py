@@ -1,4 +1,4 @@
-"""scripts/release-check resumes, repeats what it is told to, and names what did not pass."""
+"""scripts/release/release-check resumes, repeats what it is told to, and names what did not pass."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from tests.structure.sources import ROOT
 
-SCRIPT = runpy.run_path(str(ROOT / "scripts" / "release-check"))
+SCRIPT = runpy.run_path(str(ROOT / "scripts/release/release-check"))
 
 
 class Check:

@@ -14,7 +14,7 @@ from tests.job_files import as_read
 from tests.structure.sources import ROOT
 
 DOCS = sorted((ROOT / "docs").rglob("*.md"))
-HAND_WRITTEN = [page for page in DOCS if "scripts/reference" not in page.read_text().partition("\n")[0]]
+HAND_WRITTEN = [page for page in DOCS if "scripts/generate/reference" not in page.read_text().partition("\n")[0]]
 PAGE_BYTES = 20_000
 ALL_PAGES_BYTES = 350_000
 FRONT_PAGES_BYTES = {"README.md": 6_000, "CHANGELOG.md": 13_000, "benchmarks/README.md": 12_500}

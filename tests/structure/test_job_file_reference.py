@@ -15,7 +15,7 @@ from jsonschema import Draft7Validator
 from mesos_actor.apps.cli.submission.local_files import with_local_files
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.protocol.errors import InvalidInput
-from scripts.pages.job_files import CHOICES, EXAMPLES, FILES, RANGES, TABLES, Key, schema_text
+from scripts.generate.pages.job_files import CHOICES, EXAMPLES, FILES, RANGES, TABLES, Key, schema_text
 from tests.job_files import KEYS, example, file_with, key_id, parse
 
 EXAMPLE_FILES = [
@@ -49,7 +49,7 @@ def _verdicts(data: dict[str, Any]) -> tuple[str, str]:
 @pytest.mark.parametrize("key", KEYS, ids=key_id)
 def test_every_key_has_a_text_and_an_example_that_works(key: Key) -> None:
     assert key.text, "write a docstring below the field"
-    assert key.look_up(EXAMPLES), "add one to scripts/pages/job_files.py"
+    assert key.look_up(EXAMPLES), "add one to scripts/generate/pages/job_files.py"
     assert table_in(key.type) in (None, *TABLES)
     assert _verdicts(file_with(key, example(key))) == ("", "")
 

@@ -1,4 +1,4 @@
-"""requirements-dev.txt agrees with setup.cfg. If not, run scripts/lock."""
+"""requirements-dev.txt agrees with setup.cfg. If not, run scripts/generate/lock."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ def test_no_name_is_used_twice() -> None:
 
 def test_it_is_declared_who_may_send_each_message() -> None:
     """A handler that names no sender, or a message that nobody takes, would be a hole that nobody sees."""
-    receivers = runpy.run_path(str(Path(__file__).resolve().parents[2] / "scripts" / "reference"))["receivers"]()
+    receivers = runpy.run_path(str(Path(__file__).resolve().parents[2] / "scripts/generate/reference"))["receivers"]()
 
     assert set(MESSAGES) - set(receivers) == set()
 

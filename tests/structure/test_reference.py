@@ -13,7 +13,7 @@ from types import ModuleType
 
 import pytest
 
-from scripts.pages.python_api import SECTION, SUBJECTS, current_names, entry, undescribed
+from scripts.generate.pages.python_api import SECTION, SUBJECTS, current_names, entry, undescribed
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -21,7 +21,7 @@ ROOT = Path(__file__).resolve().parents[2]
 @pytest.mark.slow
 def test_reference_pages_are_up_to_date() -> None:
     result = subprocess.run(
-        [sys.executable, "scripts/reference", "--check"], cwd=ROOT, capture_output=True, text=True, check=False
+        [sys.executable, "scripts/generate/reference", "--check"], cwd=ROOT, capture_output=True, text=True, check=False
     )
 
     assert (result.returncode, result.stderr) == (0, "")
@@ -38,7 +38,7 @@ def test_every_path_in_the_guide_for_contributors_exists() -> None:
 @pytest.mark.parametrize("package", SUBJECTS, ids=lambda package: package.__name__)
 def test_every_public_name_and_method_is_listed_once_and_has_a_text(package: ModuleType) -> None:
     listed = " ".join(SUBJECTS[package].values()).split()
-    assert sorted(listed) == sorted(current_names(package)), "give each a subject in scripts/pages/python_api.py"
+    assert sorted(listed) == sorted(current_names(package)), "list it in scripts/generate/pages/python_api.py"
 
     entries = [entry(package, name) for name in listed]
 

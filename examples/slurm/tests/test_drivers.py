@@ -1,4 +1,7 @@
-"""Programs that know only Slurm run their examples on a real cluster: `scripts/try-integrations slurm -- -k NAME`."""
+"""Programs that know only Slurm run their examples on a real cluster.
+
+scripts/release/try-integrations slurm -- -k NAME
+"""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 Names are those of `mesos.v1`, whose packages have become enclosing messages. What begins with `mesos.` is the native
 driver's, and is included only where it differs from v1.
 
-Written by scripts/mesos-schema out of the .proto files of Apache Mesos 1.11.0:
+Written by scripts/generate/mesos-schema out of the .proto files of Apache Mesos 1.11.0:
 
 Licensed to the Apache Software Foundation (ASF) under one or more contributor license agreements. The ASF licenses
 these files under the Apache License, Version 2.0; you may not use them except in compliance with the License. You may

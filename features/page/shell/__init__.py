@@ -1,5 +1,5 @@
 """The web page: its files, and the process of `mesos-actor page`. What it is sent comes from `features/page`.
 
 The browser loads `static/` as it is, with no build step. Start at `static/app.js`. `static/vendor` holds lit-html and
-uPlot, which scripts/page-libraries copies from npm.
+uPlot, which scripts/generate/page-libraries copies from npm.
 """

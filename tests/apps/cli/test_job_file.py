@@ -16,7 +16,7 @@ from mesos_actor.apps.cli.submission import local_files as spec_files
 from mesos_actor.apps.cli.submission.job_file import JobFile
 from mesos_actor.features.jobs.specs.conversion import noun
 from mesos_actor.protocol.errors import InvalidInput
-from scripts.pages.job_files import Key
+from scripts.generate.pages.job_files import Key
 from tests.job_files import KEYS, file_with, key_id, parse, toml_of
 
 

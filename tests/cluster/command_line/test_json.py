@@ -7,7 +7,7 @@ from typing import Any, get_args, get_type_hints
 import msgspec
 
 from mesos_actor.protocol.rows.explanations import Explanation
-from scripts.pages.json_rows import PRINTED
+from scripts.generate.pages.json_rows import PRINTED
 from tests.cluster.real_cluster import Cluster, until
 
 EXPLANATIONS = {get_args(get_type_hints(row)["kind"])[0]: row for row in get_args(Explanation)}

@@ -1,4 +1,7 @@
-"""The `mesos-actor` commands on the operators' pages work on a real cluster. scripts/try-install runs the others."""
+"""The `mesos-actor` commands on the operators' pages work on a real cluster.
+
+scripts/release/try-install runs the other commands.
+"""
 
 from __future__ import annotations
 

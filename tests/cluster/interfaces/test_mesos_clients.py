@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parents[3]
 @pytest.fixture(scope="session")
 def clients() -> str:
     """The directory that has them installed."""
-    command = [str(ROOT / "scripts" / "clients"), sys.executable]
+    command = [str(ROOT / "scripts/lib/clients"), sys.executable]
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
 
 

@@ -64,7 +64,7 @@ def compare_names(packages: Path, *, records: bool) -> bool:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser("scripts/compare-slurm", description=__doc__)
+    parser = argparse.ArgumentParser("scripts/checks/compare-slurm", description=__doc__)
     parser.add_argument("words", nargs="*", metavar="TEXT", help="only the cases with one of these in their titles")
     parser.add_argument("--only", choices=(SLURM, OURS), help="compare one side with the table")
     parser.add_argument("--names", action="store_true", help="compare options, variables, states and fields instead")

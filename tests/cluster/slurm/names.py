@@ -1,7 +1,7 @@
 """The options, variables, states and fields that Debian's Slurm has, and those that our tables classify.
 
 An option is written `--name`, with `=` if it needs a value, and its letter as `-n/--name`. names.txt has Slurm's, as
-`scripts/compare-slurm --names --record` has found them.
+`scripts/checks/compare-slurm --names --record` has found them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from mesos_actor.features.slurm.shell import sinfo
 from mesos_actor.features.slurm.tables import variables
 from mesos_actor.features.slurm.tables.queries import SCONTROL_COMMANDS, SCONTROL_SUBJECTS
 from mesos_actor.features.slurm.tables.rows import Table
-from scripts.pages.slurm import field_rows, option_tables
+from scripts.generate.pages.slurm import field_rows, option_tables
 
 Names = dict[str, set[str]]
 """By subject, such as `sbatch options`."""

@@ -1,4 +1,4 @@
-"""What the providers ask of Slurm and EC2. scripts/try-providers runs them against servers."""
+"""What the providers ask of Slurm and EC2. scripts/checks/try-providers runs them against servers."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from mesos_actor.features.slurm.options import BadOption, hint_warnings, parse, 
 from mesos_actor.features.slurm.tables import variables
 from mesos_actor.features.slurm.tables.jobs import SRUN
 from mesos_actor.features.slurm.tables.queries import SQUEUE
-from scripts.pages.slurm import option_tables
+from scripts.generate.pages.slurm import option_tables
 from tests.cluster.slurm.names import find_unclassified, read_record
 
 TABLES = option_tables()

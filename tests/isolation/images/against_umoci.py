@@ -1,4 +1,4 @@
-"""What we unpack of an image is what umoci unpacks, entry by entry. Run by scripts/images, which builds the images.
+"""What we unpack of an image is what umoci unpacks, entry by entry. scripts/checks/images builds them and runs this.
 
 Left out: device nodes, which we do not make, and the times of directories, which umoci sets only for those that a layer
 names.

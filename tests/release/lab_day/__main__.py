@@ -159,7 +159,7 @@ def run_day(premises: Premises, length_s: float, output: Path) -> list[Claim]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="scripts/lab-day", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/release/lab-day", description=__doc__)
     parser.add_argument("--minutes", type=float, default=30, help="for how long jobs are submitted (30)")
     parser.add_argument("--output", type=Path, default="build/lab-day", help="for the picture and the logs")
     options = parser.parse_args()

@@ -1,5 +1,5 @@
 # Required, as absolute paths on the control host:
-#   mesos_actor_package   the file that scripts/deb has built
+#   mesos_actor_package   the file that scripts/release/deb has built
 #   mesos_actor_key_dir   the directory that `mesos-actor init` has made
 
 # True for the run that creates the cluster. A master that has a registry ignores it.

@@ -1,0 +1,1 @@
+"""The larger pages that `scripts/generate/reference` writes, one module each."""

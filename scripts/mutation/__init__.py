@@ -1,1 +1,0 @@
-"""The program of scripts/mutants: draw.py makes mutants, runner.py runs tests, and __main__.py judges."""

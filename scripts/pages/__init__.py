@@ -1,1 +1,0 @@
-"""The larger pages that `scripts/reference` writes, one module each."""

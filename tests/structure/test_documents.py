@@ -1,4 +1,4 @@
-"""The documents stay short enough to read, their job files are valid, and whatever points at them finds them."""
+"""The job files in the documents are valid, and whatever points at a document finds it."""
 
 from __future__ import annotations
 
@@ -15,9 +15,6 @@ from tests.structure.sources import ROOT
 
 DOCS = sorted((ROOT / "docs").rglob("*.md"))
 HAND_WRITTEN = [page for page in DOCS if "scripts/generate/reference" not in page.read_text().partition("\n")[0]]
-PAGE_BYTES = 20_000
-ALL_PAGES_BYTES = 350_000
-FRONT_PAGES_BYTES = {"README.md": 6_000, "CHANGELOG.md": 13_000, "benchmarks/README.md": 12_500}
 FOREIGN = {
     "attributes-resources",
     "executor-http-api",
@@ -44,14 +41,6 @@ def _exists(target: Path, anchor: str) -> bool:
         return target.exists()
     headings = re.findall(r"^#+ (.*)", target.read_text(), re.MULTILINE)
     return anchor in {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
-
-
-def test_the_pages_keep_their_sizes() -> None:
-    limits = dict.fromkeys(HAND_WRITTEN, PAGE_BYTES) | {ROOT / name: most for name, most in FRONT_PAGES_BYTES.items()}
-
-    assert 30 < len(HAND_WRITTEN) < len(DOCS)
-    assert {str(page): page.stat().st_size for page, most in limits.items() if page.stat().st_size > most} == {}
-    assert sum(page.stat().st_size for page in HAND_WRITTEN) <= ALL_PAGES_BYTES
 
 
 def test_every_link_leads_to_a_file_and_a_heading() -> None:

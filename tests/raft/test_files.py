@@ -18,12 +18,9 @@ from hypothesis import strategies as st
 from mesos_actor.protocol.errors import DiskFull, LocalError, StorageError
 from mesos_actor.raft.files import SECTOR_BYTES, DirectoryFiles, Files
 from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
+from tests.descriptors import open_descriptors, same_descriptors
 
 Open = Callable[[], Files]
-
-
-def _descriptors() -> set[int]:
-    return {int(entry.name) for entry in Path("/proc/self/fd").iterdir() if entry.exists()}
 
 
 @pytest.fixture(params=["memory", "directory"])
@@ -112,10 +109,10 @@ def directory(tmp_path: Path) -> Iterator[DirectoryFiles]:
 
 
 def test_nobody_else_may_read_and_nothing_is_inherited(directory: DirectoryFiles) -> None:
-    before = _descriptors()
+    before = open_descriptors().keys()
     directory.append("log-1", b"x")
     directory.replace("identity", b"x")
-    opened = _descriptors() - before
+    opened = open_descriptors().keys() - before
 
     assert stat.S_IMODE(directory.path.stat().st_mode) == 0o700
     assert {stat.S_IMODE((directory.path / name).stat().st_mode) for name in ("log-1", "identity", "lock")} == {0o600}
@@ -154,12 +151,12 @@ def test_a_link_in_a_files_place_is_refused(directory: DirectoryFiles, tmp_path:
 
 
 def test_descriptors_are_bounded(directory: DirectoryFiles) -> None:
-    before = len(_descriptors())
+    before = len(open_descriptors())
     for number in range(20):
         directory.append(f"log-{number}", b"x")
         directory.sync()
 
-    assert len(_descriptors()) - before <= 4
+    assert len(open_descriptors()) - before <= 4
     directory.append("log-0", b"y")
     directory.sync()
     assert directory.read("log-0") == b"xy"
@@ -394,11 +391,8 @@ def test_a_place_that_is_no_directory_is_said(tmp_path: Path) -> None:
 
 
 def test_a_refused_directory_leaves_no_descriptor(directory: DirectoryFiles) -> None:
-    before = len(_descriptors())
-    with pytest.raises(StorageError, match="in use"):
+    with same_descriptors(), pytest.raises(StorageError, match="in use"):
         DirectoryFiles(directory.path)
-
-    assert len(_descriptors()) <= before
 
 
 def test_a_closed_directory_takes_nothing(directory: DirectoryFiles) -> None:

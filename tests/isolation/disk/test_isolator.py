@@ -19,6 +19,7 @@ from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.descriptors import open_descriptors, same_descriptors
 from tests.isolation.disk.pretended_schedule import PretendedSchedule
 
 MIB = 1 << 20
@@ -233,22 +234,23 @@ def test_many_are_looked_at_side_by_side_and_everything_is_let_go(
         for name in range(50 if number == 0 else 2):
             (path / str(name)).touch()
         targets.append(Target(ContainerId(str(number)), str(path), 1 << 30))
-    before = len(list(Path("/proc/self/fd").iterdir()))
-    looking = Round(targets)
     order: list[str] = []
     most = 0
-    while not looking.done:
-        order += [look.container_id for look in looking.step()]
-        most = max(most, len(list(Path("/proc/self/fd").iterdir())) - before)
+    with same_descriptors():
+        before = len(open_descriptors())
+        looking = Round(targets)
+        while not looking.done:
+            order += [look.container_id for look in looking.step()]
+            most = max(most, len(open_descriptors()) - before)
 
     assert sorted(order, key=int) == [str(number) for number in range(40)]
     assert order[-1] == "0"
     assert most <= 2 * disk_watch.MAX_WALKS
-    unfinished = Round(targets)
-    unfinished.step()
-    unfinished.close()
+    with same_descriptors():
+        unfinished = Round(targets)
+        unfinished.step()
+        unfinished.close()
     assert unfinished.done
-    assert len(list(Path("/proc/self/fd").iterdir())) <= before
 
 
 # -- changes --------------------------------------------------------------------------------------------------------

@@ -12,6 +12,7 @@ from mesos_actor.isolation.disk.limit import ProjectIds, disk_limitation
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.disk.usage import DiskUsage, DiskWalk, measured
 from mesos_actor.isolation.pipeline.isolator import Limitation
+from tests.descriptors import same_descriptors
 
 MIB = 1 << 20
 
@@ -60,19 +61,18 @@ def test_links_are_not_followed(sandbox: Path, tmp_path: Path) -> None:
 
 
 def test_walk_goes_on_where_it_stopped_and_lets_go_of_everything(sandbox: Path) -> None:
-    before = len(os.listdir("/proc/self/fd"))  # noqa: PTH208
-    walk = DiskWalk(str(sandbox))
-    steps = 0
-    while (found := walk.step(1)) is None:
-        steps += 1
+    with same_descriptors():
+        walk = DiskWalk(str(sandbox))
+        steps = 0
+        while (found := walk.step(1)) is None:
+            steps += 1
 
     assert steps > 4
     assert found == measured(str(sandbox))
-    assert len(os.listdir("/proc/self/fd")) <= before  # noqa: PTH208
-    unfinished = DiskWalk(str(sandbox))
-    unfinished.step(2)
-    unfinished.close()
-    assert len(os.listdir("/proc/self/fd")) <= before  # noqa: PTH208
+    with same_descriptors():
+        unfinished = DiskWalk(str(sandbox))
+        unfinished.step(2)
+        unfinished.close()
 
 
 def test_sandbox_that_cannot_be_measured_is_told_as_such(sandbox: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,34 @@
+"""Checks that a block of a test leaves exactly the file descriptors that it found."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+from collections.abc import Iterator
+from pathlib import Path
+
+
+def open_descriptors() -> dict[int, str]:
+    """Return this process's descriptors, each with what it leads to."""
+    # The listing has a descriptor of its own, which is closed again when the entries are looked at.
+    entries = list(Path("/proc/self/fd").iterdir())
+    return {int(entry.name): str(entry.readlink()) for entry in entries if entry.is_symlink()}
+
+
+@contextlib.contextmanager
+def same_descriptors() -> Iterator[None]:
+    """Fail if the block leaks a descriptor, or closes a descriptor that it did not open.
+
+    The garbage collector is off meanwhile. It could close what an earlier test has left, or hide the block's own leak.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        before = open_descriptors()
+        yield
+        after = open_descriptors()
+    finally:
+        if was_enabled:
+            gc.enable()
+
+    assert after == before, f"opened or closed: {sorted(after.items() ^ before.items())}"

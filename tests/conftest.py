@@ -52,7 +52,7 @@ def pytest_report_header() -> str:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of the shell. scripts/test runs the fast ones on the newest Python."""
+    """Mark the tests of the shell. `scripts/test --all` runs the fast ones on the newest Python."""
     if item.nodeid.startswith(SHELL):
         item.add_marker("shell")
 

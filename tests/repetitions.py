@@ -1,4 +1,4 @@
-"""Divides the seeds or examples of a test between every run of scripts/test and `--thorough`."""
+"""Divides the seeds or examples of a test between `scripts/test --all` and `--thorough`."""
 
 from __future__ import annotations
 

@@ -27,4 +27,4 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: ./scripts/test
+      - run: ./scripts/test --all

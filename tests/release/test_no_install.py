@@ -1,4 +1,4 @@
-"""`scripts/test --no-install` changes nothing on the system, also as root."""
+"""`scripts/test` and `scripts/test --no-install` change nothing on the system, also as root."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ from tests.structure.sources import ROOT
 def run_as_root_on_an_empty_system(directory: Path, *options: str) -> str:
     """Return the script's output. Its apt-get notes each call in `apt-calls`, and fails."""
     for name in (
+        "awk",
         "bash",
+        "cksum",
         "cat",
+        "cut",
         "dirname",
         "flock",
         "grep",
@@ -37,6 +40,17 @@ def run_as_root_on_an_empty_system(directory: Path, *options: str) -> str:
 
     env = {"PATH": str(directory), "MESOS_ACTOR_VENVS": str(directory), "HOME": os.environ["HOME"]}
     return subprocess.run([ROOT / "scripts/test", *options], env=env, capture_output=True, text=True).stdout
+
+
+@pytest.mark.parametrize(("options", "installs"), [((), False), (("--fast",), False), (("--all",), True)])
+def test_only_the_whole_run_installs_what_python_lacks(tmp_path: Path, options: tuple[str], installs: bool) -> None:
+    python = tmp_path / "python3"
+    python.write_text('#!/bin/sh\ncase "$*" in *venv\\ *|*"import ensurepip") exit 1 ;; *) echo True 11 0 ;; esac\n')
+    python.chmod(0o755)
+
+    run_as_root_on_an_empty_system(tmp_path, *options)
+
+    assert (tmp_path / "apt-calls").exists() is installs
 
 
 def test_the_first_line_says_what_root_installs(tmp_path: Path) -> None:

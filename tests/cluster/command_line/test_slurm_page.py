@@ -13,6 +13,7 @@ from tests.cluster.real_cluster import LIMIT_S, ROOT, Cluster
 SCRIPT = "#!/bin/sh\n#SBATCH --array=1-3\necho $SLURM_ARRAY_TASK_ID\n"
 
 
+@pytest.mark.readme
 def test_the_example_of_the_page(shared: Cluster, tmp_path: Path) -> None:
     example = (ROOT / "docs/start/from-slurm.md").read_text().split("```sh\n")[1].split("```")[0]
     env = shared.environment()

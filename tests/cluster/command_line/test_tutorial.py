@@ -9,6 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from mesos_actor.runtime.local_processes import free_ports
 from tests.cluster.members import become_member
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
@@ -56,6 +58,7 @@ def follow_the_readme(cluster: Cluster) -> None:
     cluster.ok("teardown", job)
 
 
+@pytest.mark.readme
 def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
     for name, text in re.findall(r"```\w+\n# (\S+)\n(.*?)```", TUTORIAL, re.DOTALL):
         bare.write_file(name, text)

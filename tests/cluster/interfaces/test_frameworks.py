@@ -60,6 +60,7 @@ def pool(unharmed: Cluster) -> Iterator[ClusterExecutor]:
         yield made
 
 
+@pytest.mark.readme
 def test_the_example_framework_runs_as_written(shared: Cluster) -> None:
     program = [sys.executable, str(EXAMPLES / "hello_framework.py")]
 

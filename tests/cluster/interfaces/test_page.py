@@ -16,7 +16,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 
 def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_keys: Path, tmp_path: Path) -> None:
     api = pytest.importorskip("playwright.sync_api", reason="the extra `dev` has it")
-    chromium = shutil.which("chromium") or pytest.skip("needs chromium, which scripts/test installs on Debian")
+    chromium = shutil.which("chromium") or pytest.skip("needs chromium, which scripts/test --all installs")
     bare.start_master(env={"MESOS_ACTOR_HTTP": "on"})
     bare.start_agent()
     own = bare.spawn_cli("page", "--port", "0")

@@ -280,7 +280,6 @@ class Agent(Actor):
             time_us=ctx.now_us,
             resource_state=self.resources.state(),
             image_types=settings.image_types,
-            has_queue_options=True,
             saves_results=self.unsaved_results is not None,
             has_unsaved_results=bool(self.unsaved_results),
             keys_digest=self.keys.digest,

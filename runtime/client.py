@@ -336,7 +336,7 @@ class Client:
 
 def _why_absent(master: str) -> str:
     """Say why `host:port` takes no connection, and what to do."""
-    from ..transport.routes import is_unknown
+    from ..transport.routing.routes import is_unknown
 
     host, _ = host_and_port("masters", master)
     if is_unknown(host):

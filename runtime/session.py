@@ -30,7 +30,7 @@ from ..protocol.known_masters import KnownMasters
 from ..protocol.messages.jobs import STARTED_BY_LABEL
 from ..protocol.messages.scheduler import Posted
 from ..transport import master_list
-from ..transport.own_host import RoutesToAgent
+from ..transport.routing.own_host import RoutesToAgent
 from ..transport.security import Keys
 from ..transport.transport import Deliver, LinkLost, Transport
 from ..transport.zmq import ZmqTransport

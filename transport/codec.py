@@ -4,7 +4,9 @@ A frame holds one turn's messages for one peer:
 
     [version, sender's node, epoch, sequence, notice, [[actor, sender's actor, cause, message], ...]]
 
-A frame without messages has one more item: true if it is a ping, which asks for any frame in reply.
+The first frame that a dialling process sends on a connection has that process's release, such as "0.4.0", in place of
+the version (releases.py). A frame without messages has one more item: true if it is a ping, which asks for any frame in
+reply.
 
 A message is a map with its class under `t`. Unknown fields, and extra items of a frame or envelope, are ignored. If one
 message is unreadable, its sender gets a refusal and the rest of the frame is delivered. An unreadable frame is dropped
@@ -23,6 +25,8 @@ from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 
 import msgspec
+
+from mesos_actor._version import __version__
 
 from ..protocol import messages
 from ..protocol.errors import LocalError, PeerError, StorageError
@@ -118,7 +122,8 @@ class Unreadable(msgspec.Struct, frozen=True):
 
 
 class _Header(msgspec.Struct, array_like=True, frozen=True):
-    version: int
+    version: int | str
+    """PROTOCOL_VERSION or, in a dialling process's first frame, its release."""
     node: Node
     epoch: int
     sequence: int
@@ -266,20 +271,28 @@ class Batch:
             self.full = True
         return size
 
-    def frame(self, node: Node, epoch: int, sequence: int, notice: str = "") -> bytes:
-        """Build the frame for this batch, sent by `node`."""
+    def frame(self, node: Node, epoch: int, sequence: int, notice: str = "", *, is_inbound: bool = False) -> bytes:
+        """Build the frame for this batch, sent by `node`. `is_inbound`: on a connection that the peer has dialled."""
         if not self.count:
-            return _encoder.encode((PROTOCOL_VERSION, node, epoch, sequence, notice, (), self.ping))
-        return encode_header(node, epoch, sequence, self.count, notice) + self._envelopes
+            return _encoder.encode((_version_of(sequence, is_inbound), node, epoch, sequence, notice, (), self.ping))
+        return encode_header(node, epoch, sequence, self.count, notice, is_inbound=is_inbound) + self._envelopes
 
     def envelopes(self) -> bytes:
         """The encoded envelopes: the frame without its header."""
         return bytes(self._envelopes)
 
 
-def encode_header(node: Node, epoch: int, sequence: int, count: int, notice: str = "") -> bytes:
-    """Encode the header of a frame from `node` with `count` envelopes."""
-    return _encoder.encode((PROTOCOL_VERSION, node, epoch, sequence, notice, _array_header(count)))
+def encode_header(
+    node: Node, epoch: int, sequence: int, count: int, notice: str = "", *, is_inbound: bool = False
+) -> bytes:
+    """Encode the header of a frame from `node` with `count` envelopes. For `is_inbound`, see `Batch.frame`."""
+    return _encoder.encode((_version_of(sequence, is_inbound), node, epoch, sequence, notice, _array_header(count)))
+
+
+def _version_of(sequence: int, is_inbound: bool) -> int | str:
+    if sequence == 1 and not is_inbound:
+        return __version__
+    return PROTOCOL_VERSION
 
 
 @lru_cache(maxsize=FRAME_TARGET_MESSAGES)
@@ -324,8 +337,7 @@ def open_frame(data: bytes | memoryview, late: bool = False) -> tuple[Frame | Bu
         bulk = _bulk_decoder.decode(data)
     except BAD_DATA as error:
         raise PeerError(f"frame cannot be read: {_text(error)}") from error
-    if bulk.version != PROTOCOL_VERSION:
-        raise _wrong_version(bulk.version)
+    _check_version(bulk)
     return bulk, []
 
 
@@ -373,8 +385,7 @@ def read_frame(data: bytes | memoryview) -> tuple[Frame, list[Unreadable]]:
         frame = _frame_decoder.decode(data)
     except BAD_DATA:
         return _read_frame_by_message(data)
-    if frame.version != PROTOCOL_VERSION:
-        raise _wrong_version(frame.version)
+    _check_version(frame)
     return frame, []
 
 
@@ -386,8 +397,7 @@ def _read_frame_by_message(data: bytes | memoryview) -> tuple[Frame, list[Unread
         if len(data) > 1 and data[0] >> 4 == 9 and data[1] < 128 and data[1] != PROTOCOL_VERSION:
             raise _wrong_version(data[1]) from error
         raise PeerError(f"frame cannot be read: {_text(error)}") from error
-    if raw.version != PROTOCOL_VERSION:
-        raise _wrong_version(raw.version)
+    _check_version(raw)
     good: list[Envelope] = []
     bad: list[Unreadable] = []
     for item in raw.envelopes:
@@ -414,6 +424,15 @@ def _tag_of(data: bytes | msgspec.Raw) -> str:
         return _tag_decoder.decode(data).t
     except BAD_DATA:
         return ""
+
+
+def _check_version(header: _Header) -> None:
+    """Raise PeerError for another layout of frames. The listener judges a release when it admits the connection."""
+    if isinstance(header.version, str):
+        if header.sequence != 1:
+            raise PeerError("frame cannot be read: only the first frame of a connection names a release")
+    elif header.version != PROTOCOL_VERSION:
+        raise _wrong_version(header.version)
 
 
 def _wrong_version(version: int) -> PeerError:

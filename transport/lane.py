@@ -22,8 +22,8 @@ from zmq.utils import z85
 from ..protocol import environment
 from ..protocol.validation.network import is_loopback
 from .descriptors import reserved
-from .own_host import bracketed, every_interface, listening_at
-from .routes import Bridge, Route, Routes, split
+from .routing.own_host import bracketed, every_interface, listening_at
+from .routing.routes import Bridge, Route, Routes, split
 from .zap import ZAP_ADDRESS
 from .zmq_links import is_dialable
 from .zmq_sockets import FRAMING_BYTES, MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive

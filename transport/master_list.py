@@ -90,7 +90,7 @@ class ListFollower:
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, MasterList | Refused) and node_of(sender) == self._asked:
-            self._has_answered = True  # an older release refuses
+            self._has_answered = True  # asking again would only be refused again
         if (
             isinstance(message, MasterList)
             and may_send(ACCEPTS, principal, message)

@@ -9,6 +9,7 @@ queued messages. The next use begins a new epoch on a new connection.
 * A link also ends if a listening peer does not answer a ping: see `_watch_silence`.
 * Each connection numbers its frames from 1. Any other first number means that ZeroMQ reconnected by itself to a process
 that missed the earlier frames. That connection is refused, which also ends the peer's epoch.
+* A peer of another release gets no link: see releases.py.
 
 This class opens, admits and ends links. Its `Sender` and `Receiver` move their frames.
 """
@@ -25,17 +26,19 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 import zmq
 
+from mesos_actor._version import __version__
+
 from ..protocol.errors import ConfigError, LocalError, SecurityError
 from ..protocol.ids import Address, ContainerId, Node, Principal, address
 from ..protocol.messages.base import Message
 from ..protocol.ownership import AGENT_PRINCIPAL, is_joined_agent
-from . import descriptors
+from . import descriptors, releases
 from .buffer_guard import BufferGuard
 from .codec import Batch, Bulk, Frame
 from .intake import is_trusted, room_for
 from .key_ring import Handshake, KeyRing, agent_at
 from .link import EpochMint, Outgoing
-from .routes import HEAD_START_S, Route, Routes, addresses_of, is_unknown, relay_pass, split
+from .routing.routes import HEAD_START_S, Route, Routes, addresses_of, is_unknown, relay_pass, split
 from .security import ANONYMOUS, CLUSTER, Keys
 from .settings import LISTENER_INTERVALS, TransportSettings
 from .transport import Deliver, LinkLost
@@ -77,6 +80,8 @@ SEARCH_PAUSES_S = (0, 1, 2)
 """The pauses before each search for another route to a peer that takes no connection."""
 _REKEY_RETRY_S = 1.0
 _CLAIMS_APART_S = 120.0
+_OLD_LISTENER_S = 5.0
+"""A client answers for a listener of release 0.3.0 for so long. Then it dials again, to notice an upgrade."""
 _PROBE_AFTER_US = 100_000  # by then ZeroMQ knows whether the connection of a first frame is still open
 
 
@@ -137,6 +142,8 @@ class ZmqTransport:
         self._dialled: dict[Node, Link] = {}
         self._first_dialled = Node("")
         self._dirty: list[Link] = []
+        #: In a client: the listeners of release 0.3.0, each with the sentence that says so.
+        self._old_listeners: dict[Node, str] = {}
         #: Connections on which no frame was sent yet; see `_sweep`.
         self._unprobed: list[Connection] = []
         self._sweep_timer: asyncio.TimerHandle | None = None
@@ -242,7 +249,8 @@ class ZmqTransport:
             return
         self._use_new_keys()
         for connection in self._connections.all():
-            if connection.link is not None and not self._is_valid(connection):
+            if (connection.link is not None or connection.mismatch) and not self._is_valid(connection):
+                connection.mismatch = ""
                 self._refuse(connection, REVOKED)
         for link in list(self._dialled.values()):
             if link.dialled is not None and link.dialled.up and link.dialled.handshake is not None:
@@ -287,6 +295,10 @@ class ZmqTransport:
             self._state.count("dropped.closed", to=to)
             return
         node, _, actor = to.rpartition("/")
+        if node in self._old_listeners:
+            refusal = releases.refusal_of(message, self.node, self._old_listeners[Node(node)])
+            self._loop.call_soon(self._deliver_local, sender, to, cause, refusal)
+            return
         link = self._links.get(Node(node)) or self._open(Node(node))
         if link is None:
             if node in ("", self.node):
@@ -371,9 +383,20 @@ class ZmqTransport:
             pause_s = self._loop.time() - self._last_claimed_s
             self._last_claimed_s = self._loop.time()
             self.claimed_s = self.claimed_s + pause_s if pause_s < _CLAIMS_APART_S else 0.0
-        if reason not in _ORDINARY_ENDS:
+        if reason == f"peer:{releases.UNNAMED_LISTENER}":
+            self._note_old_listener(link.node)
+        elif reason not in _ORDINARY_ENDS:
             self._state.count("link_ended", node=link.node, reason=reason)
         self._receiver.report_link_lost(link.node, link.account)
+
+    def _note_old_listener(self, node: Node) -> None:
+        """A daemon logs that `node` runs release 0.3.0. A client gives the answers that `node` cannot give."""
+        text = releases.describe_mismatch(node, releases.UNNAMED_RELEASE, self.node, __version__)
+        if self._state.listener is not None:
+            self._state.count(f"refused.{releases.OTHER_RELEASE}", node=node, text=text)
+            return
+        self._old_listeners[node] = text
+        self._loop.call_later(_OLD_LISTENER_S, self._old_listeners.pop, node, None)
 
     def _close_dialled(self, link: Link, linger_ms: int) -> None:
         self._dialled.pop(link.node, None)
@@ -499,8 +522,7 @@ class ZmqTransport:
                 self._loop.call_soon(self._review_keys)
             if link.path is None:
                 link.path = dialled
-                if not link.batches:
-                    link.batches.append(Batch())  # an empty frame tells the other side who we are
+                link.batches.appendleft(Batch())  # an empty frame tells the other side our name and our release
                 self._sender.transmit(link)
         elif event == zmq.EVENT_HANDSHAKE_FAILED_AUTH:
             self._state.count("refused.by-peer", node=dialled.node, text="our key is not known there")
@@ -586,7 +608,7 @@ class ZmqTransport:
         else:
             self._guard.handshakes.remove(descriptor)
             self._connections.add(connection)
-            objection = self._claim(connection) if frame.sequence == 1 else "not-first"
+            objection = self._judge_first_frame(connection, frame)
         if objection:
             self._state.count(f"refused.{objection}", node=frame.node, principal=principal)
             self._refuse(connection, objection)
@@ -594,6 +616,19 @@ class ZmqTransport:
             self._unprobed.append(connection)
             self._sweep_later()
         return connection
+
+    def _judge_first_frame(self, connection: Connection, frame: Frame | Bulk) -> str:
+        """Give `connection` a link, unless its peer runs another release. Returns a reason to end it, or empty."""
+        if frame.sequence != 1:
+            return "reconnected"
+
+        release = releases.release_of(frame.version)
+        if releases.is_served(release, connection.principal):
+            return self._claim(connection)
+
+        connection.mismatch = releases.describe_mismatch(self.node, __version__, connection.node, release)
+        self._state.count(f"refused.{releases.OTHER_RELEASE}", node=connection.node, text=connection.mismatch)
+        return ""
 
     def _claim(self, connection: Connection) -> str:
         """Attach `connection` to its node's link. Returns the reason for refusal, or empty on success."""

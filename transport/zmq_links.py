@@ -46,8 +46,8 @@ def is_node(node: str) -> bool:
 
 
 def empty_frame(node: Node, outgoing: Outgoing, notice: str = "") -> bytes:
-    """A frame without messages, which identifies this node or gives the reason for ending the link."""
-    return Batch().frame(node, outgoing.epoch, outgoing.stamp(), notice)
+    """A listener's frame without messages, which probes a connection or gives the reason for ending the link."""
+    return Batch().frame(node, outgoing.epoch, outgoing.stamp(), notice, is_inbound=True)
 
 
 class Connection(Struct, eq=False):
@@ -69,6 +69,8 @@ class Connection(Struct, eq=False):
     """The frames that were read from ZeroMQ, with their framing."""
     link: Link | None = None
     """None if the connection was refused, replaced or lost; further frames are dropped."""
+    mismatch: str = ""
+    """If the peer runs another release, the sentence that answers each of its messages (releases.py)."""
 
     def older_than(self, other: Connection) -> bool:
         """Whether it was made before `other`: ZeroMQ numbers them, modulo 2^32."""
@@ -208,7 +210,8 @@ class Link(Struct, eq=False):
         """The next frame to send. Returns the same frame until `pop_frame` is called."""
         if self.ready_frame is None and self.batches and self.path is not None:
             outgoing = self.path.outgoing
-            self.ready_frame = self.batches[0].frame(self.name, outgoing.epoch, outgoing.stamp())
+            is_inbound = isinstance(self.path, Connection)
+            self.ready_frame = self.batches[0].frame(self.name, outgoing.epoch, outgoing.stamp(), is_inbound=is_inbound)
         return self.ready_frame
 
     def pop_frame(self) -> int:

@@ -35,6 +35,7 @@ from .codec import (
 )
 from .intake import PORTION, Account, Intake, Parcel, is_trusted
 from .link import FrameVerdict
+from .releases import refuse_frame
 from .security import CLUSTER
 from .transport import Deliver, LinkLost, Transport
 from .zmq_links import FRAME_TOO_FULL, SENDS_TOO_MUCH, Connection, Link, TransportState, monotonic_us
@@ -202,6 +203,8 @@ class Receiver:
             return self._on_first_frame(routing_id, part)
         connection.read_bytes += len(part) + FRAMING_BYTES
         link = connection.link
+        if connection.mismatch:
+            return self._refuse_other_release(connection, part)
         if link is None:
             self._state.count("dropped.late", node=connection.node)
             return 1
@@ -226,9 +229,30 @@ class Receiver:
                 self._state.listener.hang_up(int(part.get(zmq.SRCFD)), lambda: True, 0)
             return 1
         connection = self._admit(routing_id, part, found[0])
+        if connection is not None and connection.mismatch:
+            return self._refuse_other_release(connection, part)
         if connection is None or connection.link is None:
             return 1
         return self._accept_frame(connection.link, connection, *found, len(data))
+
+    def _refuse_other_release(self, connection: Connection, part: zmq.Frame) -> int:
+        """Answer the messages of a frame with the connection's `mismatch`. Returns the work done, in messages."""
+        self._counters["dropped.other-release"] += 1
+        if len(part) > SHORT_FRAME_BYTES:  # decoding costs too much, and every peer sends short frames too
+            return 1
+        try:
+            frame, unreadable = read_frame(part.bytes)
+        except PeerError:
+            return 1
+
+        answers = refuse_frame(frame, unreadable, connection.mismatch)
+        outgoing = connection.outgoing
+        try:
+            data = answers.frame(self._transport.node, outgoing.epoch, outgoing.stamp(), is_inbound=True)
+            self._sender.send_frame(connection, data)
+        except zmq.ZMQError:  # the peer has gone, or does not read
+            self._counters["goodbyes_unsent"] += 1
+        return 1 + len(frame.envelopes) + len(unreadable)
 
     def _decode(
         self, data: bytes | memoryview, node: str, late: bool = False

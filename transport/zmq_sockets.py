@@ -29,7 +29,7 @@ from .descriptors import reserved
 from .intake import room_for
 from .key_ring import Handshake
 from .link import Incoming, Outgoing
-from .routes import Route
+from .routing.routes import Route
 from .security import ANONYMOUS, Keys
 from .settings import TransportSettings
 

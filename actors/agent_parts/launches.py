@@ -133,7 +133,7 @@ def with_access(
 
 
 def with_gang_key(launch: LaunchContainer, secrets: Sequence[SecretValue]) -> LaunchContainer:
-    """Add the secret of the rank's MPI world. A master of 0.2.0 sends none."""
+    """Add the secret of the rank's MPI world, if the launch has one."""
     for secret in secrets:
         if secret.name == GANG_SECRET:
             return replace(launch, env=launch.env | {environment.GANG_KEY: secret.data.decode()})

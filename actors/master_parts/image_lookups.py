@@ -43,7 +43,7 @@ class _Lookup(msgspec.Struct):
     began_us: int
     asked_us: int | None = None
     digest: str = ""
-    error: str = "no host that could run it is connected, or those are of release 0.2.0"
+    error: str = "no host that could run it is connected"
 
     def give_up_agent(self, error: str) -> None:
         del self.agents[0]

@@ -310,7 +310,6 @@ class Offers(TermPart):
             agent.unavailability,
             shared_volumes,
             unlisted_ports=ports,
-            has_queue_options=agent.has_queue_options,
             max_time_limit_ms=agent.time_left_ms(ctx.now_us),
         )
 

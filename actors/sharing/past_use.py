@@ -29,7 +29,7 @@ CHECK_US_PER_AVERAGE = 1_000
 """Many thousands of users are checked less often."""
 MAX_UNWRITTEN_US = 3_600 * SECOND_US
 RETRY_US = 600 * SECOND_US
-"""The pause after a refusal, whose causes last: a full disk, or a master of the previous release."""
+"""The pause after a refusal, whose cause lasts: a full disk."""
 MAX_RECORD_BYTES = 512 << 10
 """Beyond this, the smallest averages are left out."""
 BYTES_PER_AVERAGE = 16

@@ -145,7 +145,7 @@ class TaskEntry(msgspec.Struct, eq=False):
     healthy: bool | None = None
     #: the principal that requested the kill, unless the framework did
     killed_by: Principal = Principal("")
-    #: as its agent has told it; an agent of 0.2.0 tells it only in the update
+    #: as its agent has told it
     end_cause: EndCause | None = None
     #: when the task was last reconciled with its agent
     asked_us: int = 0
@@ -280,7 +280,6 @@ class AgentEntry(msgspec.Struct, eq=False):
     keys_digest: str = ""
     #: As in RegisterAgent.
     image_types: tuple[str, ...] = ()
-    has_queue_options: bool = False
     #: another process claims this registration: (its address, since when, whether this agent answered a ping since)
     challenge: tuple[Address, int, bool] | None = None
     #: tasks that the agent came back without, until it confirms that they are missing

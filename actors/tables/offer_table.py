@@ -72,7 +72,6 @@ class OfferTable:
         shared_volumes: Resources = Resources(),  # noqa: B008 - frozen
         is_accepted: bool = False,
         unlisted_ports: tuple[tuple[int, int], ...] = (),
-        has_queue_options: bool = False,
         max_time_limit_ms: int = 0,
     ) -> Offer:
         """Create an offer from an allocation."""
@@ -93,7 +92,6 @@ class OfferTable:
             shared_volumes=shared_volumes,
             max_queued=MAX_QUEUED,
             unlisted_ports=unlisted_ports,
-            has_queue_options=has_queue_options,
             max_time_limit_ms=max_time_limit_ms,
         )
         self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us, is_accepted)

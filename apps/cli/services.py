@@ -97,7 +97,7 @@ def apply(
                 service.spec.check_names()
     awaited: dict[str, _Wanted] = {}
     for data, spec, _ in services:
-        advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances or spec.scaling else [])
+        advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances or spec.scale else [])
         data = _with_pinned_images(cluster, spec, data)
         if dry_run:
             _print_plan(cluster, spec, data, _running(cluster, spec))

@@ -268,7 +268,6 @@ def update(
         "max_running": max_running,
         "start_at": None if start_at is None else unix_time_s(start_at, "--start-at"),
     }
-    # A scheduler of the previous release refuses a key that it does not know, even without a value.
     given = {key: value for key, value in changes.items() if value is not None}
     if not (given or top):
         raise BadParameter("say what to change: --time-limit, --priority, --nice, --top, --max-running or --start-at")

@@ -14,8 +14,8 @@ from ...protocol.messages.containers import ReportCondition
 from ...protocol.ports import Outlet
 from ...protocol.validation.network import is_loopback
 from ...runtime.config_values import host_and_port
-from ...transport.own_host import bracketed, is_own, source_towards
-from ...transport.routes import known_addresses, split
+from ...transport.routing.own_host import bracketed, is_own, source_towards
+from ...transport.routing.routes import known_addresses, split
 from ...transport.zmq import ZmqTransport
 from ...transport.zmq_links import is_dialable
 

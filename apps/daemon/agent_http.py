@@ -27,7 +27,7 @@ from ...protocol import environment
 from ...protocol.errors import ConfigError
 from ...protocol.ids import ContainerId, Node
 from ...runtime.loop import Runtime
-from ...transport.routes import split
+from ...transport.routing.routes import split
 from ...transport.security import Keys
 from .listener import LOOPBACK
 from .process_metrics import of_agent

@@ -14,7 +14,7 @@ from ...protocol.errors import ConfigError, MesosActorError
 from ...protocol.messages.records import Location
 from ...runtime.config_values import host_and_port
 from ...runtime.work_directory import REGISTRY_DIRECTORY, check_owner, check_use, location_of
-from ...transport.own_host import every_interface
+from ...transport.routing.own_host import every_interface
 from ...transport.security import user_key_dir
 from .listener import check_certificate, creates_key, keys_of
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master

@@ -15,7 +15,7 @@ from ...runtime.logs import Level, Log
 from ...runtime.storage.checksummed import Unusable, seal_line, unseal_line
 from ...runtime.storage.reserve import Reserve
 from ...transport.invitations import has_joined
-from ...transport.own_host import bracketed, every_interface, is_ip
+from ...transport.routing.own_host import bracketed, every_interface, is_ip
 from ...transport.security import Keys, load_keys, user_key, user_key_dir
 from ...transport.settings import MASTER_TRANSPORT
 from ...transport.transport import Deliver, LinkLost

@@ -13,7 +13,7 @@ import time
 import urllib.request
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from functools import cached_property, partial
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -107,11 +107,7 @@ class MesosActor(Contestant):
         self._cli("status")
 
     def jobs(self) -> None:
-        self._cli(self._list_jobs)
-
-    @cached_property
-    def _list_jobs(self) -> str:
-        return "jobs" if "\n  jobs " in self._cli("--help") else "frameworks"  # for older versions
+        self._cli("jobs")
 
     def tasks(self) -> None:
         self._cli("tasks")

@@ -1,4 +1,5 @@
-# Installs or upgrades a cluster: the masters one at a time, then the agents. See docs/start/install.md.
+# Installs a cluster or changes its settings: the masters one at a time, then the agents.
+# For a new release, use upgrade.yml. See docs/start/install.md.
 - name: Set up the masters
   hosts: mesos_actor_masters
   serial: 1

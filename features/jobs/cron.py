@@ -338,7 +338,7 @@ class Cron(Framework):
         ]
         return {
             **{field: getattr(self.spec, field) for field in self.spec.__struct_fields__ if field != "task"},
-            "preemptible": self.spec.preemptible is True,
+            "preemptible": self.spec.preemptible,
             "framework_id": self.framework_id,
             "state": state,
             "next": next_run,

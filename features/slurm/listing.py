@@ -211,7 +211,7 @@ class Job:
         if request is None:
             raise ValueError("its label is no request")
 
-        #: The name of its key, and that of the key which has asked. Both are empty under a leader of 0.2.0.
+        #: The name of its key, and that of the key which has asked.
         self.owner = row.owner
         self.asker = row.asker
         #: The label may claim any user, so it counts only for the cluster's own key, which several people may hold.

@@ -411,7 +411,7 @@ def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequenc
     else:
         groups = _gang_groups(request, template)
 
-    spec: dict[str, Any] = {
+    return {
         "name": plain_name(request.name, "job")[:64],
         "role": role,
         "task": groups,
@@ -419,10 +419,8 @@ def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequenc
         "start_at": request.begin_s,
         # The batch only learns how the others end. The scheduler decides whether that meets the dependencies.
         "after": [f"{framework_id}:ended" for framework_id in after],
+        "nice": request.nice,
     }
-    if request.nice:  # masters of the previous release do not know the key
-        spec["nice"] = request.nice
-    return spec
 
 
 def _single_node_group(request: Request, template: dict[str, Any]) -> dict[str, Any]:

@@ -118,7 +118,7 @@ def _row(
     elif "queue" in match:
         row["queue"] = queue_row_of(view, job.framework_id)
 
-    if "sandboxes" in match:  # a client of 0.2.0 refuses a run with more fields
+    if "sandboxes" in match:
         runs = zip(row["tasks"], tasks, strict=True)
         row["tasks"] = [
             Run(*run)._replace(agent_id=task.agent_id, container_id=task.container_id) for run, task in runs

@@ -13,7 +13,7 @@ from ...protocol.environment import PYTHON
 
 NODE_COMMAND = ("/bin/sh", "-c", f'exec "${PYTHON}" -E -P -m mesos_actor.slurm_node')
 PLAIN_COMMAND = (*NODE_COMMAND, "plain")
-"""The shell's $0 tells an agent that it may start the script itself. One of 0.2.0 just runs the command."""
+"""The shell's $0 tells an agent that it may start the script itself."""
 LABEL = "slurm/request"
 """The label of the job's framework that holds its request, as JSON."""
 MAX_ARRAY_TASKS = 100_000
@@ -96,7 +96,7 @@ class Request(NamedTuple):
     """The generic resources of each node, other than GPUs."""
     nice: int = 0
     owner: str = ""
-    """What `listing.Job.user` will be, for the job's own variables. Nobody checks it, and 0.2.0 leaves it out."""
+    """What `listing.Job.user` will be, for the job's own variables. Nobody checks it."""
     task_dependencies: list[TaskDependency] = []
     mail_types: list[str] = []
     mail_user: str = ""

@@ -94,7 +94,7 @@ def encode_stored(what: str, value: Any) -> StoredValue:
 
 
 def _layout_of(stored: StoredValue) -> Layout | None:
-    """A worker of 0.2.0 replaces a value without its layout. The digest tells such an outdated layout."""
+    """Return the value's layout; None if it has none, or if the stored layout was written for other data."""
     if stored.layout is None:
         return None
     digest, layout = _LAYOUTS.decode(stored.layout)
@@ -158,9 +158,6 @@ class Codec:
 
         flat = self.decode(what, stored.data, Any)
         layout = _layout_of(stored)
-        is_flat_list = isinstance(flat, list) and NATIVE.issuperset(map(type, flat))
-        if layout is None and is_flat_list and type(default) in (set, frozenset, tuple):
-            layout = Layout(type(default).__name__)  # 0.2.0 stored no layouts
         try:
             return restore(flat, layout)
         except TypeError as error:

@@ -34,7 +34,7 @@ dropped any."""
 
 
 class StoredValue(msgspec.Struct, frozen=True):
-    """A persisted value. Its layout (value_types.py) is a record of its own, which a worker of 0.2.0 passes over."""
+    """A persisted value. Its layout (value_types.py) is a record of its own."""
 
     data: bytes
     layout: bytes | None = None

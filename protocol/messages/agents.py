@@ -69,8 +69,6 @@ class RegisterAgent(Message, frozen=True):
     """As in Pong."""
     image_types: Few[Id[str]] = ()
     """The types of containers for which it answers LookUpImage."""
-    has_queue_options: bool = False
-    """As in Offer. An agent of 0.2.0 would ignore those fields."""
     saves_results: bool = False
     """Whether it answers Vacate."""
     has_unsaved_results: bool = False
@@ -310,7 +308,7 @@ class ShutdownAgent(Message, frozen=True):
 
 class OpenTunnel(Message, frozen=True):
     """A peer that cannot reach the agent's host waits at the sender's port. The agent connects there, shows `token`,
-    and joins the connection to `port` of its own host; see transport/tunnels.py. No answer."""
+    and joins the connection to `port` of its own host; see transport/routing/tunnels.py. No answer."""
 
     token: Annotated[str, Meta(max_length=32)]
     port: int

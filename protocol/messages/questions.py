@@ -42,7 +42,7 @@ class Query(Message, frozen=True):
     limit: int = MAX_PAGE
     until: Id[str] = ""
     """One of `CONDITIONS`, for `frameworks` with a `framework_id`: the leader holds its answer back until that is true,
-    for at most `hold_ms` and `MAX_HOLD_MS`. One that holds too many answers at once, as older releases do."""
+    for at most `hold_ms` and `MAX_HOLD_MS`. One that holds too many answers at once."""
     hold_ms: int = 0
 
 
@@ -93,9 +93,9 @@ class Refused(Message, frozen=True):
 
     Reasons: `not-leading` (`leader` names the leader, if known), `not-subscribed`, `removed`, `failed-over`, `moved` (a
     native driver uses another gateway now), `invalid`, `unauthorized`, `malformed`, `unknown-message`, `full`,
-    `other-term` (for a RegisterAgent). With two further reasons the message may still have taken effect: `unavailable`
-    (timeout) and `deposed` (this master lost leadership before it knew the result; `leader` as above). A retry with the
-    same operation id is always safe: it is applied once, under any leader."""
+    `other-term` (for a RegisterAgent), `other-release`. With two further reasons the message may still have taken
+    effect: `unavailable` (timeout) and `deposed` (this master lost leadership before it knew the result; `leader` as
+    above). A retry with the same operation id is always safe: it is applied once, under any leader."""
 
     reason: Text
     text: Text

@@ -183,6 +183,7 @@ class _Link:
             self._socket.curve_secretkey = way.secret
         self._events = self._socket.get_monitor_socket(zmq.EVENT_ALL & ~zmq.EVENT_CONNECT_DELAYED)
         self._socket.connect(f"tcp://{host}:{port}")
+        self.send(Batch())  # it names our release (transport/releases.py)
 
     def send(self, batch: Batch) -> None:
         self._sequence += 1

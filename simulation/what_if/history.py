@@ -19,7 +19,7 @@ MIB = 1 << 20
 
 
 class _Request(msgspec.Struct, frozen=True):
-    """The columns in which the tasks of one job agree. Masters of 0.2.0 lack the last three."""
+    """The columns in which the tasks of one job agree."""
 
     framework_id: FrameworkId
     principal: str

@@ -12,9 +12,9 @@ import inspect
 import json
 import shutil
 import tempfile
-import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import msgspec
@@ -38,7 +38,7 @@ from mesos_actor.isolation.disk.isolator import DiskRecord
 from mesos_actor.isolation.network.plan import Endpoint
 from mesos_actor.isolation.output.files import Layout
 from mesos_actor.isolation.pipeline.records import Assigned, ExecContext
-from mesos_actor.protocol.messages import MESSAGES, RECORDS
+from mesos_actor.protocol.messages import MESSAGES, RECORDS, exec_sessions, executors, questions
 from mesos_actor.raft.backup import Backup, encode_backup
 from mesos_actor.raft.log import Identity
 from mesos_actor.raft.segment import EntryRecord, Header, VoteRecord
@@ -57,8 +57,6 @@ Member = tuple[str, str, list[str]]
 REGISTRY = (Identity, Header, EntryRecord, VoteRecord, Snapshot, Image, Proposal, Backup)
 JOBS = (Submission, InstanceRecord, Cursor, Run, Copy, Desired, Former, Trial, Revision, SlurmRequest, Entry)
 CONTAINERS = (ExecContext, Assigned, DiskRecord, Endpoint, Layout)
-FROZEN_NAMES: dict[type, str] = {InstanceRecord: "Kept"}
-"""Classes that had another name in the last release. The name is no part of their encoding."""
 
 
 def broken(frozen: Interface, now: Interface) -> list[str]:
@@ -78,7 +76,7 @@ def broken(frozen: Interface, now: Interface) -> list[str]:
 
 def _name(cls: type) -> str:
     """With the source folder or the feature, since several have a `Request`."""
-    return f"{cls.__module__.replace('features.', '').split('.')[1]}.{FROZEN_NAMES.get(cls, cls.__name__)}"
+    return f"{cls.__module__.replace('features.', '').split('.')[1]}.{cls.__name__}"
 
 
 def _shapes(kind: Any, found: list[Any]) -> list[str]:
@@ -124,9 +122,18 @@ def encoded(*classes: type) -> Iterator[Member]:
 
 
 def on_the_wire() -> Iterator[Member]:
-    values = (value for module in (lane, wire, frames) for value in vars(module).values())
-    structs = (one for one in values if isinstance(one, type) and msgspec.Struct in one.__bases__)
-    return encoded(*MESSAGES.values(), Token, *structs)
+    return encoded(*MESSAGES.values(), Token, *_structs_of(lane, wire, frames))
+
+
+def inside_tasks() -> Iterator[Member]:
+    """What a running task's own programs exchange with the cluster: executors, Python actors and `srun`."""
+    return encoded(*_structs_of(executors, exec_sessions, questions, frames))
+
+
+def _structs_of(*modules: ModuleType) -> list[type]:
+    classes = (value for module in modules for value in vars(module).values() if isinstance(value, type))
+    names = {module.__name__ for module in modules}
+    return [cls for cls in classes if issubclass(cls, msgspec.Struct) and cls.__module__ in names]
 
 
 def on_disk() -> Iterator[Member]:
@@ -149,9 +156,7 @@ def keys() -> Iterator[Member]:
         for key, value in schema["properties"].items():
             yield table, key, _forms(value) + [OPTIONAL] * (key not in schema.get("required", ()))
     yield from (("settings", name, [OPTIONAL]) for name in config._READERS)
-    yield from (
-        (f"settings.{table}", name, [OPTIONAL]) for table in config._TABLES for name in config._accepted_fields(table)
-    )
+    yield from ((f"settings.{table}", name, [OPTIONAL]) for table in config._TABLES for name in config._TABLES[table])
 
 
 def parameters(owner: str, function: Callable[..., object]) -> Iterator[Member]:
@@ -167,12 +172,10 @@ def parameters(owner: str, function: Callable[..., object]) -> Iterator[Member]:
 def python_names() -> Iterator[Member]:
     """What docs/reference/python-api.md lists."""
     for package in python_api.SUBJECTS:
-        present_names = {name: name for name in package.__all__} | getattr(package, "_RENAMED", {})
-        for name, present_name in present_names.items():
+        for name in package.__all__:
             owner = f"{package.__name__}.{name}"
-            entry = python_api.entry(package, present_name)
-            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-                value = getattr(package, name)
+            entry = python_api.entry(package, name)
+            value = getattr(package, name)
             yield package.__name__, name, [OPTIONAL]
             members = [one.name for one in entry.fields] + [one.name.partition(".")[2] for one in entry.members]
             yield from ((owner, member, [OPTIONAL]) for member in members)
@@ -205,7 +208,12 @@ def commands() -> Iterator[Member]:
     yield from (("exit status", status.name, [str(status.value), OPTIONAL]) for status in Exit)
 
 
-INTERFACES = {"wire": on_the_wire, "records": on_disk, "keys": keys, "python": python_names, "commands": commands}
+IS_PUBLISHED = False
+"""Whether any release has been published. Until then nobody depends on the wire, the Python names or the commands."""
+ONCE_PUBLISHED = {"wire": on_the_wire, "python": python_names, "commands": commands}
+INTERFACES = {"records": on_disk, "keys": keys, "tasks": inside_tasks}
+if IS_PUBLISHED:
+    INTERFACES |= ONCE_PUBLISHED
 
 
 def interface(members: Iterator[Member]) -> Interface:

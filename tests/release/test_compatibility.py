@@ -21,7 +21,7 @@ from mesos_actor.raft.backup import decode_backup
 from mesos_actor.transport.codec import Batch, Envelope, read_frame
 from tests.damage.specimens import SPECIMENS, Specimen
 from tests.job_files import as_read
-from tests.release.promises import FROZEN, INTERFACES, broken, encoded, interface, parameters, thaw
+from tests.release.promises import FROZEN, INTERFACES, ONCE_PUBLISHED, broken, encoded, interface, parameters, thaw
 
 FRAME = bytes.fromhex(
     "9601b37463703a2f2f31302e302e302e393a353035300703a0dd0000000194a66d6173746572a6636c69656e74a5636175736584a174ad53"
@@ -36,6 +36,12 @@ def test_nothing_is_removed_or_changed_and_what_is_new_is_optional(name: str) ->
 
     assert len(frozen) > 200
     assert broken(frozen, interface(INTERFACES[name]())) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ONCE_PUBLISHED)
+def test_what_the_first_published_release_will_promise_can_be_frozen(name: str) -> None:
+    assert len(interface(ONCE_PUBLISHED[name]())) > 200
 
 
 @pytest.mark.slow

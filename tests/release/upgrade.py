@@ -1,10 +1,13 @@
-"""A rolling upgrade from the previous release to the checkout, under a full queue, as docs/operate/maintenance.md says.
+"""An upgrade from the previous release to the checkout, under a full queue, as docs/operate/maintenance.md says.
 
     python -m tests.release.upgrade [--base REVISION] [--cgroups]
 
 Every host has an installation of its own. As with the Debian package, an upgrade replaces it at the same path, under
-the processes that keep running. Three masters and two agents are upgraded, taken back, and upgraded again. With
---cgroups the tasks are confined containers in the slow machine of scripts/vm: one master and one agent, upgraded once.
+the processes that keep running. Three masters and two agents are upgraded, taken back, and upgraded again. One agent
+is forgotten at first, and it and the clients of the other release must be refused without harm.
+
+With --cgroups the tasks are confined containers in the slow machine of scripts/vm: one master and one agent, upgraded
+once.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ import argparse
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -28,11 +32,11 @@ from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, 
 from tests.cluster.real_cluster import LIMIT_S, until
 from tests.release.building import ROOT, UV, build, output_of
 
-BASE = "db83d727"
+BASE = "86cb0898"
 """The previous release: its tag or commit."""
 PATIENCE_S = 4 * LIMIT_S
 SMALL = ("--cpus", "0.1", "--mem", "32", "--shell")
-JOBS = ("service", "batch", "command", "sbatch")
+JOBS = ("service", "batch", "command", "sbatch", "step")
 QUEUED = [f"queued-{number}" for number in range(12)]
 """Batches that wait throughout, because the service leaves too few cpus on every host."""
 COUNTER = """
@@ -75,10 +79,14 @@ class Host:
         draft.replace(self.installation)
         self.version = (self.installation / "version").read_text()
         if self.daemon is not None:
-            assert self.daemon.stop() == 0, self.daemon.tail()
+            self.stop()
             self.daemon.start()
             self.daemon.wait_ready(PATIENCE_S)
             assert json.loads(self.daemon.ready.read_text())["version"] == self.version
+
+    def stop(self) -> None:
+        if self.daemon is not None and self.daemon.is_alive():
+            assert self.daemon.stop() == 0, self.daemon.tail()
 
     def start(self, settings: str, *once: str) -> None:
         self.config.write_text(f'work_dir = "{self.site.directory / self.name}"\n{settings}\n')
@@ -156,37 +164,52 @@ class Site(ClusterProcesses):
 
         until(is_in_order, "masters and agents are back", PATIENCE_S)
 
-    def install(self, host: Host, release: str) -> None:
-        if len(self.masters) > 1 and host is self.leader():
-            self.m1.ok("masters", "transfer")
-        host.install(release)
-        self.await_order()
-        self.check()
-        tell(f"{host.name} runs {host.version}; the work goes on, and both clients start more")
+    def move_to(self, laptop: Host, release: str) -> None:
+        """Install `release`, which is that of `laptop`, on all hosts. Of two agents, the second comes late."""
+        first, *forgotten = self.agents
+        for master in self.masters.values():
+            master.stop()
+        for host in (first, *self.masters.values()):
+            host.install(release)
 
-    def leader(self) -> Host:
-        return next(self.masters[row["master"]] for row in self.m1.rows("masters") if row["state"] == "leader")
+        for agent in forgotten:
+            self.await_refusal(agent)
+            agent.install(release)
+        self.await_order()
+        self.check_refused(self.new if laptop is self.old else self.old)
+        self.check(laptop)
+        tell(f"all hosts run {laptop.version}; the work goes on, and the other release is refused")
+
+    def names_both_releases(self, text: str) -> bool:
+        versions = f"({re.escape(self.old.version)}|{re.escape(self.new.version)})"
+        return re.search(f"runs mesos-actor {versions} and .* runs (?!\\1){versions}, so they", text) is not None
+
+    def await_refusal(self, agent: Host) -> None:
+        log = self.directory / f"{agent.name}.log"
+        size_bytes = log.stat().st_size
+        until(lambda: self.names_both_releases(log.read_bytes()[size_bytes:].decode()), "it is refused", PATIENCE_S)
+
+    def check_refused(self, laptop: Host) -> None:
+        """Each command fails with the sentence, and has no effect."""
+        for arguments in (["status"], ["submit", "--name", "refused", "--", "true"], ["run", "--", "true"]):
+            command = [*laptop.program, arguments[0], "--timeout", f"{LIMIT_S}s", *arguments[1:]]
+            ended = subprocess.run(
+                command, cwd=self.directory, env=self.environment(), capture_output=True, text=True, timeout=PATIENCE_S
+            )
+            assert ended.returncode != 0 and self.names_both_releases(ended.stderr), ended
+        assert "refused" not in [row["name"] for row in self.m1.rows("jobs")]
 
     def hold_registry(self) -> None:
         self.m1.ok("registry", "export", "before-upgrade.json")
         (setting,) = re.findall(r"max_registry_version = \d+", (ROOT / "docs/operate/maintenance.md").read_text())
         self.m1.config.write_text(f"{self.m1.config.read_text()}[master]\n{setting}\n")
 
-    def upgrade(self) -> None:
-        leader = self.leader()
-        for host in (*sorted(self.masters.values(), key=lambda master: master is leader), *self.agents):
-            self.install(host, "new")
-
-    def go_back(self) -> None:
-        for host in (*self.agents, *reversed(self.masters.values())):
-            self.install(host, "old")
-
     def finish(self) -> None:
         self.m1.config.write_text(re.sub(r"max_registry_version.*", "", self.m1.config.read_text()))
         assert self.m1.daemon is not None
         self.m1.daemon.signal(signal.SIGHUP)
         self.m1.ok("status")
-        self.check()
+        self.check(self.new)
 
     # -- the users ----------------------------------------------------------------------------------------------------
 
@@ -194,28 +217,35 @@ class Site(ClusterProcesses):
         old = self.old
         old.ok("quota", "set", "ads", "--limit", "cpus:3")
         old.ok("secret", "set", "token", given="hush")
-        service = {"name": "service", "instances": 2, "cpus": 1.1, "mem": 32, "shell": waiting("service")}
+        service: dict[str, Any] = {
+            "name": "service",
+            "instances": 2,
+            "cpus": 1.1,
+            "mem": 32,
+            "shell": waiting("service"),
+        }
         if len(self.agents) > 1:
             service["constraints"] = ["hostname:UNIQUE"]
-        old.ok(
-            "service",
-            "apply",
-            "-",
-            given=json.dumps(service | {"health_check": {"shell": "true", "interval": "20s", "timeout": "60s"}}),
-        )
+        service["health_check"] = {"shell": "true", "interval": "20s", "timeout": "60s"}
+        self.service_file = json.dumps(service)
+        old.ok("service", "apply", "-", given=self.service_file)
         old.ok("submit", "--name", "batch", "--instances", "3", "--max-running", "2", *SMALL, "--", waiting("batch"))
         self.command.start("run", "--timeout", f"{LIMIT_S}s", "--name", "command", *SMALL, "--", waiting("command"))
         old.execute(*old.program, "slurm", "install", "bin")
         old.execute("bin/sbatch", "-J", "sbatch", "--mem=200", "-o", "/dev/null", "--wrap", waiting("sbatch"))
-        until(lambda: len(self.waiters()) == 6, "all tasks have begun", PATIENCE_S)
+        steps = f"srun sh -c {shlex.quote(waiting('step'))} && srun echo next step"
+        nodes = f"-N{len(self.agents)}"
+        old.execute("bin/sbatch", "-J", "step", nodes, "--mem=200", "-o", "step.out", "--wrap", steps)
+        count = 6 + len(self.agents)
+        until(lambda: len(self.waiters()) == count, "all tasks have begun", PATIENCE_S)
         self.pids, self.quotas = self.waiters(), old.ok("quota", "list")
-        until(lambda: len(self.tasks()) == 6, "all tasks are known to run", PATIENCE_S)
+        until(lambda: len(self.tasks()) == count, "all tasks are known to run", PATIENCE_S)
         self.containers = self.tasks()
         if self.has_cgroups:
-            assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in self.pids}) == 6
-            assert len({Path(f"/proc/{pid}/ns/mnt").readlink() for pid in self.pids}) == 6
+            assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in self.pids}) == count
+            assert len({Path(f"/proc/{pid}/ns/mnt").readlink() for pid in self.pids}) == count
         self.fill_queue()
-        self.check()
+        self.check(old)
 
     def fill_queue(self) -> None:
         for name in QUEUED:
@@ -223,13 +253,13 @@ class Site(ClusterProcesses):
 
     def empty_queue(self) -> None:
         """Once there is room, each job that has waited runs once, and in the order of submission."""
-        self.old.ok("cancel", "service")
-        self.old.ok("wait", *QUEUED)
+        self.new.ok("cancel", "service")
+        self.new.ok("wait", *QUEUED)
 
         tasks = [row for row in self.new.rows("tasks") if row["framework_name"] in QUEUED]
         tasks.sort(key=lambda row: row["launched_us"])
         assert [row["framework_name"] for row in tasks] == QUEUED, tasks
-        assert self.old.ok("logs", "--stdout", QUEUED[-1]) == f"{QUEUED[-1]}\n"
+        assert self.new.ok("logs", "--stdout", QUEUED[-1]) == f"{QUEUED[-1]}\n"
 
     def waiters(self) -> dict[int, str]:
         """The pid and the job of each process that waits."""
@@ -242,17 +272,16 @@ class Site(ClusterProcesses):
         rows = self.m1.rows("tasks", "--state", "RUNNING")
         return {row["container_id"]: row["framework_name"] for row in rows if row["framework_name"] in JOBS}
 
-    def check(self) -> None:
-        """Nothing has been restarted or lost, and clients of both releases can start work."""
+    def check(self, laptop: Host) -> None:
+        """Nothing has been restarted or lost, and `laptop` can start work."""
         assert self.waiters() == self.pids, f"{self.waiters()} were {self.pids}"
         until(lambda: self.tasks() == self.containers, f"the leader knows {self.containers}", PATIENCE_S)
         assert not [row for row in self.m1.rows("tasks") if row["framework_name"] in QUEUED], "there is no room yet"
-        assert self.command.is_alive(), self.command.tail()
-        for laptop in (self.old, self.new):
-            assert laptop.ok("run", *SMALL, "--", "echo new work") == "new work\n"
-            count, pid = map(int, laptop.execute(laptop.program[0], "-c", COUNTER, str(PATIENCE_S)).split())
-            self.count, self.actor_pid = self.count + 1, self.actor_pid or pid
-            assert (count, pid) == (self.count, self.actor_pid), f"the actor's count and pid are {count, pid}"
+        assert laptop.ok("run", *SMALL, "--", "echo new work") == "new work\n"
+
+        count, pid = map(int, laptop.execute(laptop.program[0], "-c", COUNTER, str(PATIENCE_S)).split())
+        self.count, self.actor_pid = self.count + 1, self.actor_pid or pid
+        assert (count, pid) == (self.count, self.actor_pid), f"the actor's count and pid are {count, pid}"
 
     def release(self, laptop: Host, job: str) -> None:
         """Leave their last word in the containers of the job's running tasks, and let them end."""
@@ -263,26 +292,32 @@ class Site(ClusterProcesses):
 
     def end_work(self) -> None:
         """Read, enter, kill and finish the containers that the old release has started."""
-        old, new = self.old, self.new
+        new = self.new
         assert new.ok("quota", "list") == self.quotas
         assert new.ok("run", "--secret", "token", *SMALL, "--", "cat $MESOS_ACTOR_SECRETS/token") == "hush"
-        for laptop, copy in ((old, "service.0"), (new, "service.1")):
-            assert laptop.ok("logs", "--stdout", copy) == "begun\n"
-            laptop.ok("kill", copy)
-        for laptop, job in ((old, "batch"), (new, "sbatch"), (new, "command")):
-            self.release(laptop, job)
+        assert "the file is unchanged" in new.ok("service", "apply", "-", "--dry-run", given=self.service_file)
+        for copy in ("service.0", "service.1"):
+            assert new.ok("logs", "--stdout", copy) == "begun\n"
+            new.ok("kill", copy)
+        for job in ("batch", "sbatch", "step", "command"):
+            self.release(new, job)
         until(lambda: not self.waiters().keys() & self.pids.keys(), "the old processes have ended", PATIENCE_S)
         successors = ["batch", "service", "service"]
         until(
             lambda: sorted(self.waiters().values()) == sorted(self.tasks().values()) == successors, "more", PATIENCE_S
         )
         self.release(new, "batch")
-        new.ok("wait", "batch", "sbatch")
+        new.ok("wait", "batch", "sbatch", "step")
         assert new.ok("logs", "--stdout", "batch").count("ended") == 3
         assert [row["state"] for row in new.rows("tasks", "batch")] == ["FINISHED"] * 3
-        assert old.execute("bin/sacct", "-nXP", "--name=sbatch", "--format=State") == "COMPLETED\n"
-        assert self.command.popen is not None
-        assert (self.command.popen.wait(PATIENCE_S), self.command.output.read_text()) == (0, "begun\nended\n")
+        new.execute(*new.program, "slurm", "install", "new-bin")
+        assert new.execute("new-bin/sacct", "-nXP", "--name=sbatch,step", "--format=State") == "COMPLETED\n" * 2
+        lines = sorted((self.directory / "step.out").read_text().splitlines())
+        assert lines == sorted(["begun", "ended", "next step"] * len(self.agents)), lines
+
+        # `run` is a client of the old release, so it has ended. The output of its task is still there.
+        assert not self.command.is_alive() and self.names_both_releases(self.command.tail()), self.command.tail()
+        assert new.ok("logs", "--stdout", "command") == "begun\nended\n"
         self.empty_queue()
         assert [log.name for log in self.directory.glob("*.log") if "Traceback" in log.read_text()] == []
 
@@ -306,10 +341,10 @@ def rehearse(releases: Path, *, has_cgroups: bool) -> None:
         site.start_work()
         tell(f"{len(site.pids)} tasks and an actor run on {site.old.version}, in {site.directory}")
         site.hold_registry()
-        site.upgrade()
+        site.move_to(site.new, "new")
         if not has_cgroups:
-            site.go_back()
-            site.upgrade()
+            site.move_to(site.old, "old")
+            site.move_to(site.new, "new")
         site.finish()
         site.end_work()
     except BaseException:

@@ -13,7 +13,7 @@ from types import ModuleType
 
 import pytest
 
-from scripts.generate.pages.python_api import SECTION, SUBJECTS, current_names, entry, undescribed
+from scripts.generate.pages.python_api import SECTION, SUBJECTS, entry, undescribed
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -38,7 +38,7 @@ def test_every_path_in_the_guide_for_contributors_exists() -> None:
 @pytest.mark.parametrize("package", SUBJECTS, ids=lambda package: package.__name__)
 def test_every_public_name_and_method_is_listed_once_and_has_a_text(package: ModuleType) -> None:
     listed = " ".join(SUBJECTS[package].values()).split()
-    assert sorted(listed) == sorted(current_names(package)), "list it in scripts/generate/pages/python_api.py"
+    assert sorted(listed) == sorted(package.__all__), "list it in scripts/generate/pages/python_api.py"
 
     entries = [entry(package, name) for name in listed]
 
@@ -49,7 +49,7 @@ def test_every_public_name_and_method_is_listed_once_and_has_a_text(package: Mod
 @pytest.mark.parametrize("package", SUBJECTS, ids=lambda package: package.__name__)
 def test_every_field_and_parameter_is_described_and_every_function_has_an_example(package: ModuleType) -> None:
     missing = []
-    for name in current_names(package):
+    for name in package.__all__:
         value = getattr(package, name)
         public = entry(package, name)
         missing += [f"{name}.{field.name}" for field in public.fields if not field.text]

@@ -15,7 +15,7 @@ from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.clients import WhoLeads
 from mesos_actor.transport import key_files
 from mesos_actor.transport.invitations import Joining, Token, has_joined
-from mesos_actor.transport.routes import relay_pass
+from mesos_actor.transport.routing.routes import relay_pass
 from mesos_actor.transport.security import Keys, create_cluster_key, load_keys, published_text
 from tests.transport.team_peers import heard_as
 from tests.transport.zmq_world import ZmqEnd, ZmqWorld, cluster_keys

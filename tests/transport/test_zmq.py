@@ -91,7 +91,7 @@ def test_a_bulk_turn_is_split_and_stays_in_order(world: ZmqWorld, keys: Keys) ->
     world.run_until(lambda: len(master.delivered) == len(sent))
 
     assert master.messages == sent
-    assert client.transport.counters["frames_sent"] == 4
+    assert client.transport.counters["frames_sent"] == 1 + 4  # the first frame names the release
 
 
 def test_a_full_socket_is_tried_again_and_order_kept(world: ZmqWorld, keys: Keys) -> None:
@@ -140,7 +140,8 @@ def test_connections_from_others_are_bounded(world: ZmqWorld, keys: Keys) -> Non
     second.send(address(master.node, "master"), Ping(Term(1)))
     world.run_until(lambda: bool(second.lost))
 
-    assert master.transport.counters["refused.full"] == 1
+    assert ("link_ended", {"node": master.node, "reason": "peer:full", "count": 1}) in second.reports
+    assert len(master.delivered) == 1
     assert first.lost == master.lost == []
 
 
@@ -265,7 +266,7 @@ def test_zeromqs_own_reconnect_does_not_carry_an_epoch_over(world: ZmqWorld, key
 
     assert client.lost == [again.node]
     assert again.delivered == []
-    assert again.transport.counters["refused.not-first"] == 1
+    assert again.transport.counters["refused.reconnected"] == 1
     hello(world, client, again)
 
 

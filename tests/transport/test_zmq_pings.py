@@ -64,7 +64,8 @@ def test_a_master_that_answers_stays_connected_and_pings_are_no_use_of_the_link(
         link.wait_for_frame()
 
     assert (link.client.lost, link.master.lost, state.used_us) == ([], [], used_us)
-    assert link.client.transport.counters["frames_sent"] == 1 + 5  # an answer is not answered
+    # The release, one message, and the pings. An answer is not answered.
+    assert link.client.transport.counters["frames_sent"] == 2 + 5
 
 
 def test_a_client_whose_loop_is_blocked_stays_connected(link: Link) -> None:

@@ -233,8 +233,9 @@ def test_an_executor_cannot_call_itself_a_listening_process_or_nonsense(world: Z
     executor.transport.node = Node(name)
     executor.send(address(agent.node, "agent"), Ping(Term(666)))
     world.run_until(
-        lambda: agent.transport.counters["refused.not-cluster"] + agent.transport.counters["dropped.bad-node"] == 1
+        lambda: agent.transport.counters["refused.not-cluster"] + agent.transport.counters["dropped.bad-node"] >= 1
     )
+    world.settle()  # the message follows the frame that names the release
 
     assert agent.story == []
 

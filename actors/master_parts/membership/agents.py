@@ -580,7 +580,6 @@ class Agents(TermPart):
         entry.saves_results = message.saves_results
         entry.has_unsaved_results = message.has_unsaved_results
         entry.image_types = message.image_types
-        entry.has_queue_options = message.has_queue_options
         if entry.info.ends_us:  # before its first offer, since its partition's default limit may outlast it
             self.offers.apply_time_limits(ctx)
         entry.send_keys(ctx, self.term.number, self.cluster.keys)

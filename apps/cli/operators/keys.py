@@ -17,7 +17,7 @@ from ....runtime.connection import new_id
 from ....runtime.credentials import credentials, given_key_dir
 from ....transport import key_files
 from ....transport.key_ring import Handshake, KeyRing
-from ....transport.routes import Routes, relay_pass
+from ....transport.routing.routes import Routes, relay_pass
 from ....transport.security import AGENT_SUFFIX, Keys, user_key_dir
 from ....transport.settings import TransportSettings
 from ....transport.zmq_sockets import Dialled

@@ -36,10 +36,9 @@ def obstacle(cluster: Connection, role: str, shapes: Iterable[GroupShape]) -> st
     Unavailable."""
 
     async def ask(client: Client) -> str:
-        with contextlib.suppress(InvalidInput):  # an older master lacks the query, and still runs the job
-            for needs in list(dict.fromkeys(shape.needs(role) for shape in shapes))[:MAX_ASKED]:
-                for row in await client.query("fit", needs.match()):
-                    return str(row["text"])
+        for needs in list(dict.fromkeys(shape.needs(role) for shape in shapes))[:MAX_ASKED]:
+            for row in await client.query("fit", needs.match()):
+                return str(row["text"])
         return ""
 
     return cluster.ask(ask)
@@ -117,9 +116,7 @@ def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape]
 
 
 def _has_pools(cluster: Connection) -> bool:
-    with contextlib.suppress(InvalidInput):  # an older master lacks the query
-        return bool(cluster.query("pools/list"))
-    return False
+    return bool(cluster.query("pools/list"))
 
 
 def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> bool:

@@ -36,7 +36,7 @@ def read_services(source: JobFile) -> list[Definition]:
             spec.check_ports("service")
             if spec.every_host and "instances" in data:
                 raise InvalidInput("instances: with every_host there are as many as hosts; leave it out")
-            if spec.scaling is not None and "instances" in data:
+            if spec.scale is not None and "instances" in data:
                 raise InvalidInput("instances: the table `scale` decides that; leave it out, and set scale.min")
             check_record_size(len(msgspec.msgpack.encode(spec)))
             if spec.name in found:

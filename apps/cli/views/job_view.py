@@ -130,10 +130,9 @@ async def _add_places(client: Client, jobs: Sequence[ListedJob]) -> None:
 
     by_id = {job["framework_id"]: job for job in jobs}
     match: dict[str, str] = {"framework_id": jobs[0]["framework_id"]} if len(jobs) == 1 else {}
-    with contextlib.suppress(InvalidInput):  # a leader of the previous release lacks the query
-        for row in await client.query("queue", match):
-            if row["framework_id"] in by_id:
-                by_id[row["framework_id"]]["queue"] = row
+    for row in await client.query("queue", match):
+        if row["framework_id"] in by_id:
+            by_id[row["framework_id"]]["queue"] = row
 
 
 async def describe(client: Client, target: Target) -> Description:

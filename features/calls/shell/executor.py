@@ -37,7 +37,7 @@ from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log, ProgramLog
 from ....runtime.session import run
 from ....transport.lane import LaneDialer
-from ....transport.routes import Routes, relay_pass
+from ....transport.routing.routes import Routes, relay_pass
 from ...jobs.shell.watchdog import Watchdog
 from ..lane import MAX_FRAME_BYTES
 from .environments import Packages, describe_environment

@@ -118,7 +118,7 @@ class Leases:
             return False
         if call.content.inline:
             return True
-        if not (call.content.parts and worker.address and worker.address.keeps_parts):
+        if not (call.content.parts and worker.address):
             return False
 
         # A lease has one large pickle, so it pays only if more calls have the same, as in a `map`.

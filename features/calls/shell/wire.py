@@ -112,8 +112,6 @@ class LaneAddress(msgspec.Struct, frozen=True):
     results_inode: tuple[int, int] = (0, 0)
     """Device and inode of `results_path`, the RESULTS directory. A submitter that sees it reads results there."""
     error: str = ""
-    keeps_parts: bool = False
-    """Whether a lease can have `parts`, and then runs large calls with the same. Not in release 0.2.0."""
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
@@ -138,8 +136,8 @@ class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
     lease: bool = False
     """The task is a lease: its calls arrive over the lane."""
     parts: tuple[Part, ...] = ()
-    """What a pickle of `size_bytes` consists of. The worker requests only those that it lacks. Without them, as in
-    release 0.2.0, it requests the whole pickle."""
+    """What a pickle of `size_bytes` consists of. The worker requests only the parts that it lacks. Without parts, it
+    requests the whole pickle."""
 
 
 class Wanted(msgspec.Struct, frozen=True):

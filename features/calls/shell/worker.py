@@ -332,9 +332,7 @@ class LaneServer:
             self.address = LaneAddress(error=f"it cannot listen on {host}: {error}")
         else:
             inode = (results.st_dev, results.st_ino)
-            self.address = LaneAddress(
-                listener.endpoint, listener.key, boot_id(), os.fsencode(self._results), inode, keeps_parts=True
-            )
+            self.address = LaneAddress(listener.endpoint, listener.key, boot_id(), os.fsencode(self._results), inode)
 
     def follow(self, host: str) -> None:
         """Listen on `host` too, if the agent's address has changed."""

@@ -9,7 +9,7 @@ from ....protocol.errors import MesosActorError
 from ....protocol.ids import host_of
 from ....runtime.connection import Connection
 from ....runtime.logs import Log
-from ....transport.own_host import is_ip, is_own
+from ....transport.routing.own_host import is_ip, is_own
 
 if TYPE_CHECKING:
     from ....protocol.rows.hosts import HostRow

@@ -128,7 +128,7 @@ class Driver(Batch):
             demand = replace(
                 own,
                 shape=spec.total_resources("service"),
-                count=spec.instances if spec.scaling is None else spec.scaling.min,
+                count=spec.instances if spec.scale is None else spec.scale.min,
                 spread=bool(spec.fixed_ports()) or any(map(is_one_per_agent, constraints)),
                 picked_ports=spec.picked_ports,
                 needs_ports=bool(spec.picked_ports),

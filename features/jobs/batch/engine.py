@@ -186,8 +186,8 @@ class Engine(Framework):
         self._proceed()
 
     def _is_inconclusive(self, status: Status) -> bool:
-        """Whether to disregard an end. If the master or the agent is of 0.2.0, a reconciliation tells no cause, so a
-        lost host looks like a failure. The agent's own update follows, or else the agent is given up."""
+        """Whether to disregard an end. In a reconciliation that tells no cause, a lost host looks like a failure.
+        The agent's own update follows, or else the agent is given up."""
         return status.reason is Reason.RECONCILIATION and status.state in (TaskState.FAILED, TaskState.KILLED)
 
     def _reconcile_again(self, task_id: TaskId) -> None:

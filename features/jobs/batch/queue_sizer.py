@@ -73,7 +73,7 @@ class QueueSizer:
 
     def chain_size(self, offer: Offer, slots: int) -> int:
         """Like `size`, for tasks that depend on one another. No other slot could take a share of those."""
-        if not offer.has_queue_options or not self._are_tasks_short(slots + self._busy_slots):
+        if not self._are_tasks_short(slots + self._busy_slots):
             return 0
         return max(0, min(offer.max_queued, int(QUEUE_S / self._task_s) - 1))
 

@@ -341,7 +341,7 @@ class BatchState(BatchOrder):
 
         if count and self.spec.output_marker:
             files = self._array_files(group, group.ready[0])
-            if not offer.has_queue_options or patterns_error(files):
+            if patterns_error(files):
                 return []
 
         # The template must be a first attempt too, so the search begins with it.

@@ -157,6 +157,6 @@ class Sampling:
 
         silent = next(iter(current.awaited.values()), None)
         if silent is not None:
-            current.error = f"the agent of {silent.task_id} has not answered in time, or is of release 0.2.0"
+            current.error = f"the agent of {silent.task_id} has not answered in time"
         data = msgspec.msgpack.encode(Reading(current.combined_milli(), current.error))
         ctx.send(service.address, OperationResult(current.request.operation_id, ok=True, data=data))

@@ -52,7 +52,7 @@ class Autoscaler:
         self._reset()
 
     def _reset(self) -> None:
-        self._table = self._state.spec.scaling
+        self._table = self._state.spec.scale
         self.ask_at_us = 0
         #: The id of the request that has no answer yet.
         self.awaited = ""
@@ -67,7 +67,7 @@ class Autoscaler:
 
     def current_table(self) -> ScaleTable | None:
         """Return the service's table. If that has changed, forget the readings, which may mean something else now."""
-        if self._table != self._state.spec.scaling:
+        if self._table != self._state.spec.scale:
             self._reset()
         return None if self._state.removing else self._table
 

@@ -219,7 +219,7 @@ class DesiredService(ServiceCopies):
 
     def scale(self, instances: int) -> None:
         self._refuse_every_host()
-        if self.spec.scaling is not None:
+        if self.spec.scale is not None:
             raise InvalidInput(f"{self.spec.name} scales by itself; change scale.min or scale.max, and apply its file")
         spec = replace(self.spec, instances=instances)
         spec.check()
@@ -240,7 +240,7 @@ class DesiredService(ServiceCopies):
         copy = next((copy for copy in self.slots() if name in (copy.task_id, f"{spec.name}.{copy.index}")), None)
         if copy is None or not name:
             raise InvalidInput(f"{spec.name} has no copy {name!r}; see: mesos-actor show {spec.name}")
-        if spec.scaling is not None and spec.instances <= spec.scaling.min:
+        if spec.scale is not None and spec.instances <= spec.scale.min:
             raise InvalidInput(f"{spec.name} is at its scale.min; to replace the copy, use: mesos-actor kill {name}")
 
         highest = max(self.members)

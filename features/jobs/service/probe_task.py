@@ -77,7 +77,7 @@ class ProbeTask:
 
     @property
     def is_needed(self) -> bool:
-        table = self._state.spec.scaling
+        table = self._state.spec.scale
         return table is not None and table.needs_probe_task and not self._state.removing
 
     def has_launched(self, task_id: TaskId) -> bool:

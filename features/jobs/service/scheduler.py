@@ -66,7 +66,7 @@ class SpreadWait:
         """Return an agent's even share of the copies during the wait, otherwise 0. Contention starts the wait."""
         contended = max((offer.contended_agents for offer in offers), default=0)
         # The room that workers get together with their driver is offered only once.
-        if contended and state.spec.placement == SPREAD and not state.spec.parent_id:
+        if contended and state.spec.placement == SPREAD and not state.spec.parent:
             self.until_us = self.until_us or now_us + SPREAD_WAIT_US
             self._agents = max(self._agents, len(offers) + contended)
 
@@ -257,8 +257,8 @@ class Service(Framework):
         self.priority = spec.priority
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "service"}
-        if spec.parent_id:
-            self.labels = {**self.labels, PARENT_LABEL: spec.parent_id}
+        if spec.parent:
+            self.labels = {**self.labels, PARENT_LABEL: spec.parent}
         self.state = MovableService(spec)
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
@@ -296,8 +296,8 @@ class Service(Framework):
         spec = self.state.spec
         if spec.every_host:
             return {EVERY_HOST: "true"}
-        if spec.scaling is not None:  # so many copies never yield for fair share
-            return {PREEMPTIBLE_LABEL: str(max(spec.scaling.min, spec.min_instances or 0))}
+        if spec.scale is not None:  # so many copies never yield for fair share
+            return {PREEMPTIBLE_LABEL: str(max(spec.scale.min, spec.min_instances or 0))}
         return {}
 
     def on_start(self) -> None:
@@ -554,7 +554,7 @@ class Service(Framework):
                 "which keeps the volumes, and apply the new one"
             )
 
-        if parsed.parent_id != self.spec.parent_id:
+        if parsed.parent != self.spec.parent:
             raise InvalidInput("parent: a service keeps its own; remove it and apply the new one")
         if parsed.priority != self.priority:
             raise InvalidInput(f"priority: a service keeps its own ({self.priority}); remove it and apply the new one")

@@ -290,7 +290,7 @@ class ServiceState(DesiredService):
         is_waiting = (
             trial.is_paused or (trial.needs_promotion and healthy >= self._canaries) or self._is_suspect(now_us)
         )
-        may_await_driver = bool(self.spec.parent_id) and not self.by_task and self.former is None
+        may_await_driver = bool(self.spec.parent) and not self.by_task and self.former is None
         if may_await_driver or (is_waiting and not unhealthy):
             trial.since_us = 0
         elif healthy > trial.most_healthy or not trial.since_us:

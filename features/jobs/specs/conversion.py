@@ -52,7 +52,7 @@ def _alternatives(kind: Any) -> tuple[Any, ...]:
     members = (kind,)
     if get_origin(kind) in (Union, UnionType):
         members = get_args(kind)
-    return tuple(member for member in members if member not in (NoneType, msgspec.UnsetType))
+    return tuple(member for member in members if member is not NoneType)
 
 
 def _meant_alternative(value: Any, kind: Any) -> Any:

@@ -91,8 +91,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The service's name. Applying a file with the same name updates the service."""
     instances: int = 1
     """How many copies to keep running. If the file leaves it out, `apply` keeps the number of a running service."""
-    # Unset rather than None, so that it is not encoded: release 0.2.0 refuses a spec with an unknown key.
-    scale: ScaleTable | msgspec.UnsetType = msgspec.UNSET
+    scale: ScaleTable | None = None
     """Lets the number of copies [follow the load](../work/autoscaling.md), in place of `instances`."""
     every_host: bool = False
     """Run one copy on each host that meets the constraints, in place of a number of `instances`."""
@@ -108,7 +107,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
-    parent: str | msgspec.UnsetType = msgspec.UNSET
+    parent: str = ""
     """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this one: its end cancels this one."""
     backoff: Duration = "1s"
     """The delay before a failed copy is restarted; doubles up to `backoff_max`, and resets after success."""
@@ -131,21 +130,11 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """One or several persistent volumes for each copy, which then always runs on the same host. The default of `role`
     is then the service's name if you may use that role, and that of `update.order` is `stop-first`."""
 
-    @property
-    def scaling(self) -> ScaleTable | None:
-        """The table `scale`, if it has one."""
-        return None if self.scale is msgspec.UNSET else self.scale
-
     def with_instances(self, instances: int) -> ServiceSpec:
         """This spec with so many copies, or as near to that as its table `scale` allows."""
-        if self.scaling is not None:
-            instances = self.scaling.bounded(instances)
+        if self.scale is not None:
+            instances = self.scale.bounded(instances)
         return msgspec.structs.replace(self, instances=instances)
-
-    @property
-    def parent_id(self) -> str:
-        """Its `parent`, or empty."""
-        return "" if self.parent is msgspec.UNSET else self.parent
 
     @property
     def volumes(self) -> tuple[VolumeTable, ...]:
@@ -173,9 +162,9 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     @property
     def drain_minimum(self) -> int:
         """The ready copies that a drain must leave. A service that scales may want more than will ever find room."""
-        if self.scaling is None or self.min_instances is not None:
+        if self.scale is None or self.min_instances is not None:
             return self.minimum
-        return min(self.minimum, self.scaling.min)
+        return min(self.minimum, self.scale.min)
 
     def shutdown_delay_ms(self, where: str) -> int:
         """The shutdown delay, or its default. Raises InvalidInput."""
@@ -202,7 +191,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         for field in ("backoff", "backoff_max", "failover_timeout"):
             duration_ms(getattr(self, field), f"{where}.{field}")
 
-        check_text(self.parent_id, f"{where}.parent")
+        check_text(self.parent, f"{where}.parent")
         self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
         if any(self.name in shape.restarts_with() for shape in (self, *self.sidecar)):
@@ -227,7 +216,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
                 raise InvalidInput(f"{where}.volume: needs a role other than '*', and update.order = '{STOP_FIRST}'")
 
     def _check_scale(self, where: str) -> None:
-        table = self.scaling
+        table = self.scale
         if table is None:
             return
 
@@ -258,7 +247,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
 def service_spec(data: Any) -> ServiceSpec:
     """Build and validate a service spec from parsed TOML or JSON. Raises InvalidInput."""
     spec = convert(data, ServiceSpec)
-    if spec.scaling is not None:
+    if spec.scale is not None:
         spec = spec.with_instances(data.get("instances", 0))
     if spec.volumes:
         spec = msgspec.structs.replace(spec, role=data.get("role", spec.name))

@@ -228,7 +228,7 @@ class HttpFramework(Actor):
         if message.fatal or (message.reason, message.about) == ("malformed", "Subscribe"):
             # A driver that has moved to another gateway would abort on an error from this one.
             error = "" if message.reason == "moved" else REFUSALS.get(message.reason, message.text)
-            if message.text.startswith(("User ", "Principal ")):  # from the access table; 0.2.0 has the second word
+            if message.text.startswith("User "):  # from the access table; Mesos says "Principal"
                 error = "Principal " + message.text.partition(" ")[2]
             self._end(ctx, error, removed=message.reason == "removed")
         elif message.leader and self.search.follow(message.leader):

@@ -114,7 +114,7 @@ class ResultsPort:
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, Refused):
-            return  # our master no longer leads, or another is of an older release
+            return  # our master no longer leads
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
         elif isinstance(message, ArchiveAnswer):

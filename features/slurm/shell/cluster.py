@@ -87,10 +87,8 @@ def belongs_to(job: Job, user: str) -> bool:
 async def read_hosts(client: Client) -> list[Host]:
     """Return the cluster's hosts, and those that its pools could add."""
     hosts = hosts_of(await client.query("agents"))
-    with contextlib.suppress(InvalidInput):  # an older master lacks the query, and has no pools
-        pools: list[Any] = await client.query("pools/list")
-        hosts += hosts_to_come(pools)
-    return hosts
+    pools: list[Any] = await client.query("pools/list")
+    return hosts + hosts_to_come(pools)
 
 
 class PartitionTimes(NamedTuple):

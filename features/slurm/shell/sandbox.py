@@ -110,7 +110,7 @@ def escape_order(order: int) -> str:
 
 
 def order_command(order: int) -> tuple[str, ...]:
-    """Return the command by which `scancel` gives a job an order. Agents recognise it, so it must stay as in 0.2.0."""
+    """Return the command by which `scancel` gives a job an order. Agents recognise the command by its text."""
     return ("/bin/sh", "-c", _WRITE_SCRIPT, escape_order(order))
 
 

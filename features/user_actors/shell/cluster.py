@@ -22,7 +22,7 @@ from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log
 from ....runtime.session import client_session
-from ....transport.routes import Routes, relay_pass
+from ....transport.routing.routes import Routes, relay_pass
 from ...calls.shell.environments import Packages, describe_environment
 from ...calls.shell.handles import UNFINISHED, ClusterHandle
 from ...calls.shell.modules import OwnModules

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from ....transport.lane import MAX_SHARED_FRAMES, LaneDialer
-from ....transport.routes import Routes
+from ....transport.routing.routes import Routes
 from ..frames import MAX_FRAME_BYTES, LaneAddress
 
 MAX_LINKS = 256

@@ -25,7 +25,7 @@ from ....protocol.errors import ConfigError, LocalError
 from ....protocol.ids import Address
 from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
-from ....transport.routes import Routes
+from ....transport.routing.routes import Routes
 from ...calls.shell.bootstrap import missing_module_hint, problems
 from ...calls.shell.code_cache import CodeCache
 from ...calls.shell.output import NO_CWD, OutputTail, print_by_line

@@ -98,8 +98,6 @@ class Offer(Value, frozen=True):
     """The largest `Task.max_completion_ms` that the operator and the host's end allow here; 0: any."""
     too_long_by_default: Many[tuple[int, int, int]] = ()
     """The thousandths of cpus, mem and gpus of the declared tasks whose default time limit is above that."""
-    has_queue_options: bool = False
-    """Whether the agent heeds `Task.queued_after`, `Task.tolerated_failures` and `OutputFile.array_patterns`."""
 
 
 class Launch(Value, frozen=True):

@@ -82,7 +82,7 @@ class Status(Value, frozen=True):
     """Set in a task's last update, if its agent or its executor can measure usage."""
     killed_by: Principal = Principal("")
     """With KILLED: the principal whose KillByOperator ended the task; empty: its framework did, or the leader does not
-    know. (A field, not a Reason: older readers refuse a Reason that they do not know.)"""
+    know."""
     labels: Many[tuple[str, str]] = ()
     """Keys and values that an executor of Mesos' HTTP API attaches for its scheduler."""
     check_status: CheckStatus | None = None

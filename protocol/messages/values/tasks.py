@@ -97,7 +97,7 @@ class Task(Value, frozen=True):
     warning: LimitWarning | None = None
     """A signal that its command gets some time before `max_completion_ms`."""
     queued_after: Id[TaskId] = TaskId("")
-    """The queued task starts only right after this one has finished, or is DROPPED. See `Offer.has_queue_options`."""
+    """The queued task starts only right after this one has finished, or is DROPPED."""
     tolerated_failures: int = 0
     """If its command fails, its queue goes on, unless more than so many of the queue's commands have then failed."""
 

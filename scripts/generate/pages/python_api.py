@@ -152,18 +152,13 @@ def _module(name: str, module: ModuleType) -> Entry:
     return Entry(name, f"from mesos_actor.testing import {name}", inspect.getdoc(module) or "", members=tuple(members))
 
 
-def current_names(package: ModuleType) -> list[str]:
-    """Return the public names that are not deprecated."""
-    return [name for name in package.__all__ if name not in getattr(package, "_RENAMED", {})]
-
-
 def entry(package: ModuleType, name: str) -> Entry:
     """Describe the public `name` of `package`."""
     value = getattr(package, name)
     if inspect.ismodule(value):
         return _module(name, value)
     if inspect.isclass(value):
-        return _class(name, value, {id(getattr(one, other)) for one in SUBJECTS for other in current_names(one)})
+        return _class(name, value, {id(getattr(one, other)) for one in SUBJECTS for other in one.__all__})
     if inspect.isfunction(value):
         node = _functions(tree(sys.modules[value.__module__]).body)[name]
         return Entry(name, _signature(node, name), ast.get_docstring(node) or "")

@@ -387,5 +387,5 @@ def test_the_package_loads_the_names_that_type_checkers_see() -> None:
     seen = {one.asname: str(node.module) for node in imports for one in node.names if one.asname}
 
     assert sorted(seen) == dir(mesos_actor)
-    assert vars(mesos_actor)["__all__"] == [*sorted(seen), *mesos_actor._RENAMED]
+    assert vars(mesos_actor)["__all__"] == sorted(seen)
     assert all(getattr(mesos_actor, name) is getattr(import_module(home), name) for name, home in seen.items())

@@ -14,8 +14,8 @@ import zmq
 
 from mesos_actor.features.gateway.shell.port_sharing.relay import Relay, shared_counters
 from mesos_actor.features.gateway.shell.port_sharing.relay_requests import RelayRequests
-from mesos_actor.transport import socks
-from mesos_actor.transport.routes import open_connection, receive, relay_pass, split
+from mesos_actor.transport.routing import socks
+from mesos_actor.transport.routing.routes import open_connection, receive, relay_pass, split
 from mesos_actor.transport.security import load_keys
 from tests.cluster.real_cluster import Cluster, until
 from tests.cluster.real_masters import Masters

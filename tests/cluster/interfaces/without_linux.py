@@ -25,7 +25,7 @@ ONLY_LINUX = (
     "mesos_actor.isolation.confinement",
     "mesos_actor.isolation.cgroups",
     "mesos_actor.isolation.launcher.process_tree",
-    "mesos_actor.transport.tunnels",
+    "mesos_actor.transport.routing.tunnels",
     "mesos_actor.features.gateway.shell.port_sharing",
 )
 touched: list[str] = []

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import subprocess
 import sys
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from mesos_actor.features.slurm.shell.main import report_error
-from mesos_actor.features.slurm.shell.sbatch import draft_job
-from mesos_actor.protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
+from mesos_actor.protocol.errors import NotFound, Unanswered, Unavailable
 
 
 @pytest.mark.parametrize(
@@ -46,15 +42,3 @@ def test_squeue_loads_no_orders() -> None:
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
 
     assert not {"mesos_actor.protocol.messages.clients", "mesos_actor.protocol.messages.scheduler"} & set(loaded)
-
-
-def test_a_job_that_an_old_leader_would_never_start_is_refused() -> None:
-    async def query(what: str) -> list[object]:
-        rows: dict[str, list[object]] = {"access": [{"enforced": False, "asker": "ann"}], "roles": []}
-        if what not in rows:
-            raise InvalidInput(f"Query.what must be one of access, roles, not {what!r}")
-        return rows[what]
-
-    client: Any = SimpleNamespace(query=query)
-    with pytest.raises(InvalidInput, match="do not have --nice; upgrade"):
-        asyncio.run(draft_job(client, [{"nice": "5"}], "job.sh", "sbatch"))

@@ -142,7 +142,7 @@ def test_its_root_has_the_teams_rights_on_the_host_and_no_more(
 def test_a_volume_stays_usable_whichever_user_the_next_version_starts_as(team: TeamBench) -> None:
     rows = team.volume / "rows"
     rows.touch(0o600)
-    os.chown(rows, TEAM, pwd.getpwuid(TEAM).pw_gid)  # as 0.2.0, or a task without an image, has left it
+    os.chown(rows, TEAM, pwd.getpwuid(TEAM).pw_gid)  # as a task without an image has left it
     append = "id -u >>/var/lib/data/rows; stat -c %U /var/lib/data /home/app; cp /run/secrets/db $MESOS_SANDBOX"
 
     for starts_as, first in (("app", ":"), ("root", "chown -R app:app /var/lib/data"), ("root", ":"), ("app", ":")):

@@ -16,8 +16,8 @@ import sys
 import time
 from collections import Counter
 
-from .....transport import socks
 from .....transport.handshakes import Handshakes
+from .....transport.routing import socks
 from .relay import Relay, shared_counters
 from .relay_requests import WAIT_S, RelayRequests, read_request
 

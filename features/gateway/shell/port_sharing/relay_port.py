@@ -11,9 +11,9 @@ from .....protocol.ids import Address, Node, Principal, address, node_of
 from .....protocol.messages.agents import OpenTunnel
 from .....protocol.messages.base import Message
 from .....protocol.ports import Outlet
-from .....transport import socks
-from .....transport.routes import split
-from .....transport.tunnels import MAILBOX
+from .....transport.routing import socks
+from .....transport.routing.routes import split
+from .....transport.routing.tunnels import MAILBOX
 from .....transport.zmq import ZmqTransport
 
 

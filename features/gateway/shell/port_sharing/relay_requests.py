@@ -1,4 +1,4 @@
-"""The sharing process's part in relaying: reads a peer's request (transport/socks.py), and joins it to its target.
+"""The sharing process's part in relaying: reads a peer's request (routing/socks.py), and joins it to its target.
 
 For each request the master is asked once, over the control socket, in a line of words:
 
@@ -18,7 +18,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
-from .....transport import socks
+from .....transport.routing import socks
 from .relay import Relay
 
 MAX_RELAYED = 4_096

@@ -29,7 +29,7 @@ _NODE_SOCKET = "keepers"
 
 
 class NoKeepers(MesosActorError):
-    """The job is plain, or its process on this node is that of 0.2.0."""
+    """The job is plain, so no process of ours on this node can start a keeper."""
 
 
 class KeeperGone(MesosActorError):

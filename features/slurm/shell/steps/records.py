@@ -107,7 +107,7 @@ def script_step(entry: Entry) -> JobStep:
 
 
 def _first_run(entry: Entry) -> Run | None:
-    """The task that has the job's log. An older leader does not tell its container."""
+    """The task that has the job's log."""
     group, index = entry.job.request.instance(entry.indexes[0])
     run = entry.job.runs.get(f"{group}.{index}")
     if entry.has_started and run is not None and run.container_id:

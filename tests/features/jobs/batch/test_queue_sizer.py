@@ -9,8 +9,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors import agent
-from mesos_actor.actors.agent_parts.tasks import Tasks
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.output_names import name_values, output_files
 from mesos_actor.features.jobs.batch.scheduler import Batch
@@ -18,7 +16,7 @@ from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.arrays import file_of
 from mesos_actor.protocol.environment import INDEX
-from mesos_actor.protocol.messages.agents import RegisterAgent, RunTasks
+from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, Task
@@ -30,7 +28,7 @@ from tests.features.jobs.job_cluster import instruct, outcome, submit
 
 TASK_US = 10_000
 FAULTS = ["none", "failover", "agent", "link"]
-SLOT = replace(offer("cpus:1"), max_queued=31, has_queue_options=True)
+SLOT = replace(offer("cpus:1"), max_queued=31)
 
 
 class Start(NamedTuple):
@@ -102,24 +100,6 @@ def chain(length: int, **keys: Any) -> list[dict[str, Any]]:
     return groups
 
 
-@pytest.fixture(params=[False, True], ids=["new", "old"])
-def is_old(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> bool:
-    """Old agents neither send nor read the fields that 0.2.0 lacks."""
-    run = Tasks.run
-
-    def register(*fields: Any, **named: Any) -> RegisterAgent:
-        return replace(RegisterAgent(*fields, **named), has_queue_options=False)
-
-    def run_without_options(self: Tasks, ctx: Any, order: RunTasks, *rest: Any) -> None:
-        tasks = tuple(replace(task, queued_after="", tolerated_failures=0) for task in order.tasks)
-        run(self, ctx, replace(order, tasks=tasks), *rest)
-
-    if request.param:
-        monkeypatch.setattr(agent, "RegisterAgent", register)
-        monkeypatch.setattr(Tasks, "run", run_without_options)
-    return bool(request.param)
-
-
 # -- max_running and failures ------------------------------------------------------------------------------------------
 
 
@@ -146,13 +126,13 @@ def test_a_new_max_running_holds_once_the_queues_have_ended(old: int, new: int) 
     assert any(task.queued for task in bench.sent()[sent:])
 
 
-def test_tolerated_failures_drop_a_queue_only_at_an_old_agent(is_old: bool) -> None:
+def test_tolerated_failures_drop_no_queue() -> None:
     bench = Bench(array(100, max_failures=10, max_running=3), failing=tuple(range(9, 100, 10)))
 
     assert bench.finish().endswith("10 instances failed")
     assert sorted(bench.numbers()) == list(range(100))
     assert bench.most_at_once() == 3
-    assert (len(bench.sent()) > 100) is is_old
+    assert len(bench.sent()) <= 100
 
 
 @pytest.mark.parametrize("max_failures", [0, 3])
@@ -175,13 +155,13 @@ def test_an_agent_derives_the_files_that_the_scheduler_would_name(pattern: str) 
 
 
 @pytest.mark.parametrize("repeats", [1, 9])
-def test_output_files_travel_in_arrays_if_the_agent_can_name_them(is_old: bool, repeats: int) -> None:
+def test_output_files_travel_in_arrays_if_the_agent_can_name_them(repeats: int) -> None:
     bench = Bench(array(40, stdout="/out/" + "%a" * repeats), output_marker=".mesos-actor-0123456789abcdef")
 
     assert bench.finish() == "finished"
     assert all(start.command.output_files[0].name == str(start.number) * repeats for start in bench.starts)
     assert any(task.queued for task in bench.sent())
-    assert any(order.queued_indexes for order in bench.orders) is (repeats == 1 and not is_old)
+    assert any(order.queued_indexes for order in bench.orders) is (repeats == 1)
 
 
 # -- chains ------------------------------------------------------------------------------------------------------------
@@ -198,7 +178,7 @@ def test_a_chain_runs_in_order(fault: str) -> None:
 
 
 @pytest.mark.parametrize("how", ["failed", "cancelled"])
-def test_a_chain_ends_at_a_task_that_does_not_finish(is_old: bool, how: str) -> None:
+def test_a_chain_ends_at_a_task_that_does_not_finish(how: str) -> None:
     bench = Bench(chain(30, max_failures=1), failing=(25,))
     if how == "cancelled":
         bench.sim.until(lambda: len(bench.starts) >= 17)
@@ -206,7 +186,7 @@ def test_a_chain_ends_at_a_task_that_does_not_finish(is_old: bool, how: str) -> 
 
     assert bench.finish().startswith(how)
     assert bench.numbers() == list(range(26 if how == "failed" else 25))
-    assert ("t26.0" in ids(bench.sent())) is not is_old
+    assert "t26.0" in ids(bench.sent())
 
 
 @pytest.mark.parametrize("groups", [chain(200), array(999, max_running=1)], ids=["chain", "max_running"])

@@ -189,12 +189,12 @@ def test_an_id_names_its_own_instance_whatever_the_group_is_called(name: str, in
 
 
 @pytest.mark.parametrize("nth", range(2, 8))
-@pytest.mark.parametrize("has_older_peers", [False, True])
+@pytest.mark.parametrize("is_cause_missing", [False, True])
 def test_a_power_cut_uses_no_retry_whichever_message_of_the_agent_is_lost(
-    nth: int, has_older_peers: bool, monkeypatch: pytest.MonkeyPatch
+    nth: int, is_cause_missing: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A master of 0.2.0 may tell that the task has FAILED before the agent tells why."""
-    if has_older_peers:
+    """A reconciliation may tell that the task has FAILED before the agent tells why."""
+    if is_cause_missing:
         monkeypatch.setattr("mesos_actor.protocol.messages.values.EndCause.of", lambda _status: None)
     bench = Bench()
     job = bench.submit(group("minute"))

@@ -47,7 +47,7 @@ def test_a_spec_without_the_table_has_no_key_that_the_last_release_would_refuse(
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
 def test_the_gauge_asks_for_the_given_path(scheme: str) -> None:
-    table = service_spec(WEB | {"scale": {"max": 3, scheme: "/metrics"}}).scaling
+    table = service_spec(WEB | {"scale": {"max": 3, scheme: "/metrics"}}).scale
 
     assert table is not None
     assert table.to_gauge().check.path == "/metrics"

@@ -12,12 +12,12 @@ import contextlib
 import socket
 from collections.abc import Callable, Mapping
 
-from ..protocol.ids import Address, Principal, node_of
-from ..protocol.messages.agents import OpenTunnel
-from ..protocol.messages.base import Message
-from ..protocol.ownership import TRUSTED
-from ..protocol.ports import Outlet
-from ..protocol.senders import Sender
+from ...protocol.ids import Address, Principal, node_of
+from ...protocol.messages.agents import OpenTunnel
+from ...protocol.messages.base import Message
+from ...protocol.ownership import TRUSTED
+from ...protocol.ports import Outlet
+from ...protocol.senders import Sender
 from . import socks
 from .own_host import listening_at
 from .routes import PROBE_S, Routes, addresses_of, join, open_connection, receive, split

@@ -6,7 +6,7 @@ import contextlib
 import ipaddress
 import socket
 
-from ..protocol.validation.network import is_loopback
+from ...protocol.validation.network import is_loopback
 from .routes import Route, Routes, probe, split
 
 _IPV6_ADDR_PREFERENCES = 72

@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.clients import WhoLeads
 from mesos_actor.runtime.connection import new_id
-from mesos_actor.transport import routes, socks
-from mesos_actor.transport.routes import Route, Routes, addresses_of, is_unknown, known_addresses
+from mesos_actor.transport.routing import routes, socks
+from mesos_actor.transport.routing.routes import Route, Routes, addresses_of, is_unknown, known_addresses
 from mesos_actor.transport.zmq import ZmqTransport
 
 

@@ -22,9 +22,9 @@ from typing import NamedTuple, TypeVar
 
 import zmq
 
-from ..protocol.ids import Address, Node, node_of
+from ...protocol.ids import Address, Node, node_of
+from ..security import Keys
 from . import socks
-from .security import Keys
 
 T = TypeVar("T")
 

@@ -1,0 +1,85 @@
+"""Refuses a peer of another release, with a sentence that names both releases.
+
+1. A process that dials names its release in its first frame, which holds no messages.
+2. The listener compares that release with its own. If they differ, the connection gets no link. So no message of the
+   peer reaches an actor, no actor's message reaches the peer, and neither side can do half of anything.
+3. The listener answers each message on such a connection with `Refused`, which the peer shows to its user or logs.
+4. A process inside a task is not refused, because a task outlives an upgrade of its host, and so does the code that the
+   task has loaded.
+
+Release 0.3.0 names no release, and its listener knows none of these rules. That listener cannot read the first frame,
+and so ends the connection at the second frame, with the notice `UNNAMED_LISTENER`. The dialling process then says the
+sentence itself.
+"""
+
+from __future__ import annotations
+
+from mesos_actor._version import __version__
+
+from ..protocol.ids import Node, OperationId, Principal
+from ..protocol.messages.base import Message
+from ..protocol.messages.questions import Refused
+from ..protocol.ownership import EXECUTOR_PRINCIPAL, JOB_PRINCIPAL
+from .codec import Batch, Frame, Unreadable
+
+OTHER_RELEASE = "other-release"
+"""The reason of the refusal."""
+UNNAMED_RELEASE = "0.3.0"
+"""The release of a peer that names none."""
+UNNAMED_LISTENER = "not-first"
+"""The notice with which a listener of that release ends our connection. Later releases never send this notice."""
+MAX_RELEASE_CHARS = 40
+MAX_ANSWERS = 16
+"""So many messages of one frame are answered. One answer is enough to tell the peer."""
+
+
+def release_of(version: int | str) -> str:
+    """Return the release of a dialling peer, given the `version` of its first frame."""
+    if isinstance(version, int):
+        return UNNAMED_RELEASE
+    return "".join(filter(str.isprintable, version[:MAX_RELEASE_CHARS]))
+
+
+def is_served(release: str, principal: Principal) -> bool:
+    """Whether a listener takes messages from a peer with this release and this key."""
+    return release == __version__ or principal.startswith((EXECUTOR_PRINCIPAL, JOB_PRINCIPAL))
+
+
+def describe_mismatch(listener: Node, listener_release: str, dialler: Node, dialler_release: str) -> str:
+    """Return the sentence for the users and the logs of both sides."""
+    who = "this client"
+    if _is_daemon(dialler):
+        who = f"the daemon at {dialler.removeprefix('tcp://')}"
+    return (
+        f"{listener.removeprefix('tcp://')} runs mesos-actor {listener_release} and {who} runs {dialler_release}, "
+        "so they do not work together: install the same release on both"
+    )
+
+
+def refusal_of(message: Message | Unreadable, dialler: Node, text: str) -> Refused:
+    """Return the answer to a message of `dialler`.
+
+    A client is told to give up. A daemon is not: an agent must keep its tasks until one side has been upgraded.
+    """
+    is_fatal = not _is_daemon(dialler)
+    if isinstance(message, Unreadable):
+        return Refused(OTHER_RELEASE, text, is_fatal, about=message.about)
+    operation_id = OperationId(getattr(message, "operation_id", ""))
+    return Refused(OTHER_RELEASE, text, is_fatal, operation_id=operation_id, about=type(message).__name__)
+
+
+def refuse_frame(frame: Frame, unreadable: list[Unreadable], text: str) -> Batch:
+    """Return the answers to the messages of a frame. A refusal is never answered."""
+    answers = Batch()
+    for envelope in frame.envelopes[:MAX_ANSWERS]:
+        if not isinstance(envelope.message, Refused):
+            answers.add(envelope.sender, envelope.to, envelope.cause, refusal_of(envelope.message, frame.node, text))
+    for item in unreadable[:MAX_ANSWERS]:
+        if item.about != Refused.__name__:
+            answers.add(item.sender, item.to, item.cause, refusal_of(item, frame.node, text))
+    return answers
+
+
+def _is_daemon(node: Node) -> bool:
+    """Only masters and agents listen, and only a process that listens has an address as its name."""
+    return node.startswith("tcp://")

@@ -90,6 +90,7 @@ def test_every_endpoint_answers_any_request(query: str, body: bytes) -> None:
     check(client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", PATHS)
 @fuzzing
 @given(data=st.data())

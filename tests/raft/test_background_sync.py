@@ -80,6 +80,7 @@ def power_fails_after_an_acknowledged_write() -> None:
     sim.check()
 
 
+@pytest.mark.slow
 def test_a_planted_bug_is_found_replies_that_leave_during_the_sync(monkeypatch: pytest.MonkeyPatch) -> None:
     settle = BackgroundSyncPort._settle
 

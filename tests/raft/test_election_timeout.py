@@ -55,6 +55,7 @@ def test_a_leader_without_a_majority_steps_down(teams: int, setting_ms: int, tim
     sim.until(lambda: not leader.leads, within_s=timeout_s + ELECTION_S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, *thorough([5])])
 def test_an_idle_leader_may_stall_as_long_as_a_busy_one_and_is_replaced_as_soon(size: int) -> None:
     took_s = []
@@ -129,6 +130,7 @@ def stall_leaders(sim: SimCluster, for_s: int) -> int:
     return max(master.replica.engine.term for master in sim.masters) - before
 
 
+@pytest.mark.slow
 def test_elections_that_do_not_last_lengthen_the_timeout_until_one_does_and_it_shrinks_again() -> None:
     sim, _ = led(0, 0)
     assert stall_leaders(sim, 60) <= 6

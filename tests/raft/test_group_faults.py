@@ -17,6 +17,7 @@ SLOW = (0, *thorough(seed for seed in (*range(1, 24), 1003) if seed not in EVERY
 """(1003: a master dies at its disk while it stops.)"""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", EVERYDAY)
 def test_a_few_bad_days(seed: int) -> None:
     trial = run_seed(seed)
@@ -57,6 +58,7 @@ def _an_acknowledged_write(history: History) -> int:
     return next(at for at, asked in enumerate(history.asked) if asked.outcome == "ok" and asked.role is not None)
 
 
+@pytest.mark.slow
 def test_a_lost_write_is_found(calm: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = calm.history.asked[_an_acknowledged_write(calm.history)]
     monkeypatch.setattr(asked, "value", 999_999)

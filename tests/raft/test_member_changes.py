@@ -215,6 +215,7 @@ def test_one_master_grows_to_five_and_the_founder_leaves() -> None:
     sim.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *thorough(range(1, 60))])
 def test_the_registry_is_linearizable_under_faults_in_the_middle_of_changes(seed: int) -> None:
     trial = ChangingTrial(seed)
@@ -222,11 +223,13 @@ def test_the_registry_is_linearizable_under_faults_in_the_middle_of_changes(seed
     assert trial.changes or seed > 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(2), *thorough(range(2, 300))])
 def test_changes_on_links_that_keep_no_promise(seed: int) -> None:
     ChangingWild(seed).run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.thorough) for n in range(1, 100))])
 def test_disks_that_are_lost_and_replaced_between_changes_harm_nothing(seed: int) -> None:
     """Only safety: a group of two that loses a disk stands still."""

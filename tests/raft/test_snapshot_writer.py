@@ -51,6 +51,7 @@ def test_a_snapshot_has_the_state_of_its_first_step() -> None:
     assert (snapshot.index, replica.journal.first_index, decode_image(snapshot.state)) == (index, index, image)
 
 
+@pytest.mark.slow
 def test_a_crash_after_any_step_loses_nothing_and_leaves_no_file() -> None:
     for steps in range(100):
         group, writer = begun()

@@ -124,6 +124,7 @@ def run(machine: RegistryStateMachine, log: list[tuple[int, bytes]]) -> list[obj
     return [machine.apply(term, data) for term, data in log]
 
 
+@pytest.mark.slow
 @settings(max_examples=20)
 @given(entries(), st.data())
 def test_apply_is_total_and_deterministic_and_a_snapshot_is_the_state(
@@ -155,6 +156,7 @@ def _judge(log: list[tuple[int, bytes]], data: st.DataObject) -> None:
     assert {key_of(record) for record in one.state.records()} == {key_of(record) for record in restored.state.records()}
 
 
+@pytest.mark.slow
 @settings(max_examples=20)
 @given(st.lists(st.integers(0, 7), max_size=30), st.data())
 def test_each_proposal_once_under_any_retries_and_order(order: list[int], data: st.DataObject) -> None:

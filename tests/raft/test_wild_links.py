@@ -26,6 +26,7 @@ def test_many_storms() -> None:
     assert crashes > 300
 
 
+@pytest.mark.slow
 def test_a_storm_is_decided_by_its_seed() -> None:
     one, other = run_wild(3), run_wild(3)
     assert one.group.applied == other.group.applied

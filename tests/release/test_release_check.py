@@ -40,6 +40,7 @@ def check(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Check:
     return Check(tmp_path, capsys)
 
 
+@pytest.mark.slow
 def test_it_resumes_at_the_steps_that_have_not_passed(check: Check, tmp_path: Path) -> None:
     check.rows = {"a": ["echo 1 ok"], "b": ["echo 5 ok", f"cat {tmp_path}/mended", "echo 5 ok"]}
 
@@ -53,6 +54,7 @@ def test_it_resumes_at_the_steps_that_have_not_passed(check: Check, tmp_path: Pa
     assert check() == (0, [])
 
 
+@pytest.mark.slow
 def test_a_row_runs_again_if_it_is_named_or_its_command_has_changed(check: Check) -> None:
     check.rows = {"a": ["echo 1 ok"], "b": ["echo 1 ok", "echo 2 ok"]}
     check()

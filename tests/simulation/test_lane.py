@@ -318,6 +318,7 @@ def test_closing_waits_for_a_local_call_or_terminates_it(grace_s: float | None) 
     assert world.errors[number] == ("" if grace_s is None else "the workers were terminated")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *thorough(range(1, 3))])
 def test_random_faults_break_no_invariant(seed: int) -> None:
     plan = SeededPlan(seed, Chances(drop=0.005, delay_max_us=20_000, disk_death=0))

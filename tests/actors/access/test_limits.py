@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from mesos_actor.actors.access import secrets
 from mesos_actor.actors.access.auditor import MAX_OPERATOR_WRITES
 from mesos_actor.protocol.audit import MAX_OWN_LINES
@@ -19,6 +21,7 @@ def audit_writes(world: World) -> int:
     return sum(isinstance(one.command, AppendAudit) for one in world.master.led.registry.pending.all())
 
 
+@pytest.mark.slow
 def test_a_flood_of_refused_orders_has_one_write_and_bounded_lines() -> None:
     world = World()
     world.registry_answers = world.strict = False
@@ -39,6 +42,7 @@ def test_an_operators_lines_do_not_wait_for_each_other_and_a_retry_adds_none() -
     assert len(world.master.cluster.audit.lines(None, ())) == MAX_OPERATOR_WRITES + 4
 
 
+@pytest.mark.slow
 def test_secrets_need_keys_and_few_may_wait_for_the_registry() -> None:
     world, value = World(), SecretValue("db", b"x")
     world.deliver(CLIENT, PutSecret(OperationId("first"), Role("r"), value), "eve")

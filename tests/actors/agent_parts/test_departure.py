@@ -129,6 +129,7 @@ def test_the_master_drops_what_a_scheduler_launches_all_the_same(monkeypatch: py
 # -- how they leave
 
 
+@pytest.mark.slow
 def test_a_notice_moves_the_work_in_time_by_one_write() -> None:
     sim = cluster(0)
     agent = add_ephemeral(sim)

@@ -26,6 +26,7 @@ def ended(number: int, text: str = "") -> TaskReport:
     )
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.one_of(

@@ -22,6 +22,7 @@ EXECUTORS_OWN = {
 }
 
 
+@pytest.mark.slow
 @given(structs(Status))
 @example(replace(FAILED, exit_status=2**63, signal=-(2**63), timestamp_us=2**63))
 def test_only_an_executors_own_fields_and_small_numbers_are_taken(told: Status) -> None:

@@ -135,6 +135,7 @@ def test_kinds_beyond_the_bound_count_for_nothing() -> None:
     assert sum(kinds.vector(many)) == (MAX_SCALAR_KINDS - 3) * 1_000
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.integers(1, 10**15), min_size=1, max_size=5),
     st.data(),

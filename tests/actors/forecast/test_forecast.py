@@ -196,6 +196,7 @@ def test_nobody_learns_the_names_of_another_team() -> None:
     assert sorted(bar["kind"] for bar in host["bars"]) == ["estimated", "planned", "running"]
 
 
+@pytest.mark.slow
 def test_asking_changes_no_start() -> None:
     def starts(*queries: str) -> dict[str, int]:
         sim = cluster(2, seed=1)

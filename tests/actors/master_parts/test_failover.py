@@ -223,6 +223,7 @@ def test_a_connected_framework_that_does_not_come_back_has_its_deadline_written_
     assert began_us + 20 * MINUTE_MS * 1_000 == record_of(world, framework_id).deadline_us
 
 
+@pytest.mark.slow
 def test_a_deadline_goes_on_counting_across_leaders() -> None:
     world = World(MasterSettings(reregister_window_ms=MINUTE_MS))
     framework_id = world.framework("f", failover_ms=20 * MINUTE_MS)

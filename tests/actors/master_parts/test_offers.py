@@ -20,6 +20,7 @@ def world() -> World:
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("silent", [1, 120])
 def test_another_principal_waits_half_a_second_for_silent_frameworks(world: World, silent: int) -> None:
     for number in range(silent):
@@ -60,6 +61,7 @@ def test_a_slow_framework_keeps_its_next_offer_when_nobody_waits(world: World) -
     assert len(world.offers("slow")) == 1
 
 
+@pytest.mark.slow
 def test_a_slow_framework_gets_its_time_although_another_principal_always_waits(world: World) -> None:
     slow, other = world.framework("slow", principal="bob"), world.framework("f", principal="alice")
     held_ms = longest_ms = 0

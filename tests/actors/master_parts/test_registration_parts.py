@@ -73,6 +73,7 @@ def test_an_agent_with_more_than_a_message_to_report_registers_again_only_in_par
     assert [len(agent.tasks) for agent in sim.leader.cluster.agents.values()] == [5 if in_parts else 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *thorough(range(1, 4))])
 def test_drawn_faults_break_nothing_if_every_registration_has_parts(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     monkeypatch.setattr(registration, "MAX_ORDER_BYTES", 0)

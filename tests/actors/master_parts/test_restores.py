@@ -58,6 +58,7 @@ def problems(sim: SimCluster) -> list[str]:
     return [row["kind"] for row in rows(sim, "problems")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier_restores", [0, 1])
 def test_a_newer_job_runs_on_under_any_leader_until_its_owner_cancels_it(earlier_restores: int) -> None:
     sim = start()
@@ -93,6 +94,7 @@ def test_the_planted_bug_of_ending_unknown_jobs_is_found(monkeypatch: pytest.Mon
         restore(sim, backup)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_older_jobs_keep_their_newer_tasks(seed: int) -> None:
     sim = start(seed)

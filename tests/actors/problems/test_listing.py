@@ -122,6 +122,7 @@ def test_a_masters_full_disk_is_a_problem_until_there_is_space(masters: int, sev
     assert titles(sim) == []
 
 
+@pytest.mark.slow
 def test_an_unready_copy_keeps_its_reason_through_a_change_of_leader() -> None:
     sim = cluster(agents=1, masters=3)
     sim.agents[0].probes = lambda _: False

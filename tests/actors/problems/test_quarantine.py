@@ -68,6 +68,7 @@ def test_a_broken_host_is_withheld_from_a_batch_and_is_tried_again_less_and_less
     assert hosts.launches["work"] < 80
 
 
+@pytest.mark.slow
 def test_without_the_quarantine_the_same_host_takes_attempt_after_attempt() -> None:
     hosts = Hosts("work", quarantine_failures=0)
     hosts.batch("work", "ann")
@@ -84,6 +85,7 @@ def quarantined(hosts: Hosts, *principals: str) -> bool:
     return hosts.sim.leader.cluster.agents[hosts.last.agent_id].quarantine is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("principals", [("ann", "bob"), ("cluster", "cluster")])
 def test_independent_frameworks_quarantine_a_host_for_all_until_an_operator_releases_it(principals: Any) -> None:
     hosts = Hosts("work", "third")
@@ -131,6 +133,7 @@ def test_two_keys_of_one_team_do_not_quarantine_a_host_from_the_shared_role() ->
     assert hosts.events().count("agent-withheld") == 2
 
 
+@pytest.mark.slow
 def test_a_principal_that_frames_a_host_with_many_frameworks_loses_it_only_for_these() -> None:
     hosts = Hosts("work")
     assert not quarantined(hosts, "eve", "eve", "eve")

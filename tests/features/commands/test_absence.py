@@ -49,6 +49,7 @@ def test_ten_minutes_away_lose_and_double_nothing(kind: str) -> None:
     check_jobs_in_every_state(kind, 600)
 
 
+@pytest.mark.slow
 def test_reads_that_blame_the_agent_for_an_outage_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Framework, "is_away", False)
     with pytest.raises(AssertionError, match="once"):
@@ -109,6 +110,7 @@ def test_an_absent_program_with_waiting_jobs_holds_nobody_up(kind: str) -> None:
     bench.sim.until(lambda: run.result is not None, 10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_s", [0, 100])
 def test_an_interrupted_program_leaves_at_once_and_knows_when_its_work_ends(after_s: float) -> None:
     bench = Bench(1)

@@ -198,6 +198,7 @@ def test_the_job_of_a_lost_agent_is_lost_and_is_killed_when_the_agent_returns() 
     assert bench.host.states(run.command_id)[-1] == "KILLED"
 
 
+@pytest.mark.slow
 def test_with_retries_it_runs_again_elsewhere() -> None:
     bench, run = an_agent_is_cut_off(retries=1)
 

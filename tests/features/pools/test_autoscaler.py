@@ -226,6 +226,7 @@ def test_a_late_repeat_of_an_order_changes_nothing() -> None:
         assert [row["max"] for row in rows(sim, "pools/list")] == [1]
 
 
+@pytest.mark.slow
 def test_an_idle_host_stays_for_a_gang_that_waits_for_the_others() -> None:
     sim = with_pool(max=2)
     batch(sim, 1, run_s=100, cpus=2)

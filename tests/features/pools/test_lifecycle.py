@@ -59,6 +59,7 @@ def bad_day(seed: int, masters: int = 1) -> None:
     sim.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [2, 3])
 def test_all_work_ends_and_no_instance_is_left_after_a_bad_day(seed: int) -> None:
     bad_day(seed)

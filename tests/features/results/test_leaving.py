@@ -254,6 +254,7 @@ def join(sim: SimCluster) -> SimAgent:
     return agent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hosts", [20, pytest.param(1_000, marks=pytest.mark.thorough)])
 def test_hosts_that_came_and_went_leave_no_rows_keys_or_records(hosts: int) -> None:
     sim = cluster(0, invariants=False)

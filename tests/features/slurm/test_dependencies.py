@@ -42,6 +42,7 @@ def finishes_fails_or_stays(job: Allocation) -> Run:
     return SECOND
 
 
+@pytest.mark.slow
 def test_a_job_waits_for_one_task_or_for_a_start() -> None:
     sim = slurm_cluster(finishes_fails_or_stays)
     first = sbatch(sim, "-J first -a 0-2")
@@ -108,11 +109,13 @@ def run_among_faults(seed: int) -> None:
     sim.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *thorough(range(1, 20))])
 def test_the_order_holds_while_leaders_and_schedulers_fail(seed: int) -> None:
     run_among_faults(seed)
 
 
+@pytest.mark.slow
 def test_the_invariant_notices_tasks_that_are_not_held_back(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(GatedState, "_open")
 

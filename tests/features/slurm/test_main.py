@@ -37,6 +37,7 @@ def test_a_busy_master_is_an_outage_to_those_who_poll(capsys: pytest.CaptureFixt
     assert capsys.readouterr().err.startswith("slurm_load_jobs error: Unable to contact")
 
 
+@pytest.mark.slow
 def test_squeue_loads_no_orders() -> None:
     program = "import sys, mesos_actor.features.slurm.shell.squeue; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()

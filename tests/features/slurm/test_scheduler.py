@@ -162,11 +162,13 @@ def run_among_faults(seed: int) -> None:
     sim.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *thorough(range(1, 20))])
 def test_listings_hold_while_leaders_and_schedulers_fail(seed: int) -> None:
     run_among_faults(seed)
 
 
+@pytest.mark.slow
 def test_the_invariants_notice_nodes_that_are_not_released(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SlurmState, "_release_nodes", lambda *_: None)
 

@@ -42,6 +42,7 @@ def test_calls_start_in_order_and_messages_have_their_annotated_types(actors: Ba
     assert ledger.ask("move", {"x": 1}).result() == {"x": 1, "tags": []}
 
 
+@pytest.mark.slow
 def test_more_calls_and_bytes_than_a_window_holds(actors: BaseCluster) -> None:
     ledger, sizes = actors.spawn(Ledger), [1] * 2_500 + [3 << 20] * 7
 
@@ -82,6 +83,7 @@ def test_a_turn_that_raises_has_no_effect(actors: BaseCluster, reject: bool) -> 
     assert actors.info(ledger).restarts == (not reject)
 
 
+@pytest.mark.slow
 def test_handlers_await_calls_timers_and_threads_while_others_run(actors: BaseCluster) -> None:
     ledger = actors.spawn(Ledger)
 

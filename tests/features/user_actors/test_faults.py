@@ -84,6 +84,7 @@ def test_a_retry_whose_receipt_was_dropped_is_not_applied_again(monkeypatch: pyt
     assert numbers == list(range(10))
 
 
+@pytest.mark.slow
 def test_a_call_after_a_quiet_time_does_not_go_to_a_dead_incarnation() -> None:
     sim = cluster(masters=3)
     actors = sim.actors()
@@ -99,6 +100,7 @@ def test_a_call_after_a_quiet_time_does_not_go_to_a_dead_incarnation() -> None:
     assert actors.agent_of(ledger) != agent
 
 
+@pytest.mark.slow
 def test_a_drain_moves_an_actor_without_failing_a_call() -> None:
     sim = cluster()
     actors = sim.actors()
@@ -152,6 +154,7 @@ def partition() -> None:
     assert ledger.ask(Ledger.read).result() == [1, 2]
 
 
+@pytest.mark.slow
 def test_a_partitioned_incarnation_stops_before_the_next_starts() -> None:
     partition()
 
@@ -193,6 +196,7 @@ def test_actors_pause_without_a_master_and_then_go_on() -> None:
     assert actors.info(ledger).restarts == 0
 
 
+@pytest.mark.slow
 def test_the_supervisor_refuses_the_commit_of_an_incarnation_that_ignores_its_lease(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -381,6 +385,7 @@ def test_a_missing_receipt_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     assert kill_during_calls(True, MOMENTS_S[1])[1] == 2 * list(range(10))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "broken"),
     [

@@ -82,6 +82,7 @@ def test_too_many_failures_end_the_group_and_a_new_spawn_gets_the_state() -> Non
     assert actors.spawn_group(Ledger, 2, **options)[0].ask(Ledger.read).result() == [1]
 
 
+@pytest.mark.slow
 def test_only_detached_actors_outlive_their_program() -> None:
     sim = cluster()
     closed, crashed = sim.actors(), sim.actors()
@@ -103,6 +104,7 @@ def test_only_detached_actors_outlive_their_program() -> None:
     assert later.lookup("detached").ask(Ledger.read).result() == [2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sleeps", [False, True])
 def test_actors_and_their_results_wait_ten_minutes_for_their_program(sleeps: bool) -> None:
     sim = cluster(agents=1)
@@ -120,6 +122,7 @@ def test_actors_and_their_results_wait_ten_minutes_for_their_program(sleeps: boo
     assert [answer.result(20) for answer in answers] == [1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("for_s", [40, 200])
 def test_a_program_that_returns_too_late_is_told_and_can_spawn_again(for_s: float) -> None:
     sim = cluster(agents=1)

@@ -44,6 +44,7 @@ def disjoint(left: Resources, right: Resources) -> bool:
     return True
 
 
+@pytest.mark.slow
 @laws
 @given(bundles, bundles, bundles)
 def test_adding_is_commutative_and_associative_and_stays_canonical(a: Resources, b: Resources, c: Resources) -> None:
@@ -62,6 +63,7 @@ def test_taking_away_undoes_adding(a: Resources, b: Resources) -> None:
     assert Resources() == a - a
 
 
+@pytest.mark.slow
 @laws
 @given(bundles, bundles, bundles)
 def test_containment_is_a_partial_order(a: Resources, b: Resources, c: Resources) -> None:
@@ -160,6 +162,7 @@ wild_resources = st.builds(
 )
 
 
+@pytest.mark.slow
 @laws
 @given(st.lists(wild_resources, max_size=4).map(lambda found: Resources(tuple(found))))
 def test_nothing_that_can_be_decoded_makes_error_raise(wild: Resources) -> None:

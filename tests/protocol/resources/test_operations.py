@@ -45,6 +45,7 @@ def drawn(rng: random.Random, total: Resources) -> ResourceOperation:
     )
 
 
+@pytest.mark.slow
 def test_any_sequence_keeps_the_declared_resources_and_survives_every_format() -> None:
     kinds = set()
     for seed in range(20):

@@ -285,6 +285,7 @@ def test_demand_rules(demands: tuple[Demand, ...], text: str | None) -> None:
     assert problem == text or (problem and text and problem.startswith(text))
 
 
+@pytest.mark.slow
 @settings(max_examples=15)
 @given(structs(Task))
 def test_no_task_off_the_wire_makes_the_rules_raise(task: Task) -> None:
@@ -295,6 +296,7 @@ def test_no_task_off_the_wire_makes_the_rules_raise(task: Task) -> None:
         assert (rest == FOUR) or problem is None
 
 
+@pytest.mark.slow
 @settings(max_examples=12)
 @given(structs(RegisterAgent))
 def test_no_registration_off_the_wire_makes_the_rules_raise(message: RegisterAgent) -> None:

@@ -123,6 +123,7 @@ def unconfirmed_tasks_are_not_recovered(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Accountant, "load", forgetful)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bug", [confirmed_before_replication, counted_again_after_a_restart, unconfirmed_tasks_are_not_recovered]
 )
@@ -203,6 +204,7 @@ def test_a_follower_that_cannot_write_is_a_condition_until_it_has_caught_up(monk
     assert (sim.leader.led.operators.conditions.all, len(follower.read_history("SELECT * FROM tasks"))) == ((), 2)
 
 
+@pytest.mark.slow
 def test_idle_masters_pull_rarely_and_still_confirm_news_within_a_tick(monkeypatch: Any) -> None:
     on_pull = create_autospec(HistoryPort._on_pull, side_effect=HistoryPort._on_pull)
     monkeypatch.setattr(HistoryPort, "_on_pull", on_pull)

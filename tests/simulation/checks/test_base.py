@@ -109,6 +109,7 @@ def live_without_a_bug(day: Callable[[], None]) -> None:
     day()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "day", "invariant"),
     [
@@ -302,6 +303,7 @@ def test_launches_that_a_stuck_launcher_swallows_are_found_by_their_bound(monkey
         days.a_launcher_stands_still()
 
 
+@pytest.mark.slow
 def test_an_order_to_kill_is_not_forgotten_with_its_leader(monkeypatch: pytest.MonkeyPatch) -> None:
     days.an_order_to_kill_is_on_its_way()
     bugs.orders_to_kill_are_answered_at_once(monkeypatch)

@@ -162,6 +162,7 @@ def test_a_gang_gets_all_or_nothing(ranks: int, expected: dict[str, int]) -> Non
     assert scene.launches["ann"] == 6
 
 
+@pytest.mark.slow
 def test_a_new_leader_completes_it_without_further_victims() -> None:
     scene = Scene(3, 3, masters=3)
     scene.job("ann", 20, preemptible=True, kill_grace=15)
@@ -176,6 +177,7 @@ def scaling(minimum: int) -> dict[str, Any]:
     return task("web", scale={"min": minimum, "max": 9, "shell": "count", "interval": 1})
 
 
+@pytest.mark.slow
 def test_a_service_yields_down_to_its_present_minimum_and_grows_again() -> None:
     scene = Scene(4, 4)
     service = submit(scene.sim, "service", scaling(6))
@@ -188,6 +190,7 @@ def test_a_service_yields_down_to_its_present_minimum_and_grows_again() -> None:
     assert scene.launches["web"] == 12
 
 
+@pytest.mark.slow
 def test_a_service_yields_beside_a_planned_start() -> None:
     scene = Scene(9)
     scene.job("first", by="cid", cpus=3, run_s=30, time_limit=31)
@@ -226,6 +229,7 @@ def test_an_idle_guarantee_is_lent_and_returns_at_any_age() -> None:
     assert scene.running(GRACE_S + 0.5) == {"ann": 4, "gil": 4}
 
 
+@pytest.mark.slow
 def test_lending_costs_a_third_team_nothing() -> None:
     scene = lent()
     scene.job("bob", 20, role="b")
@@ -271,6 +275,7 @@ def test_nothing_within_a_guarantee_yields() -> None:
     assert scene.launches["ann"] == 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1, 40))
 def test_any_mix_of_endless_work_comes_to_rest(seed: int) -> None:
     rng = random.Random(seed)

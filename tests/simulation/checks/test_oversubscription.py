@@ -48,6 +48,7 @@ def idle_resources_are_lent_and_taken_back(seconds: int = BUSY) -> None:
     assert outcome(sim, scavenger, 400) == "finished"
 
 
+@pytest.mark.slow
 def test_a_busy_task_takes_its_cpus_back_and_an_idle_one_does_not() -> None:
     idle_resources_are_lent_and_taken_back()
     idle_resources_are_lent_and_taken_back(seconds=IDLE)

@@ -62,6 +62,7 @@ class Queue:
 # -- order
 
 
+@pytest.mark.slow
 def test_a_users_jobs_go_by_priority_nice_value_and_number() -> None:
     queue = Queue("cpus:3")
     queue.job("full", 10, cpus=2, by="bob")
@@ -137,6 +138,7 @@ def test_all_that_a_gang_frees_counts_for_backfill() -> None:
     assert queue.starts(2) == {"first": 0, "long": 0}
 
 
+@pytest.mark.slow
 def test_room_that_was_kept_is_not_lost_to_a_newcomer_or_a_new_leader() -> None:
     queue = Queue("cpus:1", "cpus:1", masters=3)
     queue.job("first", 30, limit_s=40)
@@ -166,6 +168,7 @@ def test_a_failed_copy_returns_to_room_that_is_kept() -> None:
     assert queue.order(18) == "first web web"
 
 
+@pytest.mark.slow
 def test_a_task_that_never_ends_does_not_keep_a_job_from_another_host() -> None:
     queue = Queue("cpus:2", "cpus:2")
     queue.job("notebook", 9_999, constraints=["hostname==host0"])
@@ -175,6 +178,7 @@ def test_a_task_that_never_ends_does_not_keep_a_job_from_another_host() -> None:
     assert "wide" in queue.starts(25)
 
 
+@pytest.mark.slow
 def test_a_start_that_is_far_away_does_not_starve_the_next_wide_job() -> None:
     queue = Queue("cpus:2;gpus:1", "cpus:2;gpus:1", master={"overdue_after_ms": 5_000})
     queue.job("weeks", 9_999, limit_s=10_000, gpus=1, instances=2, cpus=0.1)
@@ -186,6 +190,7 @@ def test_a_start_that_is_far_away_does_not_starve_the_next_wide_job() -> None:
     assert "wide" in queue.starts(30)
 
 
+@pytest.mark.slow
 def test_a_task_without_a_limit_idles_the_cluster_only_for_minutes() -> None:
     queue = Queue("cpus:2")
     queue.job("driver", 9_999)
@@ -263,6 +268,7 @@ def test_room_in_a_quota_is_kept_too_and_costs_other_roles_nothing(limit_s: int)
     assert queue.starts(35) == {"first": 0, "other": 0, "wide": 20, "long": 30}
 
 
+@pytest.mark.slow
 def test_no_job_runs_into_a_maintenance() -> None:
     queue = Queue("cpus:3")
     state = state_of(queue.sim.leader.allocator)
@@ -311,6 +317,7 @@ def test_exclusive_holds_on_every_path(group: dict[str, Any]) -> None:
 # -- the invariants
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, *thorough(range(2, 40))])
 def test_all_of_a_random_queue_starts(seed: int) -> None:
     rng = random.Random(seed)

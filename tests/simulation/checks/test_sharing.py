@@ -379,6 +379,7 @@ def test_a_higher_priority_that_can_run_nowhere_prevents_no_planned_start(count:
     sim.until(lambda: large.ended, 15)
 
 
+@pytest.mark.slow
 def test_a_planned_start_and_the_tasks_of_its_role_stay_within_its_limit_together() -> None:
     sim = cluster(agents=2)
     set_quotas(sim, quota("limited", limits="cpus:4"))

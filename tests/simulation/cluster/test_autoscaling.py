@@ -70,6 +70,7 @@ def test_the_invariant_finds_a_service_that_forgets_its_window(monkeypatch: pyte
         rise_and_fall()
 
 
+@pytest.mark.slow
 def test_missing_answers_stop_no_copy_and_are_a_problem() -> None:
     sim = cluster(2, resources=HOST)
     submit(sim, "service", web(http="/", combine="max"))
@@ -137,6 +138,7 @@ def test_a_command_without_copies_runs_in_a_task_that_is_no_endpoint_and_leaves_
     assert "at its scale.min" in refusal(sim, job, do="retire", copy="web.0")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, *thorough(range(2, 12))])
 def test_scaling_goes_on_among_updates_and_faults_and_no_launch_number_repeats(seed: int) -> None:
     sim = cluster(3, resources=HOST, seed=seed)

@@ -145,6 +145,7 @@ def test_a_service_replaces_the_copies_of_a_lost_agent() -> None:
     sim.check()
 
 
+@pytest.mark.slow
 def test_a_service_looks_at_all_its_copies_a_few_times_and_not_for_every_update() -> None:
     """Thousands of copies that start or end together would keep its scheduler busy for minutes."""
     looks = 0
@@ -201,6 +202,7 @@ def test_a_service_obeys_its_operator_and_ends_when_removed() -> None:
     sim.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(3))
 def test_a_batch_outlives_two_transfers_of_the_lead(first: int) -> None:
     sim = cluster(agents=3, masters=3, seed=first)

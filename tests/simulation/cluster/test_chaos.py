@@ -36,6 +36,7 @@ def seeds_with(regressions: dict[int, str]) -> list[object]:
     return [*sorted(always), *thorough(seed for seed in SEEDS if seed not in always)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds_with(REGRESSIONS))
 def test_a_bad_day_of_commands_ends_well(seed: int) -> None:
     jobs_day(seed)

@@ -73,6 +73,7 @@ def test_variables_reach_the_command_its_steps_and_its_sidecars() -> None:
         assert (got["A"], got["DB"]) == (f"{own} {own} 0 {{{{ copy }}}} {{print}} $host", str(db))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["none", "leader", "agents"])
 def test_a_proxy_never_lists_a_copy_that_has_ended(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SimAgent, "_signal", lambda *_: None)  # the proxy handles it
@@ -102,6 +103,7 @@ def test_a_proxy_never_lists_a_copy_that_has_ended(fault: str, monkeypatch: pyte
     assert listed(sim, "proxy") == ["proxy.0.1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [{"env": {"DB": "{{ service.db.address }}"}}, {"template": [{"path": "a", "text": "{{ service.db.address }}"}]}],

@@ -146,6 +146,7 @@ def test_the_journal_and_the_drain_survive_a_failover() -> None:
     sim.until(lambda: load(sim) == [1])
 
 
+@pytest.mark.slow
 def test_tasks_that_finish_cause_no_registry_write() -> None:
     sim = start(1)
     submit(sim, instances=40, command=["sleep", "5"])

@@ -89,6 +89,7 @@ def test_the_invariant_finds_a_drain_that_kills_all_at_once(monkeypatch: pytest.
         drain_the_only_host(force=False)
 
 
+@pytest.mark.slow
 def test_an_update_passes_over_a_draining_host_until_that_opens_again() -> None:
     sim = busy_cluster(2)
     job = rows(sim, "frameworks", name="shipper")[0]["framework_id"]

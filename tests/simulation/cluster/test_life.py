@@ -173,6 +173,7 @@ def test_an_agent_that_is_lost_for_good() -> None:
     sim.check()
 
 
+@pytest.mark.slow
 def test_an_agent_that_comes_back_after_it_was_given_up() -> None:
     sim = cluster(agents=2)
     mine = running(sim, seconds=200, failover_s=600)
@@ -409,6 +410,7 @@ def test_an_accept_that_crosses_the_loss_of_its_agent_is_told_why() -> None:
     assert (mine.statuses[0].state, mine.statuses[0].reason) == (TaskState.DROPPED, Reason.AGENT_DISCONNECTED)
 
 
+@pytest.mark.slow
 def test_two_frameworks_race_for_what_one_gives_back() -> None:
     """Whatever the order in which decline, accept and rescind cross, nothing is used twice: the invariants watch."""
     sim = cluster(agents=2, master={"offer_timeout_ms": 1_000}, seed=5)
@@ -472,6 +474,7 @@ def test_an_executor_that_says_nothing_is_given_up() -> None:
 # -- the builder -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_equal_arguments_make_equal_runs() -> None:
     def digest(seed: int) -> str:
         sim = cluster(agents=3, seed=seed)

@@ -76,6 +76,7 @@ def _parameters() -> list[object]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", _parameters())
 def test_one_lost_message_changes_nothing_in_the_end(key: Key) -> None:
     day = begin(Plan({key: ()}))

@@ -38,6 +38,7 @@ def containers(sim: SimCluster) -> list[list[str]]:
     return [agent.running() for agent in sim.agents]
 
 
+@pytest.mark.slow
 def test_every_host_follows_the_hosts_and_disturbs_no_other_copy() -> None:
     sim = cluster(3, attributes={"zone": "a"})
     sim.add_agent(attributes={"zone": "b"})

@@ -51,6 +51,7 @@ def change_leaders(sim: SimCluster, rng: random.Random) -> None:
         leader.start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SIM_SEEDS", "1"))))
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 @pytest.mark.parametrize("is_good", [True, False])

@@ -147,6 +147,7 @@ def test_another_role_cannot_change_a_volume_and_only_a_child_can_use_it(role: s
     assert total(sim).volumes() == CREATE.result
 
 
+@pytest.mark.slow
 def test_a_shared_volume_has_many_users_and_is_destroyed_after_the_last() -> None:
     sim, mounts, destroy = start(), [mount_of(SHARE.result.entries[0])], destroy_volume(SHARE.result, operation_id="d")
     db = scripted(sim, "db", RESERVE, SHARE, sleeper("a", Resources(), mounts=mounts))
@@ -539,6 +540,7 @@ def reserve_at_random() -> SimCluster:
     return sim
 
 
+@pytest.mark.slow
 def test_random_operations_keep_the_invariants() -> None:
     assert any(agent.volumes for agent in reserve_at_random().agents)
 
@@ -618,6 +620,7 @@ def back_up(sim: SimCluster, *mounts: str, role: str = "db", **more: Any) -> Sim
     return added
 
 
+@pytest.mark.slow
 def test_a_backup_runs_beside_the_service_and_hinders_no_update() -> None:
     sim = start(3)
     service = serve(sim)

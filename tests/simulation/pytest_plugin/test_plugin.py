@@ -109,6 +109,7 @@ def test_one_of_several_runs_is_played_again_by_the_command_that_is_told(pyteste
     pytester.runpytest(test.strip("'"), option, file).assert_outcomes(failed=1)
 
 
+@pytest.mark.slow
 def test_faults_for_hosts_that_never_were_are_no_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -364,6 +365,7 @@ def test_a_green_search_says_what_was_met_and_what_never(pytester: pytest.Pytest
     result.stdout.fnmatch_lines_random([f"*{text}*" for text in expected])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", ["assert {}", "sim.until(lambda: {}, within_s=1)"])
 def test_shrinking_keeps_to_the_check_that_failed(pytester: pytest.Pytester, check: str) -> None:
     pytester.makepyfile(f"""

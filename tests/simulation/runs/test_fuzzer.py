@@ -214,6 +214,7 @@ def test_a_fault_that_is_likened_befalls_the_same_hosts_in_the_time_there_is(pla
         assert getattr(again, "at_us", 0) <= max(30_000_000, getattr(fault, "at_us", 0))
 
 
+@pytest.mark.slow
 def test_many_small_faults_shrink_to_one_that_does_the_same() -> None:
     def run(trial: Trial) -> TrialRun:
         """Breaks when messages are late by a second, all in all."""
@@ -274,6 +275,7 @@ def test_a_trial_is_plain_data() -> None:
     assert msgspec.convert(msgspec.to_builtins(trial), Trial) == trial
 
 
+@pytest.mark.slow
 def test_random_runs_have_jobs_checks_and_drains_and_find_an_ignored_cordon(monkeypatch: pytest.MonkeyPatch) -> None:
     steps = {seed: draw_trial(seed)[0].work for seed in range(20)}
     drawn = [step for work in steps.values() for step in work]
@@ -298,6 +300,7 @@ def test_the_calls_of_registry_users_do_not_grow_with_the_length_of_a_run() -> N
     assert min(calls) < max(calls) == 1_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Crash, Isolate, Stop])
 def test_a_framework_may_expire_only_if_faults_outlast_its_failover_timeout(
     kind: type[Crash | Isolate | Stop],

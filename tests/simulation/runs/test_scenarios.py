@@ -40,6 +40,7 @@ def test_a_situation_names_hosts_of_its_scene_and_keeps_to_its_time(
             assert named <= {*SCENE.masters, *SCENE.agents, *SCENE.frameworks}
 
 
+@pytest.mark.slow
 def test_a_seesaw_passes_the_lead_between_two_while_lines_of_one_of_them_are_held_up() -> None:
     steps, faults = seesaw(random.Random(2), SCENE)
 

@@ -50,6 +50,7 @@ def test_the_history_gives_back_gangs_arrays_limits_and_priorities() -> None:
     assert (array.ranks, array.submit_s - gang.submit_s, array.logged_wait_s) == pytest.approx((1, 10, 20), abs=0.5)
 
 
+@pytest.mark.slow
 def test_weeks_of_running_waiting_and_idling_take_few_events() -> None:
     week_s = 7 * 86_400
     replay = Replay(workload_of(job(0, week_s, ranks=2), job(1, 60), job(2 * week_s, 60)))
@@ -60,6 +61,7 @@ def test_weeks_of_running_waiting_and_idling_take_few_events() -> None:
     assert replay.sim.world.events < 5_000
 
 
+@pytest.mark.slow
 def test_sweeping_dead_timers_frees_them_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     jobs = [job(index, 10, limit_s=20) for index in range(12)]
     plain = Replay(workload_of(*jobs))

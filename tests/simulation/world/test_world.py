@@ -231,6 +231,7 @@ def test_what_waits_for_a_link_ends_with_its_process(node: str) -> None:
     assert world.network.counts["delivered"] == 0
 
 
+@pytest.mark.slow
 def test_a_cut_swallows_and_after_a_silence_ends_the_link_for_both() -> None:
     world = World()
     client, server = pair(world)

@@ -72,6 +72,7 @@ def test_work_with_long_tasks_among_the_short_soon_stops_queueing() -> None:
     assert 300 < len(sent) < 300 + 3 * 2 * 31  # after each drop, the queues grow anew
 
 
+@pytest.mark.slow
 def test_another_framework_gets_its_share_within_the_time_of_a_queue() -> None:
     sim, sent = watched()
     first = sim.spawn(batch(shell="sleep 0.005", instances=5_000))

@@ -103,6 +103,7 @@ def chain(length: int, **keys: Any) -> list[dict[str, Any]]:
 # -- max_running and failures ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("keys", [{}, {"each": list(map(str, range(80)))}], ids=["array", "each"])
 def test_max_running_holds_with_queues(fault: str, keys: dict[str, Any]) -> None:
@@ -114,6 +115,7 @@ def test_max_running_holds_with_queues(fault: str, keys: dict[str, Any]) -> None
     assert bench.most_at_once() == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("old", "new"), [(0, 1), (3, 2), (1, 3)])
 def test_a_new_max_running_holds_once_the_queues_have_ended(old: int, new: int) -> None:
     bench = Bench(array(150, max_running=old))

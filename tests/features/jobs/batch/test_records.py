@@ -99,6 +99,7 @@ def cost(groups: list[dict[str, Any]], end: TaskState) -> tuple[int, int]:
     return lines, written_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("after", "end"),
     [

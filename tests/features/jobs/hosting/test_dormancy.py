@@ -57,6 +57,7 @@ class Queue:
         self.sim.until(lambda: self.sim.leading() is not None)
 
 
+@pytest.mark.slow
 def test_every_kind_of_wait_is_a_record_that_a_new_leader_only_reads() -> None:
     queue = Queue()
     sim = queue.sim
@@ -135,6 +136,7 @@ def test_an_array_is_dormant_between_its_tasks_and_a_gang_gets_all_its_room() ->
     assert {outcome(queue.sim, job) for job in (array, *gangs)} == {"finished"}
 
 
+@pytest.mark.slow
 def test_a_submission_with_its_queries_and_its_run_costs_the_same_beside_more_jobs() -> None:
     queue = Queue(invariants=False)
     sim = queue.sim
@@ -242,6 +244,7 @@ def test_jobs_are_dormant_also_while_the_registry_cannot_store_that() -> None:
     assert {outcome(queue.sim, job) for job in jobs} == {"finished"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, *thorough(list(range(2, 30)))])
 def test_each_job_runs_once_while_processes_and_links_fail(seed: int) -> None:
     queue = Queue(masters=3, seed=seed)

@@ -43,6 +43,7 @@ def copies(sim: SimCluster, job: FrameworkId) -> list[str]:
     return [copy["task_id"] for copy in instruct(sim, job)["copies"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, *thorough([2, 3])])
 def test_each_instance_runs_once_while_leaders_and_scheduler_processes_fail(seed: int) -> None:
     ran: list[int] = []

@@ -41,6 +41,7 @@ def test_json_and_protobuf_say_the_same(drawn: tuple[str, dict[str, Any]]) -> No
     assert wire.read(kind, wire.write(kind, value)) == whole
 
 
+@pytest.mark.slow
 @laws
 @given(ANY_MESSAGE)
 def test_the_long_way_of_reading_json_ends_where_the_short_one_does(drawn: tuple[str, dict[str, Any]]) -> None:
@@ -58,6 +59,7 @@ def test_no_json_does_more_than_be_refused(kind: str, body: bytes) -> None:
         read_json(kind, body)
 
 
+@pytest.mark.slow
 @laws
 @given(ANY_MESSAGE, st.data())
 def test_no_protobuf_does_more_than_be_refused(drawn: tuple[str, dict[str, Any]], data: st.DataObject) -> None:

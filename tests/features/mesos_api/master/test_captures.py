@@ -10,6 +10,8 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+import pytest
+
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, OperationId, TaskId, UpdateId
 from mesos_actor.protocol.messages.scheduler import Subscribe, Subscribed, Update
@@ -203,6 +205,7 @@ def unexplained(request: str, found: set[str], used: set[int]) -> set[str]:
     return left
 
 
+@pytest.mark.slow
 def test_all_is_answered_as_by_a_real_master_but_for_what_the_table_explains() -> None:
     known = {v1: Known(v1) for v1 in (False, True)}
     used: set[int] = set()

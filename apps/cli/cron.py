@@ -17,6 +17,7 @@ from .submission import jobs
 
 if TYPE_CHECKING:
     from ...protocol.rows.jobs import JobRow
+    from .submission.job_file import JobFile
 
 
 Name = Annotated[str, Argument(help="The cron job's name.")]
@@ -48,6 +49,8 @@ def apply(
 ) -> None:
     """Create a cron job, or change the future runs of the one with this name; prints its number.
 
+    `mesos-actor apply` does the same, and also takes the other kinds of file.
+
     \b
     Example: mesos-actor cron apply report.toml        with report.toml:
       name = "report"
@@ -57,15 +60,20 @@ def apply(
       name = "build"
       command = ["python3", "/srv/report.py"]
     """
+    from .submission.job_file import JobFile
+
+    apply_cron_job(cluster, JobFile(file), role)
+
+
+def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> None:
+    """Create or change the cron job of a file, and print its number."""
     from ...features.jobs.hosting.submission import Submission
     from ...features.jobs.shell.cron_schedule import CronSchedule
     from ...features.jobs.specs.cron import cron_spec
     from ...features.jobs.specs.jobs import batch_spec
     from .submission import advice
     from .submission.image_pins import ImagePins
-    from .submission.job_file import JobFile
 
-    source = JobFile(file)
     with source.located():
         spec = cron_spec(source.data)
         CronSchedule(spec.schedule, spec.time_zone)
@@ -99,7 +107,7 @@ def apply(
 def list_jobs(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List the cron jobs, each with its next time and the outcome of its last run."""
     rows = jobs.describe(cluster, _cron_jobs(cluster))
-    print_rows(rows, CRON_JOBS, as_json, "no cron jobs; create one with: mesos-actor cron apply FILE")
+    print_rows(rows, CRON_JOBS, as_json, "no cron jobs; create one with: mesos-actor apply FILE")
     for row in rows:
         if row.get("away") or row.get("problem"):
             note(row.get("away") or f"{row['name']}: {row['problem']}")

@@ -25,6 +25,7 @@ from .submission import jobs
 if TYPE_CHECKING:
     from ...features.jobs.specs.services import ServiceSpec
     from ...protocol.rows.jobs import JobRow
+    from .submission.job_file import JobFile
     from .submission.service_file import Definition
 
 SERVICES = (
@@ -73,7 +74,8 @@ def apply(
 
     No copy is ended before its replacement is healthy, and a failed update returns to the last good version. What
     concerns no task (instances, update, labels, …) replaces none. Without `instances`, the number of copies stays.
-    A file can have several [[service]] tables, which `after` puts in order.
+    A file can have several [[service]] tables, which `after` puts in order. `mesos-actor apply` does the same, and
+    also takes the other kinds of file.
 
     \b
     Example: mesos-actor service apply web.toml        with web.toml:
@@ -83,13 +85,18 @@ def apply(
       cpus = 0.5
       ports = 1
     """
-    from .submission import advice
     from .submission.job_file import JobFile
+
+    apply_services(cluster, JobFile(file), role, wait=wait, dry_run=dry_run)
+
+
+def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: bool, dry_run: bool) -> None:
+    """Create or change each service of a file, and print its number."""
+    from .submission import advice
     from .submission.service_file import located, read_services
 
     if wait and dry_run:
         raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
-    source = JobFile(file)
     services = [_with_role(cluster, service, role) for service in read_services(source)]
     for service in services:
         if not _running(cluster, service.spec):
@@ -191,7 +198,7 @@ def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> Non
             known = {field: framework[field] for field in ("name", "framework_id", "state")}
             row = known | {"copies": [], "away": f"{framework['name']}: its scheduler does not describe a service"}
         rows.append(row)
-    print_rows(rows, SERVICES, as_json, "no services; start one with: mesos-actor service apply FILE")
+    print_rows(rows, SERVICES, as_json, "no services; start one with: mesos-actor apply FILE")
     for row in rows:
         for text in _notes(row):
             note(text)

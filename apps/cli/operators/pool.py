@@ -22,6 +22,7 @@ from ..views.tables import resource_columns
 if TYPE_CHECKING:
     from ....protocol.rows.hosts import PoolHostRow, PoolRow
     from ....protocol.rows.queue import DemandRow
+    from ..submission.job_file import JobFile
 
 Name = Annotated[str, Argument(metavar="NAME", help="The pool's name.")]
 
@@ -69,22 +70,32 @@ def demand(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     print_rows(cast("list[DemandRow]", cluster.query("demand")), DEMAND, as_json, "no task waits for a host")
 
 
-def read_pool_file(path: Path) -> Pool:
+def read_pool_file(source: JobFile) -> Pool:
     """Return the pool in a file. Raises InvalidInput, with the line."""
     from ....features.pools.spec import read_pool
-    from ..submission.job_file import JobFile
 
-    file = JobFile(path)
-    with file.located():
-        return read_pool(file.written)
+    with source.located():
+        return read_pool(source.written)
 
 
-def apply(file: Annotated[Path, Argument(help="The pool, in TOML or JSON.")], cluster: Connection = CLUSTER) -> None:
+def apply(
+    file: Annotated[Path, Argument(help="The pool, as TOML or JSON; - reads standard input.")],
+    cluster: Connection = CLUSTER,
+) -> None:
     """Define a pool, or change it. This also ends its back-off. Hosts that run keep their shape.
+
+    `mesos-actor apply` does the same, and also takes the other kinds of file.
 
     Example: mesos-actor pool apply spot.toml
     """
-    defined = read_pool_file(file)
+    from ..submission.job_file import JobFile
+
+    apply_pool(cluster, JobFile(file))
+
+
+def apply_pool(cluster: Connection, source: JobFile) -> None:
+    """Define or change the pool of a file, and print its size."""
+    defined = read_pool_file(source)
     cluster.order(ApplyPool(new_id(), defined))
     print(f"pool {defined.name}: {defined.min_hosts} to {defined.max_hosts} hosts of {defined.resources}")
 
@@ -103,7 +114,7 @@ def _find_pool(cluster: Connection, name: str) -> PoolRow:
 @listing
 def list_pools(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The pools, with their hosts and host-hours."""
-    print_rows(_read_pools(cluster), POOLS, as_json, "there is no pool; define one with: mesos-actor pool apply FILE")
+    print_rows(_read_pools(cluster), POOLS, as_json, "there is no pool; define one with: mesos-actor apply FILE")
 
 
 def show(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:

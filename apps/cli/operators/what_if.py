@@ -37,6 +37,7 @@ from ..events import Since, Until, period_us
 from ..history import read_history
 from ..options import SLOWEST_CLUSTER, AsJson, number_option
 from ..output import fail, print_object
+from ..submission.job_file import JobFile
 from ..views.what_if_view import headline, report_lines
 from .pool import read_pool_file
 from .quota import parse_amounts, parse_weight, to_milli
@@ -238,7 +239,7 @@ def _read_pools(workload: Workload, files: Sequence[str], boot_time: str) -> lis
     if boot_time:
         workload.boot_s = duration_ms(boot_time, "--boot-time") / 1_000
 
-    pools = [read_pool_file(Path(file)) for file in files]
+    pools = [read_pool_file(JobFile(Path(file))) for file in files]
     if len({pool.name for pool in pools}) < len(pools):
         raise BadParameter("--pool: two pools have the same name; rename one")
     for pool in pools:

@@ -25,7 +25,9 @@ class JobFile:
     if it cannot be parsed."""
 
     def __init__(self, path: Path, raw: bytes = b"") -> None:
-        self._name = "standard input" if str(path) == "-" else str(path)
+        self.path = path
+        #: What messages call the file.
+        self.name = "standard input" if str(path) == "-" else str(path)
         raw = raw or read_file(path)
         self._text = raw.decode(errors="replace")
         is_json = path.suffix == ".json" or self._text.lstrip().startswith("{")
@@ -42,10 +44,10 @@ class JobFile:
         lines = self._text.split("\n")
         if isinstance(error, UnicodeDecodeError):
             number = error.object.count(b"\n", 0, error.start) + 1
-            return f"{self._name}:{number}: cannot be read as TOML or JSON; save it as UTF-8 text"
+            return f"{self.name}:{number}: cannot be read as TOML or JSON; save it as UTF-8 text"
         place = re.search(r"line (\d+),? column", str(error))
         number = int(place[1]) if place else self._text.rstrip().count("\n") + 1
-        start = f"{self._name}:{number}:"
+        start = f"{self.name}:{number}:"
         line = lines[number - 1].strip()
         if self._text.startswith("#!"):
             return f"{start} this is a script, not a job file; a script is run by: mesos-actor submit -- /ITS/PATH"
@@ -75,7 +77,7 @@ class JobFile:
                 rest = text.removeprefix(f"{kind}[{number}]").removeprefix(f" ({name})").lstrip(".: ")
                 if kind in ("task", "service") and isinstance(name, str):
                     text = f"{kind} {shown(name)}: {rest}"
-            raise InvalidInput(f"{self._name}:{self._line(path)}: {text.removeprefix(': ')}") from None
+            raise InvalidInput(f"{self.name}:{self._line(path)}: {text.removeprefix(': ')}") from None
 
     def _line(self, path: list[Any]) -> int:
         """Return the line of the last key of `path`. Parsers tell no lines, so this appends the line's number to all

@@ -14,6 +14,7 @@ from ....features.jobs.shell.orders import unix_time_s
 from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
+from ....features.jobs.summary import kind_of
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ids import Principal, id_error, id_number
 from ....protocol.messages.jobs import OUTPUT_LABEL
@@ -42,6 +43,7 @@ from .task_options import (
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
+    from .job_file import JobFile
 
 
 NOTHING_LEFT = "every instance has finished; to run it anew, submit it"
@@ -80,7 +82,7 @@ def _ended_batch(
             f"--again {id_number(framework_id)}: the cluster knows no such batch, or it ended too long ago; submit it"
         )
     if (kind := row.get("job", {}).get("kind")) != "batch":
-        advice = f"see mesos-actor {kind} apply" if kind else "give what submit has printed"
+        advice = "to change it, use: mesos-actor apply FILE" if kind else "give what submit has printed"
         raise InvalidInput(f"--again {id_number(framework_id)}: that is not a submitted batch; {advice}")
     if row["state"] != "removed":
         raise InvalidInput(
@@ -195,15 +197,17 @@ def _draft_of_file(cluster: Connection, line: Typed, given: TaskOptions, name: s
     path = Path(name)
     raw = raw or spec_files.read_file(path)
     advice.refuse_directives(str(path), raw)
+    return _draft_of_source(cluster, JobFile(path, raw), given.keywords["role"])
 
-    # It is checked before options are added to it, so that its errors have their lines.
-    source = JobFile(path, raw)
+
+def _draft_of_source(cluster: Connection, source: JobFile, role: str) -> _Draft:
+    # The file is checked before options are added to it, so that its errors have their lines.
     with source.located():
-        spec = checked_batch(source.data, source.written, name)
+        spec = checked_batch(source.data, source.written, str(source.path))
         _check_others(cluster, spec)
 
-    if given.keywords["role"] != "*":
-        return _Draft(jobs.with_role(cluster, source.data, given.keywords["role"]), source.written)
+    if role != "*":
+        return _Draft(jobs.with_role(cluster, source.data, role), source.written)
     return _Draft(source.data, source.written, spec=spec)
 
 
@@ -340,10 +344,33 @@ def submit(
     conditions = _start_conditions(cluster, draft, after or [], hold, start_at, nice)
     if given.keywords["parent"]:
         conditions["parent"] = job_id(cluster, given.keywords["parent"], exact=True)
+    _start_batch(cluster, draft, conditions, own_variables.names_given(given), dry_run=dry_run)
+
+
+def apply_batch(cluster: Connection, source: JobFile, role: str, *, dry_run: bool) -> None:
+    """Start the batch of a file as a new job, as `submit FILE` does, and print its number."""
+    draft = _draft_of_source(cluster, source, role)
+
+    # For every other kind of file, a second `apply` changes the job, so a user may expect that of a batch too.
+    name = draft.data["name"]
+    earlier = [job for job in jobs.named(cluster, name) if job["name"] == name and kind_of(job) == "batch"]
+    if earlier:
+        number = id_number(earlier[-1]["framework_id"])
+        note(
+            f"mesos-actor: the batch {name} has not ended as job {number}. apply never changes a batch, but starts "
+            f"another; to end the earlier one, use: mesos-actor cancel {number}"
+        )
+
+    _start_batch(cluster, draft, conditions={}, passed=[], dry_run=dry_run)
+
+
+def _start_batch(
+    cluster: Connection, draft: _Draft, conditions: dict[str, Any], passed: list[str], *, dry_run: bool
+) -> None:
+    """Check and submit a batch, and print its number. `passed` names the user's variables that its tasks get."""
     spec = _check_draft(cluster, draft, conditions)
     advice.refuse_slurm_scripts(spec.task)
 
-    passed = own_variables.names_given(given)
     own_variables.read(passed)
     data = advice.apply_time_limits(cluster, spec, draft.data | conditions)
     if dry_run:
@@ -361,7 +388,7 @@ def submit(
 
     data, labels = own_variables.store(cluster, data, passed)
     operation_id = ""
-    if again:
+    if draft.predecessor:
         labels[AGAIN_LABEL] = draft.predecessor
         # The cluster creates only one job for an operation id, so a batch gets only one successor.
         operation_id = f"again-{draft.predecessor}"

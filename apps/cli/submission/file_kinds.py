@@ -1,0 +1,64 @@
+"""Tells from its keys whether a file describes a service, a batch, a cron job or a pool."""
+
+from __future__ import annotations
+
+import enum
+from typing import Any
+
+from ....protocol.errors import InvalidInput
+
+
+class FileKind(enum.Enum):
+    """What a file describes. The value is its name in messages."""
+
+    SERVICE = "service"
+    BATCH = "batch"
+    CRON_JOB = "cron job"
+    POOL = "pool"
+
+
+TELLING_KEYS = {
+    "schedule": FileKind.CRON_JOB,
+    "task": FileKind.BATCH,
+    "max": FileKind.POOL,
+    "command": FileKind.SERVICE,
+    "shell": FileKind.SERVICE,
+    "container": FileKind.SERVICE,
+    "service": FileKind.SERVICE,
+}
+"""Every valid file has one of these keys at its top."""
+PART_OF = {"task": "schedule", "service": "task"}
+"""A key tells nothing beside the key named here: a cron job has tasks, and a batch may have services as its workers."""
+
+
+def kind_of_file(written: Any) -> FileKind:
+    """Return the kind of a parsed file. Raises InvalidInput if its keys are those of no kind, or of several."""
+    keys = set(written) if isinstance(written, dict) else set()
+    if "id" in keys and "name" not in keys:
+        raise InvalidInput("id: this looks like a file of Marathon; convert it with: mesos-actor service import FILE")
+
+    telling = [key for key in TELLING_KEYS if key in keys and PART_OF.get(key) not in keys]
+    if not telling:
+        raise InvalidInput(
+            "cannot tell what this file describes. Give a service a `command` or `shell`, a batch a [[task]], a cron "
+            "job a `schedule`, or a pool its `max`; see docs/reference/job-files.md. A file of settings is for: "
+            "mesos-actor start --config FILE"
+        )
+
+    first = telling[0]
+    kind = TELLING_KEYS[first]
+    for key in telling:
+        if TELLING_KEYS[key] is not kind:
+            raise InvalidInput(_conflict(first, key))
+    return kind
+
+
+def _conflict(first: str, second: str) -> str:
+    """Return the error for a file with the keys of two kinds. It begins with a key, by which it gets its line."""
+    first_kind = TELLING_KEYS[first]
+    second_kind = TELLING_KEYS[second]
+    step = "remove one of the two keys"
+    if first_kind in (FileKind.BATCH, FileKind.CRON_JOB) and second in ("command", "shell", "container"):
+        step = f"move `{second}` below a [[task]], or {step}"
+    cause = f"at the top of a file it means a {second_kind.value}, but `{first}` means a {first_kind.value}"
+    return f"{second}: {cause}; {step}"

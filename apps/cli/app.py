@@ -9,9 +9,9 @@ from functools import partial
 
 from ...protocol.errors import ConfigError
 from ..terminal.parameters import BadParameter, parameters_of, read_words
-from .commands import COMMANDS, GROUPS, command_of, members_of
+from .commands import COMMANDS, command_of
 from .exit_status import Exit, exit_on_error
-from .options import COMPLETE_VARIABLE, Group, with_connection_options
+from .options import COMPLETE_VARIABLE, Group, HelpWanted, with_connection_options
 from .output import fail
 
 CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"}
@@ -20,11 +20,7 @@ CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_I
 
 def well_formed(words: Sequence[str]) -> partial[None] | None:
     """Return the call that a command line stands for; None if it needs Typer (see `read_words`)."""
-    entries = COMMANDS
-    if words and words[0] in GROUPS:
-        entries = members_of(words[0])
-        words = words[1:]
-    if not words or not (entry := entries.get(words[0])):
+    if not words or not (entry := COMMANDS.get(words[0])):
         return None
     command = command_of(entry)
     words = words[1:]
@@ -64,6 +60,10 @@ def run(arguments: list[str]) -> None:
                 from .typer_app import run_with_typer
 
                 run_with_typer(arguments or ["--help"])
+    except HelpWanted as wanted:
+        from .typer_app import print_help
+
+        print_help(wanted.words)
     except BadParameter as error:
         fail(f"Invalid value{error.param_hint and f' for {error.param_hint}'}: {error}", Exit.WRONG_USE)
     # Flush before choosing the status: a command that only prints fails if its output is lost (OutputLost).

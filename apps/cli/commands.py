@@ -18,107 +18,109 @@ class Entry(NamedTuple):
     """Whether all words from its first argument on are arguments."""
 
 
-COMMANDS = {
-    "run": Entry(
-        "submission.run.run_command",
-        "Run a command in the foreground, with its input and output.",
-        options_first=True,
-    ),
-    "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its number."),
-    "wait": Entry("work.wait", "Wait until jobs have ended."),
-    "cancel": Entry("work.cancel", "End jobs, with their tasks."),
-    "hold": Entry("work.hold", "Let a batch start no more tasks."),
-    "release": Entry("work.release", "Let a held batch go on."),
-    "update": Entry("work.update", "Change a batch's time limit, order, max_running or start."),
-    "requeue": Entry("work.requeue", "Stop a batch's running tasks, and run them again."),
-    "jobs": Entry("show.jobs", "List the jobs, with their states and progress."),
-    "show": Entry("show.show", "Show a job's or a task's definition, addresses and use."),
-    "service": Entry("services.service", "Keep copies of a task running, and update them one by one."),
-    "cron": Entry("cron.cron", "Run a batch on a schedule."),
-    "actors": Entry("actors.actors", "List and stop the actors that Python programs have spawned."),
-    "slurm": Entry("submission.slurm.slurm", "Install sbatch, srun, squeue and Slurm's other commands."),
-    "exec": Entry("exec_client.exec_command", "Run a command inside a running task's container."),
-    "forward": Entry("exec_client.forward_command", "Bring a job's port, such as a notebook's, to this machine."),
-    "attach": Entry("exec_client.attach_command", "Connect to a running task's input and output."),
-    "signal": Entry("exec_client.signal_command", "Send a signal to a task, or to all tasks of a job."),
-    "kill": Entry("work.kill", "End one task."),
-    "teardown": Entry("work.teardown", "End a framework at once, with its tasks."),
-    "status": Entry("views.status_view.status", "Show the cluster's problems, its leader and its usage."),
-    "why": Entry("show.why", "Explain the state of a task, a job or a host."),
-    "top": Entry("show.top", "Show the CPU and memory usage of running tasks, live."),
-    "page": Entry("page.page", "Serve the cluster's web page on this host."),
-    "hosts": Entry("show.agents", "List the hosts, with their used and total resources."),
-    "agents": Entry("show.agents", "List the hosts, with their used and total resources."),
-    "tasks": Entry("show.tasks", "List running and recently ended tasks."),
-    "frameworks": Entry("show.frameworks", "List the frameworks, with their connections and offers."),
-    "logs": Entry("logs.logs", "Print the output of a job or a task."),
-    "files": Entry("files.files", "List, read and copy the files in a task's sandbox."),
-    "events": Entry("events.events", "List changes of masters, hosts and jobs, and failures."),
-    "audit": Entry("operators.access.audit", "List who gave which order."),
-    "history": Entry("history.history", "List past tasks and jobs, and usage by day."),
-    "trace": Entry("history.trace", "Show how long each step of a task took."),
-    "roles": Entry("show.roles", "List the roles, with their weights and shares."),
-    "shares": Entry("show.shares", "List the holdings, past use and rank of roles and users."),
-    "reservations": Entry("operators.volumes.reservations", "List the reserved resources."),
-    "offers": Entry("show.offers", "List the offers that are not answered yet."),
-    "endpoints": Entry("discovery.endpoints", "List the addresses of a service's ready copies."),
-    "masters": Entry("operators.masters.masters", "List, add or remove masters, or transfer leadership."),
-    "start": Entry("operators.serve.start", "Start a master, an agent, or a one-host cluster."),
-    "stop": Entry("operators.serve.stop", "End this host's cluster, master or agent with its tasks."),
-    "init": Entry("operators.serve.init", "Create the key of a cluster or of a user."),
-    "invite": Entry("operators.invitations.invite", "Print the command with which an agent or a user joins."),
-    "join": Entry("operators.invitations.join", "Join a cluster as a user or an agent, with an invitation."),
-    "context": Entry("contexts.context", "List the clusters that you have joined, and choose one."),
-    "keys": Entry("operators.keys.keys", "List and revoke keys, and rotate the cluster's."),
-    "reload": Entry("operators.reload.reload", "Make masters and agents read their configuration again."),
-    "cordon": Entry("operators.hosts.cordon", "Start no new tasks on a host."),
-    "drain": Entry("operators.hosts.drain", "Cordon a host and move its tasks away."),
-    "uncordon": Entry("operators.hosts.uncordon", "Let a host take tasks again."),
-    "maintenance": Entry("operators.hosts.maintenance", "Plan maintenance, and take hosts down and up."),
-    "gone": Entry("operators.hosts.gone", "Remove an agent for good."),
-    "pool": Entry("operators.pool.pool", "Start and end hosts by demand."),
-    "demand": Entry("operators.pool.demand", "List the waiting tasks that more hosts would start."),
-    "access": Entry("operators.access.access", "Set what users and groups may do."),
-    "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
-    "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),
-    "time-limit": Entry("operators.time_limit.time_limit", "Set default and maximum time limits."),
-    "weight": Entry("operators.quota.weight", "Set a role's weight in fair sharing."),
-    "what-if": Entry("operators.what_if.what_if", "Replay a log of jobs with other hosts, quotas or settings."),
-    "reserve": Entry("operators.volumes.reserve", "Reserve resources of a host for a role."),
-    "unreserve": Entry("operators.volumes.unreserve", "Undo a reservation."),
-    "volume": Entry("operators.volumes.volume", "Create, resize and destroy persistent volumes."),
-    "dns": Entry("discovery.dns", "Serve the endpoints of services by DNS."),
-    "registry": Entry("operators.registry.registry", "Show, back up and restore the masters' state."),
-    "completion": Entry("completion.completion", "Print the completion script for your shell."),
-    "sim": Entry("simulate.sim", "Run simulated clusters with random faults."),
-    "replay": Entry("simulate.replay", "Run a failed simulation again."),
-    "chaos": Entry("chaos.chaos", "Inject faults into a real cluster of local processes."),
-}
-"""Every command. Each can be called by itself, also if `--help` lists it only in its group."""
-GROUPS = {
-    "batch": "hold release update requeue slurm",
-    "task": "tasks top kill signal attach forward trace",
-    "host": "cordon drain uncordon maintenance gone pool demand reserve unreserve reservations volume",
-    "cluster": "init invite join context masters keys reload registry events audit endpoints dns what-if",
-    "team": "access secret quota time-limit weight roles shares",
-    "dev": "frameworks offers teardown sim replay chaos completion",
-}
-"""The members of each group. In its group, `tasks` is `list`."""
-COMMANDS |= {
-    "batch": Entry("", "Hold, release, update and requeue; install Slurm's commands."),
-    "task": Entry("", "List, watch (top), kill, signal and trace tasks; forward a port."),
-    "host": Entry("", "Drain hosts; manage maintenance, pools, reservations and volumes."),
-    "cluster": Entry("", "Invite and join; manage masters, keys, backups, events and DNS."),
-    "team": Entry("", "Manage access, secrets, quotas and shares."),
-    "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),
-}
 SECTIONS = {
-    "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec files",
-    "Cluster": "start stop status page hosts history task host cluster team dev",
+    "Start work": {
+        "run": Entry(
+            "submission.run.run_command",
+            "Run a command in the foreground, with its input and output.",
+            options_first=True,
+        ),
+        "apply": Entry("submission.apply.apply", "Start or change a service, batch, cron job or pool by file."),
+        "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its number."),
+        "service": Entry("services.service", "Keep copies of a task running, and update them one by one."),
+        "cron": Entry("cron.cron", "Run a batch on a schedule."),
+        "actors": Entry("actors.actors", "List and stop the actors that Python programs have spawned."),
+        "slurm": Entry("submission.slurm.slurm", "Install sbatch, srun, squeue and Slurm's other commands."),
+    },
+    "Watch work": {
+        "jobs": Entry("show.jobs", "List the jobs, with their states and progress."),
+        "tasks": Entry("show.tasks", "List running and recently ended tasks."),
+        "show": Entry("show.show", "Show a job's or a task's definition, addresses and use."),
+        "logs": Entry("logs.logs", "Print the output of a job or a task."),
+        "why": Entry("show.why", "Explain the state of a task, a job or a host."),
+        "top": Entry("show.top", "Show the CPU and memory usage of running tasks, live."),
+        "wait": Entry("work.wait", "Wait until jobs have ended."),
+        "endpoints": Entry("discovery.endpoints", "List the addresses of a service's ready copies."),
+        "history": Entry("history.history", "List past tasks and jobs, and usage by day."),
+        "trace": Entry("history.trace", "Show how long each step of a task took."),
+    },
+    "Change and end work": {
+        "cancel": Entry("work.cancel", "End jobs, with their tasks."),
+        "kill": Entry("work.kill", "End one task."),
+        "signal": Entry("exec_client.signal_command", "Send a signal to a task, or to all tasks of a job."),
+        "hold": Entry("work.hold", "Let a batch start no more tasks."),
+        "release": Entry("work.release", "Let a held batch go on."),
+        "update": Entry("work.update", "Change a batch's time limit, order, max_running or start."),
+        "requeue": Entry("work.requeue", "Stop a batch's running tasks, and run them again."),
+    },
+    "Reach into a task": {
+        "exec": Entry("exec_client.exec_command", "Run a command inside a running task's container."),
+        "attach": Entry("exec_client.attach_command", "Connect to a running task's input and output."),
+        "forward": Entry("exec_client.forward_command", "Bring a job's port, such as a notebook's, to this machine."),
+        "files": Entry("files.files", "List, read and copy the files in a task's sandbox."),
+    },
+    "Watch the cluster": {
+        "status": Entry("views.status_view.status", "Show the cluster's problems, its leader and its usage."),
+        "hosts": Entry("show.agents", "List the hosts, with their used and total resources."),
+        "agents": Entry("show.agents", "The same as hosts, by Mesos' word for them."),
+        "page": Entry("page.page", "Serve the cluster's web page on this host."),
+        "events": Entry("events.events", "List changes of masters, hosts and jobs, and failures."),
+        "audit": Entry("operators.access.audit", "List who gave which order."),
+    },
+    "Set up a cluster": {
+        "start": Entry("operators.serve.start", "Start a master, an agent, or a one-host cluster."),
+        "stop": Entry("operators.serve.stop", "End this host's cluster, master or agent with its tasks."),
+        "init": Entry("operators.serve.init", "Create the key of a cluster or of a user."),
+        "invite": Entry("operators.invitations.invite", "Print the command with which an agent or a user joins."),
+        "join": Entry("operators.invitations.join", "Join a cluster as a user or an agent, with an invitation."),
+        "context": Entry("contexts.context", "List the clusters that you have joined, and choose one."),
+        "masters": Entry("operators.masters.masters", "List, add or remove masters, or transfer leadership."),
+        "keys": Entry("operators.keys.keys", "List and revoke keys, and rotate the cluster's."),
+        "reload": Entry("operators.reload.reload", "Make masters and agents read their configuration again."),
+        "registry": Entry("operators.registry.registry", "Show, back up and restore the masters' state."),
+        "dns": Entry("discovery.dns", "Serve the endpoints of services by DNS."),
+    },
+    "Manage hosts": {
+        "cordon": Entry("operators.hosts.cordon", "Start no new tasks on a host."),
+        "drain": Entry("operators.hosts.drain", "Cordon a host and move its tasks away."),
+        "uncordon": Entry("operators.hosts.uncordon", "Let a host take tasks again."),
+        "maintenance": Entry("operators.hosts.maintenance", "Plan maintenance, and take hosts down and up."),
+        "gone": Entry("operators.hosts.gone", "Remove an agent for good."),
+        "pool": Entry("operators.pool.pool", "Start and end hosts by demand."),
+        "demand": Entry("operators.pool.demand", "List the waiting tasks that more hosts would start."),
+    },
+    "Share the cluster": {
+        "access": Entry("operators.access.access", "Set what users and groups may do."),
+        "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
+        "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),
+        "time-limit": Entry("operators.time_limit.time_limit", "Set default and maximum time limits."),
+        "weight": Entry("operators.quota.weight", "Set a role's weight in fair sharing."),
+        "roles": Entry("show.roles", "List the roles, with their weights and shares."),
+        "shares": Entry("show.shares", "List the holdings, past use and rank of roles and users."),
+        "what-if": Entry("operators.what_if.what_if", "Replay a log of jobs with other hosts, quotas or settings."),
+    },
+    "Reserve resources": {
+        "reserve": Entry("operators.volumes.reserve", "Reserve resources of a host for a role."),
+        "unreserve": Entry("operators.volumes.unreserve", "Undo a reservation."),
+        "reservations": Entry("operators.volumes.reservations", "List the reserved resources."),
+        "volume": Entry("operators.volumes.volume", "Create, resize and destroy persistent volumes."),
+    },
+    "Develop schedulers": {
+        "frameworks": Entry("show.frameworks", "List the frameworks, with their connections and offers."),
+        "offers": Entry("show.offers", "List the offers that are not answered yet."),
+        "teardown": Entry("work.teardown", "End a framework at once, with its tasks."),
+        "sim": Entry("simulate.sim", "Run simulated clusters with random faults."),
+        "replay": Entry("simulate.replay", "Run a failed simulation again."),
+        "chaos": Entry("chaos.chaos", "Inject faults into a real cluster of local processes."),
+    },
+    "This program": {
+        "help": Entry("guidance.about.show_help", "List all commands, or explain one."),
+        "version": Entry("guidance.about.print_version", "Print the version."),
+        "completion": Entry("completion.completion", "Print the completion script for your shell."),
+    },
 }
-"""What `--help` lists."""
-ELSEWHERE = dict.fromkeys(("ps", "ls", "list", "queue"), "jobs") | dict.fromkeys(("rm", "delete", "remove"), "cancel")
-"""Other programs' words for our commands."""
+"""Every command, under its heading in `--help`. A command cannot exist without being listed there."""
+COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 
 
 def command_of(entry: Entry) -> Command | Group:
@@ -126,8 +128,3 @@ def command_of(entry: Entry) -> Command | Group:
     module, _, attribute = f"{__package__}.{entry.target}".rpartition(".")
     command: Command | Group = getattr(importlib.import_module(module), attribute)
     return command
-
-
-def members_of(group: str) -> dict[str, Entry]:
-    """Return the entries of one of `GROUPS`, by their names there."""
-    return {"list" if command == "tasks" else command: COMMANDS[command] for command in GROUPS[group].split()}

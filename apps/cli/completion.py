@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Annotated, Any, Generic, NamedTuple
 
 from typer._click.shell_completion import CompletionItem
@@ -102,14 +102,13 @@ def joined_words(words: list[str]) -> list[str]:
     return joined
 
 
-def add_completion(command: Any, groups: Collection[str], top: str = "") -> None:
-    """Give the parameters of a Click command, and of all commands below it, their completion. The commands in
-    `groups` complete as they do by themselves."""
+def add_completion(command: Any, top: str = "") -> None:
+    """Give the parameters of a Click command, and of all commands below it, their completion."""
     for parameter in command.params:
         if sources := SOURCES.get(f"{top} {parameter.name}") or SOURCES.get(parameter.name):
             parameter.shell_complete = lambda context, begun, sources=sources: _complete(sources, context.params, begun)
     for name, inner in getattr(command, "commands", {}).items():
-        add_completion(inner, groups, top or ("" if name in groups else name))
+        add_completion(inner, top or name)
 
 
 def _complete(sources: tuple[Source, ...], given: dict[str, Any], begun: str) -> list[CompletionItem]:

@@ -180,9 +180,7 @@ def history(
     what: Annotated[str, Argument(metavar="[tasks|jobs|batches|usage]", show_default=False)] = "tasks",
     since: Since = "",
     until: Until = "",
-    principal: Annotated[
-        str, Option("--owner", "--principal", metavar="NAME[,…]", help="Only the work of these users.")
-    ] = "",
+    principal: Annotated[str, Option("--owner", metavar="NAME[,…]", help="Only the work of these users.")] = "",
     role: Annotated[str, _filter("Only these roles, and those below them.")] = "",
     state: Annotated[str, _filter("Only tasks in these states, such as failed,lost.")] = "",
     host: Annotated[str, _filter("Only these host names.")] = "",

@@ -167,9 +167,18 @@ FileRole = Annotated[
 AsJson = Annotated[bool, Option("--json", help="Print JSON for programs instead of a table.")]
 TaskName = Annotated[str, Argument(metavar="TASK", help="A task's id, a copy (web.0), or a job with one task.")]
 JobOrTask = Annotated[str, Argument(metavar="JOB|TASK", help="A job's name or number, or a task such as web.0.")]
-OfJob = Annotated[str, Option("--job", "--framework", metavar="JOB", help="The task's job, if that is unclear.")]
-OnlyJob = Annotated[str, Option("--job", "--framework", metavar="JOB", help="Only those of this job.")]
+OfJob = Annotated[str, Option("--job", metavar="JOB", help="The task's job, if that is unclear.")]
+OnlyJob = Annotated[str, Option("--job", metavar="JOB", help="Only those of this job.")]
 Raw = Annotated[bool, Option("--raw", help="Pass the control characters of another user's task to the terminal.")]
+
+
+class HelpWanted(Exception):
+    """Asks for the help of the command that `words` name. A command's module raises this because it cannot import
+    the table of commands, which imports that module."""
+
+    def __init__(self, words: list[str]) -> None:
+        super().__init__(words)
+        self.words = words
 
 
 class Group:

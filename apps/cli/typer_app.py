@@ -6,17 +6,20 @@ import inspect
 import os
 import re
 import sys
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from typing import Annotated, Any, TypeVar
 
 import typer
+from typer._click.exceptions import NoSuchOption
 from typer.completion import completion_init  # type: ignore[attr-defined]
 from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import Abort, TyperException
 
 from ..terminal.parameters import REQUIRED, BadParameter, Command, Option, Typed, parameters_of
-from .commands import COMMANDS, ELSEWHERE, GROUPS, SECTIONS, Entry, command_of, members_of
+from .commands import COMMANDS, SECTIONS, command_of
 from .exit_status import Exit
+from .guidance.about import print_version
+from .guidance.guesses import answer_guess, answer_removed_option
 from .options import COMPLETE_VARIABLE, Group, with_connection_options
 from .output import fail
 
@@ -41,31 +44,26 @@ class Commands(TyperGroup):
         return super().parse_args(ctx, args)
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        if args[0] not in self.commands and not ctx.resilient_parsing:
-            if ctx.parent is not None:
-                ctx.fail(f"No such command {args[0]!r}; choose from {', '.join(self.commands)}")
-            if args[0] in ELSEWHERE:
-                ctx.fail(f"No such command {args[0]!r}. Did you mean {ELSEWHERE[args[0]]!r}?")
+        if args[0] not in self.commands and ctx.parent is not None and not ctx.resilient_parsing:
+            ctx.fail(f"No such command {args[0]!r}; choose from {', '.join(self.commands)}")
         return super().resolve_command(ctx, args)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
-        if ctx.parent is None:  # its two options are named in its text, to save lines
+        if ctx.parent is None:  # its two options are listed as the commands `help` and `version`
             self.format_commands(ctx, formatter)
         else:
             super().format_options(ctx, formatter)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
-        sections = SECTIONS if ctx.parent is None else {"Commands": " ".join(self.commands)}
-        width = max(len(name) for names in sections.values() for name in names.split())
-        for title, names in sections.items():
-            with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), self._summary(ctx, name)) for name in names.split()])
+        if ctx.parent is not None:
+            with formatter.section("Commands"):
+                formatter.write_dl([(name, summary(command)) for name, command in self.commands.items()])
+            return
 
-    def _summary(self, ctx: Any, name: str) -> str:
-        is_entry = ctx.parent is None or self.name in GROUPS
-        if not is_entry:
-            return summary(self.commands[name])
-        return COMMANDS["tasks" if name == "list" else name].summary
+        width = max(map(len, COMMANDS))
+        for title, entries in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), entry.summary) for name, entry in entries.items()])
 
 
 class DashAwareCommand(TyperCommand):
@@ -73,7 +71,13 @@ class DashAwareCommand(TyperCommand):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         ctx.meta[AFTER_DASHES] = "--" in args
-        return super().parse_args(ctx, args)
+        try:
+            return super().parse_args(ctx, args)
+        except NoSuchOption as error:
+            options = [name for parameter in self.params for name in parameter.opts]
+            if answer := answer_removed_option(error.option_name, options):
+                ctx.fail(answer)
+            raise
 
 
 def _for_typer(command: Command) -> Command:
@@ -128,7 +132,7 @@ def application(*words: str) -> typer.Typer:
     imported. If they do not begin with one, the others are there as names, for suggestions and completion."""
     app = typer.Typer(
         name="mesos-actor",
-        help="Many machines as one computer. See also: COMMAND --help, and --version.",
+        help="Many machines as one computer. For one command, see: COMMAND --help",
         cls=Commands,
         no_args_is_help=True,
         add_completion=False,
@@ -137,21 +141,12 @@ def application(*words: str) -> typer.Typer:
         context_settings={"help_option_names": ["-h", "--help"], "max_content_width": sys.maxsize},
     )
     app.callback(invoke_without_command=True)(_root)
-    _add_entries(app, COMMANDS, words, " ".join(SECTIONS.values()).split())
-    return app
-
-
-def _add_entries(app: typer.Typer, entries: dict[str, Entry], words: Sequence[str], listed: Collection[str]) -> None:
-    for name, entry in _called(entries, words).items():
+    for name, entry in _called(COMMANDS, words).items():
         if words and name not in words:
             app.command(name, help=entry.summary)(lambda: None)
-        elif name in GROUPS:
-            members = members_of(name)
-            group = typer.Typer(cls=Commands, help=entry.summary, no_args_is_help=True)
-            _add_entries(group, members, words and (words[1:] or ["--help"]), members)
-            app.add_typer(group, name=name)
         else:
-            _add(app, name, command_of(entry), words[1:], entry.options_first, is_hidden=name not in listed)
+            _add(app, name, command_of(entry), words[1:], entry.options_first)
+    return app
 
 
 def _called(commands: dict[str, T], words: Sequence[str]) -> dict[str, T]:
@@ -160,16 +155,11 @@ def _called(commands: dict[str, T], words: Sequence[str]) -> dict[str, T]:
 
 
 def _add(
-    app: typer.Typer,
-    name: str,
-    command: Command | Group,
-    words: Sequence[str],
-    options_first: bool = False,
-    is_hidden: bool = False,
+    app: typer.Typer, name: str, command: Command | Group, words: Sequence[str], options_first: bool = False
 ) -> None:
     if not isinstance(command, Group):
         settings = {"allow_interspersed_args": not options_first}
-        app.command(name, cls=DashAwareCommand, context_settings=settings, hidden=is_hidden)(_for_typer(command))
+        app.command(name, cls=DashAwareCommand, context_settings=settings)(_for_typer(command))
         return
     group = typer.Typer(cls=Commands)
     if callable(command.alone):
@@ -179,16 +169,14 @@ def _add(
         group.info.no_args_is_help = True
     for inner, function in _called(command.commands, words).items():
         _add(group, inner, function, ())
-    app.add_typer(group, name=name, hidden=is_hidden)
+    app.add_typer(group, name=name)
 
 
 def _root(
     version: Annotated[bool, typer.Option("--version", "-V", help="Print the version and exit.")] = False,
 ) -> None:
     if version:
-        from mesos_actor._version import __version__
-
-        print(f"mesos-actor {__version__}")
+        print_version()
         raise typer.Exit
 
 
@@ -199,15 +187,24 @@ def run_with_typer(words: list[str]) -> None:
 
         command = typer.main.get_command(application(typed_command()))
         completion_init()
-        add_completion(command, GROUPS)
+        add_completion(command)
     else:
         command = typer.main.get_command(application(*words))
     try:
         status = command.main(words, prog_name="mesos-actor", standalone_mode=False, complete_var=COMPLETE_VARIABLE)
     except TyperException as error:
         # The message names the option; the usual usage block would distract from it.
-        fail(error.format_message(), error.exit_code)
+        fail(answer_guess(words) or error.format_message(), error.exit_code)
     except Abort:
         raise SystemExit(Exit.INTERRUPTED) from None
     if status:
         raise SystemExit(status)
+
+
+def print_help(words: list[str]) -> None:
+    """Print the help of the command that the words begin with. Raises SystemExit if there is no such command."""
+    path = words[:2]
+    # Only a command's name is passed on: `run ls --help` would start ls on the cluster.
+    if path and path[0] in COMMANDS and not isinstance(command_of(COMMANDS[path[0]]), Group):
+        path = path[:1]
+    run_with_typer([*path, "--help"])

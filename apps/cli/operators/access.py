@@ -235,7 +235,7 @@ def _framework(cluster: Connection, subject: str) -> FrameworkInfo:
 
 @listing
 def audit(
-    principal: Annotated[str, Option("--user", "--principal", help="Only the orders of this user.")] = "",
+    principal: Annotated[str, Option("--user", help="Only the orders of this user.")] = "",
     since: Since = "",
     until: Until = "",
     as_json: AsJson = False,

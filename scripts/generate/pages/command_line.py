@@ -25,12 +25,11 @@ Row = tuple[str, str]
 
 
 def commands(command: Any, parent: Any = None, name: str = "mesos-actor") -> Iterator[Any]:
-    """Yield the context of `command` and of all below it, without hidden ones."""
+    """Yield the context of `command` and of all below it."""
     context = typer.Context(command, parent, name)
     yield context
     for word in command.list_commands(context) if hasattr(command, "list_commands") else ():
-        if not (inner := command.get_command(context, word)).hidden:
-            yield from commands(inner, context, word)
+        yield from commands(command.get_command(context, word), context, word)
 
 
 def _rows(context: Any) -> list[Row]:

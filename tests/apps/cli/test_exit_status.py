@@ -12,7 +12,6 @@ import pytest
 import typer
 
 from mesos_actor.apps.cli.app import run
-from mesos_actor.apps.cli.commands import GROUPS
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit, exit_of_error, exit_of_task
 from mesos_actor.apps.cli.typer_app import application
 from mesos_actor.protocol.errors import InvalidInput, NotFound, SecurityError, Unavailable
@@ -35,6 +34,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "update": ("job", "--priority", "1"),
     "signal": ("task", "HUP"),
     "actors stop": ("name",),
+    "apply": ("@batch",),
     "cron apply": ("@cron",),
     **{f"cron {verb}": ("name",) for verb in ("history", "trigger", "suspend", "resume", "remove")},
     **dict.fromkeys(("cordon", "drain", "uncordon"), ("host",)),
@@ -88,8 +88,7 @@ FILES = {
 def commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[str]:
     """The commands that ask masters, except `dns`: a server stays up while the cluster is away."""
     for name, inner in getattr(command, "commands", {}).items():
-        if path or name not in GROUPS:  # their members are there by themselves too
-            yield from commands(inner, (*path, name))
+        yield from commands(inner, (*path, name))
     if path not in ((), ("dns",)) and any(parameter.name == "timeout_s" for parameter in command.params):
         yield " ".join(path)
 

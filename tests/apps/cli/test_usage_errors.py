@@ -126,16 +126,12 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
 # -- help
 
 
-def test_help_fits_one_screen_and_leads_to_every_command(cli) -> None:  # type: ignore[no-untyped-def]
+def test_help_lists_every_command(cli) -> None:  # type: ignore[no-untyped-def]
     ended = cli("--help")
 
     assert ended.status == 0
-    assert len(ended.out.splitlines()) <= 32
-    pages = ended.out + "".join(cli(group, "--help").out for group in commands.GROUPS)
-    assert {name for name in commands.COMMANDS if f"\n  {name} " not in pages} == {
-        "agents",
-        "tasks",
-    }  # hosts, task list
+    assert [name for name in commands.COMMANDS if f"\n  {name} " not in ended.out] == []
+    assert len(commands.COMMANDS) == sum(map(len, commands.SECTIONS.values())), "a command is under two headings"
     assert cli().out == ended.out
 
 
@@ -148,7 +144,7 @@ def test_every_command_explains_itself(cli, command: str) -> None:  # type: igno
     assert "--help" in ended.out
 
 
-@pytest.mark.parametrize("command", ["start", "run", "submit", "why", "completion"])
+@pytest.mark.parametrize("command", ["start", "run", "apply", "submit", "why", "completion"])
 def test_help_has_examples(cli, command: str) -> None:  # type: ignore[no-untyped-def]
     assert "Example" in cli(command, "--help").out
 
@@ -313,7 +309,7 @@ def test_nobody_answers(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped
     ("arguments", "field"),
     [
         (("logs", "\udcff"), "framework_id"),
-        (("logs", "--framework", "\udcff", "t"), "framework_id"),
+        (("logs", "--job", "\udcff", "t"), "framework_id"),
         (("wait", "\udcff"), "framework_id"),
         (("kill", "\udcff"), "framework_id"),
         (("tasks", "--agent", "\udcff"), "agent_id"),
@@ -375,9 +371,10 @@ def test_what_is_piped_into_head_is_no_failure() -> None:
 
 def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
     monkeypatch.setenv("COLUMNS", "80")
-    pages = [cli(*words, "--help").out for words in ((), *zip(commands.GROUPS))]
-    lines = [line.split(maxsplit=1)[1:] for page in pages for line in page.splitlines()]
+    page = cli("--help").out.splitlines()
+    lines = [line.split(maxsplit=1)[1:] for line in page]
 
+    assert max(map(len, page)) <= 80
     assert [name for name, entry in commands.COMMANDS.items() if [entry.summary] not in lines] == []
 
 

@@ -20,11 +20,10 @@ ODD = ("--", "-", "-it", "-n3", "-h", "--bogus", "--json=1", "--mast", "--no-jso
 
 
 def _paths() -> Iterator[str]:
-    yield from ("batch hold", "task list", "host volume create")
     for name, entry in COMMANDS.items():
-        command = command_of(entry) if entry.target else None
+        command = command_of(entry)
         if not isinstance(command, Group):
-            yield from [name] if command else []
+            yield name
         elif not callable(command.alone):
             yield from (f"{name} {inner}" for inner in command.commands)
 
@@ -81,7 +80,7 @@ def test_random_lines_get_the_values_that_typer_gives(
 
 @pytest.mark.parametrize(
     "line",
-    ["status", "jobs --json -a", "task list 3 -o wide", "run -it --cpus=2 ls -l", "submit --gpus 2 -- x", "wait 1 2"],
+    ["status", "jobs --json -a", "tasks 3 -o wide", "run -it --cpus=2 ls -l", "submit --gpus 2 -- x", "wait 1 2"],
 )
 def test_everyday_lines_need_no_typer(line: str) -> None:
     assert app.well_formed(line.split()) is not None

@@ -38,7 +38,7 @@ def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path:
     line = f"echo one; echo wrong >&2; echo kept > note; {gate(tmp_path / 'go')}; echo two; echo no >/dev/stderr"
     framework_id = shared.batch("looked-at", shell=line, group="look")
     shared.until_task("look.0", "RUNNING")
-    (task,) = shared.json("tasks", "--framework", framework_id, "--state", "running")
+    (task,) = shared.json("tasks", "--job", framework_id, "--state", "running")
     (framework,) = [row for row in shared.json("frameworks") if row["framework_id"] == framework_id]
     following = shared.spawn_cli("logs", "-f", "look.0")
     errors = shared.spawn_cli("logs", "-f", "--stderr", "look.0")
@@ -91,8 +91,8 @@ def test_a_name_that_is_not_there_is_status_1_and_one_line_whatever_is_wanted_of
         ),
         "logs nosuch": "there is no job or task 'nosuch'",
         "tasks --agent nosuch": "mesos-actor: there is no agent 'nosuch'; see: mesos-actor hosts\n",
-        "tasks --framework nosuch": "mesos-actor: there is no job 'nosuch'; see: mesos-actor jobs --all\n",
-        "offers --framework nosuch": "mesos-actor: there is no job 'nosuch'; see: mesos-actor jobs --all\n",
+        "tasks --job nosuch": "mesos-actor: there is no job 'nosuch'; see: mesos-actor jobs --all\n",
+        "offers --job nosuch": "mesos-actor: there is no job 'nosuch'; see: mesos-actor jobs --all\n",
         "service remove nosuch": "there is no service 'nosuch'",
         "service scale nosuch 3": "there is no service 'nosuch'",
     }.items():

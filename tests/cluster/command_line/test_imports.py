@@ -13,6 +13,7 @@ PROGRAM = (
     "from mesos_actor.apps.cli import main; main()"
 )
 NEVER = {"typer", "pydantic", "rich", "psutil", "tarfile", "tomllib", "mesos_actor.protocol.messages.registry"}
+NEVER |= {"mesos_actor.apps.cli.guidance", "mesos_actor.apps.cli.submission.apply"}
 ONLY_FOR_RUN = {"asyncio", "logging", "subprocess", "sqlite3", "mesos_actor.runtime.loop"}
 MOST_OF_OURS = {"status": 60, "jobs": 70, "tasks": 70, "wait": 85, "submit": 160, "run": 210}
 

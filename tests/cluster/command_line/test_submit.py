@@ -74,7 +74,7 @@ def test_an_instance_is_ended_for_good(shared: Cluster, tmp_path: Path) -> None:
     framework_id = shared.batch("endless", shell=f"touch {tmp_path}/runs; exec sleep 1000", group="endless")
     until(lambda: (tmp_path / "runs").exists(), "the task runs")
 
-    assert shared.ok("kill", "--for-good", "endless.0", "--framework", framework_id) == (
+    assert shared.ok("kill", "--for-good", "endless.0", "--job", framework_id) == (
         f"endless ({shared.framework(framework_id)['number']}): endless[0] is ended for good\n"
     )
     assert shared.cli("wait", framework_id).out == f"{framework_id} cancelled: 1 of its instances\n"

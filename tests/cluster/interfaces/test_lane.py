@@ -164,7 +164,7 @@ def test_an_operator_kills_only_the_running_call(pool: ClusterExecutor, shared: 
     until((tmp_path / "runs").exists, "the long call runs", PATIENCE_S)
     until(others.pop().cancel, "the calls behind it are returned", PATIENCE_S)
 
-    shared.ok("kill", "--framework", pool._calls.framework.framework_id, first.task_id)
+    shared.ok("kill", "--job", pool._calls.framework.framework_id, first.task_id)
 
     assert isinstance(first.exception(PATIENCE_S), WorkerLost)
     assert [call.result(PATIENCE_S) for call in others] == [None, None]

@@ -115,14 +115,14 @@ REPORTS = """
 sbatch --test-only -N2 --wrap true 2>&1
 id=$(submit -W --mem=100 --wrap 'i=0; while [ $i -lt 50000 ]; do i=$((i + 1)); done')
 seff $id | grep -cE '^State: COMPLETED|Efficiency: ([1-9]|0.[1-9])'
-$OPERATOR mesos-actor host cordon n2 --reason 'bad fan' >/dev/null
+$OPERATOR mesos-actor cordon n2 --reason 'bad fan' >/dev/null
 sinfo -hR
 for nice in 5 0; do sbatch -Q -w n2 --nice=$nice --wrap true; done
 order() { sprio -h -S -Y -o %u:%N | xargs; }
 eventually 'alice:0 alice:5' order
 sshare -nPU -o user,rawshares
 scancel --me
-$OPERATOR mesos-actor host uncordon n2 >/dev/null
+$OPERATOR mesos-actor uncordon n2 >/dev/null
 """
 
 

@@ -109,7 +109,7 @@ async def find_job(client: Client, word: str, kind: str = "", exact: bool = Fals
 async def find_live_job(client: Client, word: str, kind: str) -> JobRow:
     """Like `find_job` with `exact`, but raises NotFound for a job that has ended."""
     if has_ended(job := await find_job(client, word, kind, exact=True)):
-        raise NotFound(f"{label(job)} is {state_of(job)}; start it again with: mesos-actor {kind} apply FILE")
+        raise NotFound(f"{label(job)} is {state_of(job)}; start it again with: mesos-actor apply FILE")
     return job
 
 

@@ -69,8 +69,8 @@ class Story:
     def _start_services(self) -> None:
         self._orders.start()
         self._wendy.type("mesos-actor secret set s3-key < s3-key")
-        self._wendy.type("mesos-actor service apply --role web/flink flink.toml")
-        self._wendy.type("mesos-actor service apply --role web/store store.toml --wait")
+        self._wendy.type("mesos-actor apply --role web/flink flink.toml")
+        self._wendy.type("mesos-actor apply --role web/store store.toml --wait")
         self._use_store("create")
         self._wait_for_flink()
 
@@ -86,7 +86,7 @@ class Story:
     def _claim_fair_share(self) -> None:
         self._mark("web submits\na batch")
         demand_s = time.time()
-        self._wendy.type("mesos-actor submit --role web/batch archive.toml")
+        self._wendy.type("mesos-actor apply --role web/batch archive.toml")
         self._wendy.type("mesos-actor wait archive")
 
         tasks = self._wendy.history("upload")

@@ -134,8 +134,8 @@ class Tour:
 
     def update_a_service(self) -> None:
         self.chapter("A service takes back a bad update by itself")
-        self.type("mesos-actor service apply web.toml --wait")
-        self.type("sed -i s/GREETING/GRETING/ web.toml && mesos-actor service apply web.toml --wait", status=1)
+        self.type("mesos-actor apply web.toml --wait")
+        self.type("sed -i s/GREETING/GRETING/ web.toml && mesos-actor apply web.toml --wait", status=1)
         self.type("mesos-actor service history web")
 
     def share_and_fail_over(self) -> None:

@@ -48,7 +48,7 @@ trap finish EXIT
 mesos-actor init >/dev/null
 master --initialize
 for host in h1 h2 h3; do agent $host; done
-await mesos-actor service apply etcd.toml
+await mesos-actor apply etcd.toml
 check "started"
 mesos-actor volume list
 
@@ -66,13 +66,13 @@ master; for host in h1 h2 h3; do agent $host; done
 check "the master, all agents and all members killed at once"
 
 sed 's/512MiB/1GiB/' etcd.toml >"$work/etcd.toml"; cp member.py "$work"
-await mesos-actor service apply "$work/etcd.toml"
+await mesos-actor apply "$work/etcd.toml"
 await has_size 1024
 check "volumes grown by a rolling update"
 
 mesos-actor service remove etcd
 await is_idle
-await mesos-actor service apply "$work/etcd.toml"
+await mesos-actor apply "$work/etcd.toml"
 check "service removed and applied again"
 
 mesos-actor service remove etcd

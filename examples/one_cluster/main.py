@@ -53,7 +53,7 @@ def step(command: str, stdin: str = "") -> str:
 
 def start_service(name: str) -> str:
     """Returns the service's address once it is ready."""
-    step(f"service apply {name}.toml --wait")
+    step(f"apply {name}.toml --wait")
     return str(json.loads(cli(f"endpoints {name} --json"))[0]["address"])
 
 

@@ -9,5 +9,5 @@ secrets=$(mesos-actor secret list)
 if ! echo "$secrets" | grep "^$role " | grep -qw db-password; then
   python3 -c 'import secrets; print(secrets.token_hex(), end="")' | mesos-actor secret set db-password --role "$role"
 fi
-mesos-actor service apply shop.toml --role "$role" --wait
+mesos-actor apply shop.toml --role "$role" --wait
 mesos-actor endpoints "proxy.${role%%/*}"

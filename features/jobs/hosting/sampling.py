@@ -83,9 +83,7 @@ class Sampling:
     def _find_tasks(self, service: FrameworkEntry, request: SampleJob) -> list[TaskEntry]:
         """Return at least one task. Raises InvalidInput."""
         if service.job is None:  # only our own schedulers keep to an interval
-            raise InvalidInput(
-                "only a service that the cluster runs can scale by itself; use: mesos-actor service apply"
-            )
+            raise InvalidInput("only a service that the cluster runs can scale by itself; use: mesos-actor apply")
 
         source = self._find_job(service, request.job) if request.job else service
         owner = service.info.principal

@@ -34,8 +34,8 @@ _SYNONYMS = {
     "depends_on": "after",
 }
 """What other schedulers call our keys."""
-_COMMANDS = {"schedule": "cron apply", "task": "submit", "command": "service apply", "shell": "service apply"}
-"""The first of these keys that is at the top of a file tells which command the file is for."""
+_KINDS = {"schedule": "cron job", "task": "batch", "command": "service", "shell": "service"}
+"""The first of these keys that is at the top of a file tells what the file describes."""
 
 
 def convert(data: Any, kind: type[T]) -> T:
@@ -141,9 +141,9 @@ def _describe(value: Any) -> str:
 def _unknown_key_advice(key: str, table: dict[str, Any], kind: Any, top: Any) -> str:
     """Return the advice for a key that `table`, of type `kind`, cannot have."""
     fields = {field.name: field.type for field in msgspec.structs.fields(kind)}
-    telltale = next((telltale for telltale in _COMMANDS if telltale in table), "")
+    telltale = next((telltale for telltale in _KINDS if telltale in table), "")
     if kind is top and telltale and telltale not in fields:
-        return f"; a file with `{telltale}` at its top is for: mesos-actor {_COMMANDS[telltale]}"
+        return f"; a file with `{telltale}` at its top is a {_KINDS[telltale]}; use: mesos-actor apply FILE"
 
     for name, header in (("task", "below [[task]]"), ("container", "in the table `container`")):
         if key in getattr(table_in(fields.get(name)), "__struct_fields__", ()):

@@ -47,7 +47,10 @@ def _read_listing(words: list[str]) -> Listing:
     verb, prefix, *rest = [word.lower() for word in words] + ["", ""]
     subject = next((name for name in SUBJECTS if name.startswith(prefix)), None)
     if verb not in ("list", "show") or not prefix or subject is None:
-        raise InvalidInput(f"only `list` of {', '.join(SUBJECTS)} is supported; for changes see: mesos-actor team")
+        raise InvalidInput(
+            f"only `list` of {', '.join(SUBJECTS)} is supported; "
+            "for changes see: mesos-actor access, mesos-actor quota, mesos-actor weight"
+        )
 
     columns = SUBJECTS[subject].lower()
     filters: dict[str, list[str]] = {}

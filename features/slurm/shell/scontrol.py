@@ -332,7 +332,7 @@ def _read_keyword(table: Table, text: str) -> str:
 def _change(verb: str, words: Sequence[str]) -> None:
     text, settings = _split_ids_and_settings(words)
     if not text:
-        raise InvalidInput(f"{verb} needs a job, as in JobId=7; for hosts see: mesos-actor host")
+        raise InvalidInput(f"{verb} needs a job, as in JobId=7; for hosts see: mesos-actor help drain")
     if settings and verb != "update":
         raise InvalidInput(f"{verb} with {min(settings)}= is not supported; give only the ids of jobs")
     if "time" in settings:

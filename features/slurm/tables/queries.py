@@ -120,7 +120,10 @@ SCONTROL_COMMANDS = Table(
     refused("wait_job", "leave it out, since a job gets all of its nodes at once"),
     refused("write", "scripts are not kept, so let the job copy its `$0`"),
     refused("token", "use `mesos-actor invite`"),
-    refused("cancel_reboot create delete reboot", "see `mesos-actor host`; partitions are attributes of hosts"),
+    refused(
+        "cancel_reboot create delete reboot",
+        "see `mesos-actor maintenance` and `mesos-actor drain`; partitions are attributes of hosts",
+    ),
     refused(
         "abort cluster errnumstr fsdampeningfactor reconfigure schedloglevel setdebug setdebugflags shutdown takeover",
         "it is about Slurm's own daemons; see `mesos-actor --help`",

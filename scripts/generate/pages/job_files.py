@@ -251,6 +251,10 @@ INTRODUCTION = """# Job files
 A job file describes a [batch](#batches), a [service](#services) or a [cron job](#cron-jobs), in TOML or JSON. It is
 checked before anything runs, and an error names the file, the line and the key.
 
+`mesos-actor apply FILE` takes each kind, and also the file of a [pool](../operate/pools.md). The keys at the top tell
+the kind: `schedule` a cron job, `[[task]]` a batch, `max` a pool, and `command`, `shell`, `container` or `[[service]]`
+a service. Applying a file again changes the service, the cron job or the pool of that name, but starts a new batch.
+
 For completion in an editor, save [the JSON Schema](job-files.schema.json) beside your file. Editors that use Taplo
 find it by a first line `#:schema ./job-files.schema.json`. The schema knows keys, types and ranges, but not
 the rules between keys.
@@ -341,19 +345,17 @@ def page() -> str:
     not_for_sidecars = ", ".join(f"`{name}`" for name in (*OF_THE_MAIN_TASK, "sidecar", "init"))
     lines = [NOTE, INTRODUCTION]
     lines += [
-        *job("Batches", BatchSpec, "A batch runs its tasks to their end: `mesos-actor submit FILE`."),
+        *job("Batches", BatchSpec, "A batch runs its tasks to their end: `mesos-actor apply FILE`."),
         *_keys(BatchSpec),
     ]
     lines += ["### task", "", f"Each `[[task]]` has these keys, and {shared}.", "", *_keys(TaskSpec, GroupShape)]
-    lines += job(
-        "Services", ServiceSpec, "A service keeps copies of one task running: `mesos-actor service apply FILE`."
-    )
+    lines += job("Services", ServiceSpec, "A service keeps copies of one task running: `mesos-actor apply FILE`.")
     lines += [f"A service has these keys, and {shared}.", "", *_keys(ServiceSpec, GroupShape)]
     lines += ["### scale", "", "It has exactly one of `cpu`, `http`, `https`, `command` and `shell`.", ""]
     lines += _keys(ScaleTable)
     lines += ["### update", "", *_keys(UpdateSpec), "### volume", "", *_keys(VolumeTable)]
     lines += [
-        *job("Cron jobs", CronSpec, "A cron job runs a batch on a schedule: `mesos-actor cron apply FILE`."),
+        *job("Cron jobs", CronSpec, "A cron job runs a batch on a schedule: `mesos-actor apply FILE`."),
         *_keys(CronSpec),
     ]
     lines += [

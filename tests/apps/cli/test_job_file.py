@@ -170,13 +170,17 @@ def test_usual_mistakes_get_their_remedy(tmp_path: Path, text: str) -> None:
         (
             "submit",
             'name = "x"\nshell = "x"',
-            "2: shell: unknown key; a file with `shell` at its top is for: mesos-actor service",
+            "2: shell: unknown key; a file with `shell` at its top is a service; use: mesos-actor apply FILE",
         ),
-        ("service apply", RUNS, "2: task: unknown key; a file with `task` at its top is for: mesos-actor submit"),
+        (
+            "service apply",
+            RUNS,
+            "2: task: unknown key; a file with `task` at its top is a batch; use: mesos-actor apply",
+        ),
         (
             "submit",
             'schedule = "@daily"\n' + RUNS,
-            "1: schedule: unknown key; a file with `schedule` at its top is for",
+            "1: schedule: unknown key; a file with `schedule` at its top is a cron job",
         ),
         ("cron apply", '\nschedule = "soon"\n' + RUNS, "2: schedule: 'soon' is not a cron expression"),
         (

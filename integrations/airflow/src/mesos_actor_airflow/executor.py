@@ -147,7 +147,7 @@ class MesosActorExecutor(BaseExecutor):
             if state is None:
                 self.running.discard(key)  # its heartbeats decide
             else:
-                self._ended(key, state, f"see: mesos-actor tasks --framework {framework_id}")
+                self._ended(key, state, f"see: mesos-actor tasks --job {framework_id}")
         if not adopted.tasks:
             del self._adopted[framework_id]
             if adopted.is_idle:

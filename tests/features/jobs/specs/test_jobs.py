@@ -211,11 +211,11 @@ def test_a_service_is_read_and_a_bad_one_refused() -> None:
     with pytest.raises(InvalidInput, match=r"instance: unknown key.*did you mean 'instances'"):
         service_spec({"name": "web", "command": ["x"], "instance": 3})
     with pytest.raises(
-        InvalidInput, match=r"task: unknown key; a file with `.*` at its top is for: mesos-actor submit"
+        InvalidInput, match=r"task: unknown key; a file with `.*` at its top is a batch; use: mesos-actor apply"
     ):
         service_spec({"name": "b", "task": []})
     with pytest.raises(
-        InvalidInput, match=r"instances: unknown key; a file with `.*` at its top is for: .* service apply"
+        InvalidInput, match=r"instances: unknown key; a file with `.*` at its top is a service; use: mesos-actor apply"
     ):
         batch_spec({"name": "web", "instances": 3, "shell": "x"})
 

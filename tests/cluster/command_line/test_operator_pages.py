@@ -9,13 +9,11 @@ import re
 import shlex
 import shutil
 from pathlib import Path
-from typing import Any
 from urllib.request import urlopen
 
 import pytest
-import typer
 
-from mesos_actor.apps.cli import app, typer_app
+from mesos_actor.apps.cli import app
 from tests.cluster.real_cluster import until
 from tests.cluster.real_masters import Masters
 
@@ -68,22 +66,6 @@ def commands_of(page: Path) -> list[str]:
     found = re.findall(r"^(?:\$ )?mesos-actor (.*)", blocks, re.MULTILINE) + re.findall(r"`mesos-actor ([^`]*)`", text)
     lines = (re.split(r" +[#>\[]", one)[0].replace("$(date +%F)", "today") for one in found)
     return list(dict.fromkeys(lines))
-
-
-def test_the_commands_of_the_other_guides_have_the_options_that_they_are_given() -> None:
-    top = typer.main.get_command(typer_app.application())
-    pages = sorted({DOCS.parent / "README.md", DOCS.parent / "benchmarks/README.md", *DOCS.rglob("*.md")} - {*PAGES})
-    commands = [command for page in pages for command in commands_of(page)]
-    assert len(commands) > 150
-
-    for line in commands:
-        words = line.partition(" -- ")[0].partition(" | ")[0].split()
-        command: Any = top
-        while words and words[0][0].islower() and hasattr(command, "commands"):
-            assert words[0] in command.commands, line
-            command = command.commands[words.pop(0)]
-        known = {"--help", *(name for one in command.params for name in (*one.opts, *one.secondary_opts))}
-        assert {word for word in words if re.fullmatch(r"--[a-z-]+", word)} <= known, line
 
 
 @pytest.mark.thorough

@@ -1,8 +1,7 @@
 """Starts a program without the wrapper that a task's command names, by doing what that wrapper would do.
 
 This runs just before the exec, so it has the task's user, rights and view of the file system. If a step fails, the
-task's own command runs instead, and reports the error in its own words. So it does under a launcher of 0.2.0, which
-ignores shortcuts. Standard library only.
+task's own command runs instead, and reports the error in its own words. Standard library only.
 """
 
 # ruff: noqa: PTH102, PTH103, PTH112, PTH120

@@ -57,8 +57,6 @@ class Host:
         self.isolator = ProcessorsIsolator(self.tree, self.records, find)
         self.isolator.start(self)
 
-    has_old_launcher = False
-
     def limit(self, container_id: ContainerId, limitation: Limitation) -> None:
         raise AssertionError((container_id, limitation))
 

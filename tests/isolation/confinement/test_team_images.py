@@ -19,9 +19,7 @@ from mesos_actor.isolation.confinement import image_identity, isolator
 from mesos_actor.isolation.confinement.id_ranges import FIRST_ID
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.images.unpack import unpack_here
-from mesos_actor.isolation.launcher import client, wire
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.isolation.pipeline.records import ExecContexts
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.access import SecretValue
@@ -218,18 +216,6 @@ def test_an_init_step_can_give_a_groups_volume_to_the_images_user(team: TeamBenc
         team.send(launch(name, command, private=True, group_container="main"))
 
         assert team.expect(ContainerExited, name).exit_status == 0
-
-
-def test_the_previous_releases_launcher_gets_only_what_it_knows(
-    team: TeamBench, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(client, "REVISION", wire.REVISION + 1)
-    team.launcher_pid()
-
-    assert team.run("id -u") == [str(TEAM)]
-    confine = ExecContexts(team.work_dir).read(ContainerId("c1")).confine
-    assert not confine.keys() & {"id_mapping", "shm_bytes", "output_pipes"}
-    assert "launcher_outdated" in dict(team.inbox.logged)
 
 
 def test_a_host_without_user_namespaces_says_so() -> None:

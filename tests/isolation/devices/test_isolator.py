@@ -198,8 +198,6 @@ class Recorder:
             raise CgroupError(f"{directory}: cannot attach a device filter: not permitted")
         self.attached[directory] = rules
 
-    has_old_launcher = False
-
     def limit(self, container_id: ContainerId, limitation: Limitation) -> None:
         raise AssertionError((container_id, limitation))
 

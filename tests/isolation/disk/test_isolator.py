@@ -78,8 +78,6 @@ class Bench:
             raise QuotaError(f"{path}: its file system does not count projects")
         return self.quotas
 
-    has_old_launcher = False
-
     def limit(self, container_id: ContainerId, limitation: Limitation) -> None:
         self.limited.append((container_id, limitation))
 

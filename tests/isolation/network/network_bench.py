@@ -24,8 +24,6 @@ class Log:
     def __init__(self) -> None:
         self.events: list[str] = []
 
-    has_old_launcher = False
-
     def limit(self, container_id: ContainerId, limitation: Limitation) -> None:
         raise AssertionError((container_id, limitation))
 

@@ -56,8 +56,6 @@ def test_the_ports_of_an_executor_follow_its_tasks(host: PretendedNetwork) -> No
     limited: list[tuple[str, str]] = []
 
     class Watch(Log):
-        has_old_launcher = False
-
         def limit(self, container_id: ContainerId, limitation: Limitation) -> None:
             limited.append((container_id, limitation.kind))
 

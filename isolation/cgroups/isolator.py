@@ -181,7 +181,7 @@ class CgroupIsolator(BaseIsolator):
             cgroup = self._create(launch, writes)
         except CgroupError as error:
             raise IsolatorError("spawn", f"limits: {error}") from None
-        return Contribution(fields={"cgroup": cgroup.procs_path})
+        return Contribution(cgroup=cgroup.procs_path)
 
     def _disk(self, launch: LaunchContainer, path: str) -> Disk | None:
         """The disk that holds `path`, if the launch has I/O limits. Raises IsolatorError."""

@@ -132,6 +132,20 @@ CONTAINER_LABEL = "mesos-actor.container"
 FRAMEWORK_LABEL = "mesos-actor.framework"
 AGENT_LABEL = "mesos-actor.agent"
 MAX_NAME = 63
+ENGINE_FIELDS = frozenset(
+    (
+        *("argv", "shell", "env", "user", "container", "rlimits", "cwd", "stop_signal"),
+        # The agent carries these out, around the engine's container.
+        *("uris", "output", "mounts", "secrets", "secret_uses", "ports", "expands", "templates", "given_endpoints"),
+        *("credential", "fresh_container", "results"),
+        # These have errors of their own: the first two at the launch, and `input` at the first write.
+        *("terminal", "group_volumes", "input"),
+        # The output stays in the sandbox, and the missing receipt tells the submitter to fetch it.
+        "output_files",
+    )
+)
+"""The fields of a Command that are taken care of with Docker Engine. A command that sets any other is refused."""
+_PLAIN_COMMAND = Command(())
 _NETWORKS = {"host": "host", "none": "none", "own": "bridge", BRIDGE: "bridge"}
 _UNSAFE = re.compile(r"[^a-zA-Z0-9_.-]").sub
 
@@ -177,12 +191,19 @@ def spec_of(command: Command) -> ContainerSpec:
         raise CommandError("container.image: is empty; name the image that the container is made of")
     if command.terminal:
         raise CommandError("terminal: is not supported in Docker Engine; leave it or the container's type out")
+    _check_fields(command)
     if problem := container_error(spec):
         raise CommandError(f"container: {problem}")
     reference = parse_image_reference(spec.image)
     if reference.is_on_disk and reference.transport != DOCKER_ARCHIVE:
         raise CommandError(f"container.image: {spec.image!r}: Docker Engine loads docker-archive: tarballs only")
     return spec
+
+
+def _check_fields(command: Command) -> None:
+    for name in command.__struct_fields__:
+        if name not in ENGINE_FIELDS and getattr(command, name) != getattr(_PLAIN_COMMAND, name):
+            raise CommandError(f"{name}: Docker Engine cannot apply it; leave it out, or use container.type 'linux'")
 
 
 def volume_error(volume: Volume, roots: Iterable[str]) -> str | None:

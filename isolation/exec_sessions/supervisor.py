@@ -21,7 +21,8 @@ from ..confinement import privileges
 from ..confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE, PR_SET_PDEATHSIG, prctl, setns
 from ..confinement.terminal import take_control
 from ..launcher.process_tree import children_of, descendants_of, kill_descendants, reap_child, signal_if_same, stat_of
-from ..launcher.spawn import DEFAULT_PATH, UMASK, enter_cgroup, execute, resolve
+from ..launcher.program import UMASK
+from ..launcher.spawn import DEFAULT_PATH, enter_cgroup, execute, resolve
 from ..portable_calls import pidfd_open
 from ..spawn_errors import SpawnError
 

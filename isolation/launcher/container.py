@@ -27,6 +27,7 @@ from typing import Any
 from ..spawn_errors import SpawnError
 from . import process_tree as tree
 from .exit_log import records_of
+from .program import Program
 from .stopping import is_any_alive
 from .wire import LOG_NAME
 
@@ -182,8 +183,8 @@ class Container:
         self.stop_signal = 0
         #: The processes that got it. The others have no reason to end, so they are not given the grace period.
         self.stopping: dict[int, tree.Stat] = {}
-        #: The fields of the program that runs before a kill (stop_hooks.py).
-        self.stop_hook: dict[str, object] | None = None
+        #: The program that runs before a kill (stop_hooks.py).
+        self.stop_hook: Program | None = None
         #: Whether a kill was requested.
         self.killed = False
         #: Monotonic time at which the remaining processes get KILL; None if no kill is scheduled.

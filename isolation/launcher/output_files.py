@@ -10,16 +10,16 @@ import os
 import stat
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import Any
 
 from ..inside import ROOT_LINKS, open_inside
+from .program import OutputFileFields
 
 _DESCRIPTORS = {"stdout": 1, "stderr": 2}
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC
 
 
-def redirect(files: list[dict[str, Any]], redirect_stream: Callable[[int, int], object] = os.dup2) -> None:
+def redirect(files: list[OutputFileFields], redirect_stream: Callable[[int, int], object] = os.dup2) -> None:
     """Redirect the streams of each OutputFile that can be created. The others stay in the sandbox, and the missing
     receipt tells the submitter to fetch them."""
     for file in files:
@@ -34,7 +34,7 @@ def redirect(files: list[dict[str, Any]], redirect_stream: Callable[[int, int], 
             os.dup2(1, 2)
 
 
-def _create(stack: ExitStack, file: dict[str, Any]) -> int:
+def _create(stack: ExitStack, file: OutputFileFields) -> int:
     """Create the file and its receipt, and return the file's descriptor. Follows no link of /proc, and none at all
     below the directory. Raises OSError, above all if the marker is missing."""
 

@@ -9,13 +9,21 @@ from __future__ import annotations
 
 import os
 import resource
+import signal
 import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
 from ..inside import ROOT_LINKS, closed_after, open_inside
+from .program import Program
 from .soft_limits import raise_soft_limits
+
+SHORTCUT_FIELDS = frozenset(
+    ("argv", "env", "cwd", "chdir", "out", "err", "user", "limits", "cgroup", "confine", "team", "reuse", "max_reused")
+)
+"""The fields that a shortcut stands in for, or that are applied before it runs. A program that sets any other field
+gets no shortcut."""
 
 _NULL_DEVICE = os.makedev(1, 3)
 
@@ -45,6 +53,17 @@ class Shortcut(NamedTuple):
     """The command that runs before the task's processes get SIGTERM (stop_hooks.py)."""
     least_limits: dict[str, int] = {}
     """See `raise_soft_limits`."""
+
+
+def with_shortcut(program: Program, shortcut: Shortcut) -> Program:
+    """Return `program` with `shortcut`, or unchanged if the shortcut would drop one of its fields."""
+    candidate = program
+    if program.stop_signal == signal.SIGTERM:
+        candidate = program._replace(stop_signal=0)  # no wrapper passes the signal on, so all processes get SIGTERM
+
+    if not candidate.sets_only(SHORTCUT_FIELDS):
+        return program
+    return candidate._replace(shortcut=shortcut)
 
 
 @contextmanager

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 from ..portable_calls import spawn_in_session
 from ..spawn_errors import SpawnError, error_text, step
 from .cgroup_members import write_file
+from .program import SUPERVISION_FIELDS, Program, limit_number
 
 if TYPE_CHECKING:
     from .shortcut import Shortcut
@@ -39,87 +40,12 @@ _MAX_SHEBANG_BYTES = 256
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
 """Where programs are looked for when the container has no PATH."""
-UMASK = 0o022
-"""The file mode creation mask of tasks and exec sessions, whatever the agent's is."""
+
+POSIX_SPAWN_FIELDS = SUPERVISION_FIELDS | {"argv", "env", "cwd", "chdir", "out", "err", "input", "user"}
+"""A program that sets any other field is started by a fork. So is one whose `user` is not the launcher's."""
 
 _Redirect = Callable[[int, int], object]
 _Result = TypeVar("_Result")
-
-
-class Program:
-    """A program to start. `out` and `err` are opened for appending, relative to `cwd`, which is also the working
-    directory unless `chdir` is set. An empty `user` means the launcher's user.
-
-    `limits` maps lower-case resource.RLIMIT_* names, without the prefix, to (soft, hard). The child first joins
-    `cgroup` (the path of a cgroup.procs), then passes `confine` to confinement.entry.enter; both are optional. If
-    `input` is set, standard input is the descriptor `stdin`; otherwise it is empty. For `output_files`,
-    see output_files.py.
-    """
-
-    def __init__(self, fields: dict[str, Any]) -> None:
-        """Raises ValueError naming the field that cannot be used."""
-        argv = fields.get("argv")
-        env = fields.get("env")
-        if not isinstance(argv, list) or not argv or not all(isinstance(item, str) for item in argv):
-            raise ValueError(f"argv: expected a list of at least one string, got {argv!r}")
-        if not isinstance(env, dict) or not {*map(type, env), *map(type, env.values())} <= {str}:
-            raise ValueError("env: expected a map of strings to strings")
-        self.argv: list[str] = argv
-        self.env: dict[str, str] = env
-        self.cwd = _text(fields, "cwd")
-        self.chdir = _text(fields, "chdir", "")
-        self.out = _text(fields, "out", "stdout")
-        self.err = _text(fields, "err", "stderr")
-        self.user = _text(fields, "user", "")
-        limits = fields.get("limits") or {}
-        self.limits = {_limit_number(name): (int(soft), int(hard)) for name, (soft, hard) in limits.items()}
-        self.cgroup = _text(fields, "cgroup", "")
-        if self.cgroup and not (self.cgroup.startswith("/") and self.cgroup.endswith("/cgroup.procs")):
-            raise ValueError(f"cgroup: expected the absolute path of a cgroup.procs, got {self.cgroup!r}")
-        self.confine: dict[str, Any] = fields.get("confine") or {}
-        if not isinstance(self.confine, dict):
-            raise ValueError(f"confine: expected a map, got {self.confine!r}")
-        self.input = bool(fields.get("input"))
-        self.is_of_a_team = str(fields.get("team", "")).startswith("@")
-        self.output_files: list[dict[str, Any]] = fields.get("output_files") or []
-        self.stop_signal = int(fields.get("stop_signal", 0))
-        #: Programs with the same text here may reuse a container (reuse/), while fewer than `max_reused` exist.
-        self.reuse = _text(fields, "reuse", "")
-        self.max_reused = int(fields.get("max_reused", 0))
-        self.shortcut = _read_shortcut(fields)
-        #: An interpreter, its options and a script, which gets the program's file and `argv`, and executes that.
-        self.wrapper: list[str] = fields.get("wrapper") or []
-        self.fields = fields
-        self.stdin = -1
-
-    @property
-    def cgroup_directory(self) -> str:
-        """The directory of `cgroup`; empty without one."""
-        return self.cgroup.removesuffix("/cgroup.procs")
-
-
-def _read_shortcut(fields: dict[str, Any]) -> Shortcut | None:
-    if "shortcut" not in fields:
-        return None
-
-    from .shortcut import Shortcut  # most launchers never need it
-
-    known = {name: value for name, value in dict(fields["shortcut"]).items() if name in Shortcut._fields}
-    return Shortcut(**known)
-
-
-def _text(fields: dict[str, Any], name: str, default: str | None = None) -> str:
-    value = fields.get(name, default)
-    if not isinstance(value, str):
-        raise ValueError(f"{name}: expected a string, got {value!r}")
-    return value
-
-
-def _limit_number(name: str) -> int:
-    number = getattr(resource, f"RLIMIT_{name.upper()}", None)
-    if not isinstance(number, int):
-        raise ValueError(f"limits: there is no resource limit called {name!r}")
-    return number
 
 
 def resolve(name: str, path: str) -> str:
@@ -148,13 +74,13 @@ def resolve(name: str, path: str) -> str:
 
 def needs_fork(program: Program) -> bool:
     """Whether posix_spawn cannot start `program`, whatever its user is."""
-    is_indirect = program.shortcut or program.wrapper
-    return bool(program.confine or program.cgroup or program.limits or program.output_files or is_indirect)
+    return not program.sets_only(POSIX_SPAWN_FIELDS)
 
 
-def spawn(program: Program) -> tuple[int, int]:
+def spawn(program: Program, stdin: int = -1) -> tuple[int, int]:
     """Start `program` in a session of its own. Changes our working directory. Raises SpawnError.
 
+    `stdin` is the descriptor of its standard input, if it has `input`.
     Returns its pid, and a descriptor for `read_report` if it was forked; otherwise -1, and it runs already.
     """
     try:
@@ -163,23 +89,22 @@ def spawn(program: Program) -> tuple[int, int]:
         raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {error_text(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
     if needs_fork(program) or not _is_own_user(program.user):
-        return _fork(program, path)
+        return _fork(program, path, stdin)
     if not program.chdir:
-        return _start(program, path)
-    program.out = f"{program.cwd}/{program.out}"
-    program.err = f"{program.cwd}/{program.err}"
+        return _start(program, path, stdin)
+    program = program._replace(out=f"{program.cwd}/{program.out}", err=f"{program.cwd}/{program.err}")
     change_directory(program.chdir)
     try:
-        return _start(program, path)
+        return _start(program, path, stdin)
     finally:
         os.chdir("/")  # otherwise the sandbox's file system could not be unmounted
 
 
-def _start(program: Program, path: str) -> tuple[int, int]:
+def _start(program: Program, path: str, stdin: int) -> tuple[int, int]:
     """Start `program` in the current directory, as the current user."""
     file = resolve(program.argv[0], path)
     try:
-        pid = start_like_execvp(lambda file, argv: _posix_spawn(file, argv, program), file, program.argv)
+        pid = start_like_execvp(lambda file, argv: _posix_spawn(file, argv, program, stdin), file, program.argv)
     except (OSError, ValueError) as error:
         raise _explained(error, file, program) from None
     return pid, -1
@@ -201,10 +126,10 @@ def change_directory(path: str) -> None:
         os.chdir(path)
 
 
-def _posix_spawn(file: str, argv: list[str], program: Program) -> int:
+def _posix_spawn(file: str, argv: list[str], program: Program, stdin: int) -> int:
     nothing = (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0)
     actions = (
-        nothing if program.stdin < 0 else (os.POSIX_SPAWN_DUP2, program.stdin, 0),
+        nothing if stdin < 0 else (os.POSIX_SPAWN_DUP2, stdin, 0),
         (os.POSIX_SPAWN_OPEN, 1, program.out, OUTPUT_FLAGS, 0o644),
         (os.POSIX_SPAWN_OPEN, 2, program.err, OUTPUT_FLAGS, 0o644),
     )
@@ -262,11 +187,10 @@ def _raised(program: Program) -> str:
     """Describe the hard limits above ours, for an error message. Raising them needs privileges; nofile has a
     maximum."""
     found = []
-    for number, (_, hard) in program.limits.items():
-        most = resource.getrlimit(number)[1]
+    for name, (_, hard) in program.limits.items():
+        most = resource.getrlimit(limit_number(name))[1]
         if most != resource.RLIM_INFINITY and (hard == resource.RLIM_INFINITY or hard > most):
-            name = next(name for name in dir(resource) if name[:7] == "RLIMIT_" and getattr(resource, name) == number)
-            found.append(f"{name[7:].lower()} to {hard} (ours is {most})")
+            found.append(f"{name} to {hard} (ours is {most})")
     return ", ".join(found)
 
 
@@ -290,7 +214,7 @@ def _user(user: str) -> tuple[int, int, str]:
     return entry.pw_uid, entry.pw_gid, entry.pw_name
 
 
-def _fork(program: Program, path: str) -> tuple[int, int]:
+def _fork(program: Program, path: str, stdin: int) -> tuple[int, int]:
     """Fork to start `program` with another user, limits, a cgroup or confinement. The child reports errors through a
     close-on-exec pipe."""
     if program.confine:
@@ -310,7 +234,7 @@ def _fork(program: Program, path: str) -> tuple[int, int]:
         raise SpawnError("spawn", f"cannot start a process: {error_text(error)}") from None
     reader, writer = pipe
     if pid == 0:
-        _become(program, path, identity, writer)
+        _become(program, path, identity, stdin, writer)
     os.close(writer)
     return pid, reader
 
@@ -386,10 +310,10 @@ def _begin_entering_cgroup(program: Program) -> Callable[[], object]:
 def _limit(program: Program) -> None:
     """Set the resource limits of this process. Raises SpawnError."""
     try:
-        for limited, limit in program.limits.items():
-            resource.setrlimit(limited, limit)
+        for name, limit in program.limits.items():
+            resource.setrlimit(limit_number(name), limit)
     except (OSError, ValueError) as error:
-        raised = _raised(program) or str(dict(program.limits))
+        raised = _raised(program) or str(program.limits)
         raise SpawnError("spawn", f"cannot set the resource limits {raised}: {error_text(error)}") from None
 
 
@@ -434,26 +358,26 @@ def _execute_wrapper(program: Program, file: str) -> None:
         os.write(2, os.fsencode(f"mesos-actor: this rank is offered no MPI: {cause}; {advice}\n"))
 
 
-def _become(program: Program, path: str, identity: tuple[int, int, str] | None, writer: int) -> NoReturn:
-    """The forked child: everything up to the exec. Never returns."""
+def _become(program: Program, path: str, identity: tuple[int, int, str] | None, stdin: int, writer: int) -> NoReturn:
+    """The forked child: everything up to the exec. This plain path must carry out every field of `program`."""
     try:
         os.setsid()
         signal.set_wakeup_fd(-1)
-        close_descriptors(writer, program.stdin)  # a slow child must not hold the lock, or another task's input
+        close_descriptors(writer, stdin)  # a slow child must not hold the lock, or another task's input
         finish_entering = _begin_entering_cgroup(program)
         for number in RESET_SIGNALS:
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         own = os.geteuid()
-        if program.confine and program.stdin >= 0:
-            os.fchmod(program.stdin, 0o644)  # every user of the container may open /dev/stdin
+        if program.confine and stdin >= 0:
+            os.fchmod(stdin, 0o644)  # every user of the container may open /dev/stdin
         if identity is not None and not program.confine:
-            if program.stdin >= 0:
-                os.fchown(program.stdin, identity[0], identity[1])  # needed to open /dev/stdin
+            if stdin >= 0:
+                os.fchown(stdin, identity[0], identity[1])  # needed to open /dev/stdin
             os.initgroups(identity[2], identity[1])
             os.setresgid(identity[1], identity[1], identity[1])
             os.seteuid(identity[0])  # the task's user must own the streams
-        os.dup2(os.open("/dev/null", os.O_RDONLY) if program.stdin < 0 else program.stdin, 0)
+        os.dup2(os.open("/dev/null", os.O_RDONLY) if stdin < 0 else stdin, 0)
         for descriptor, name in ((1, program.out), (2, program.err)):
             if program.confine:  # opened with our rights and given away, so it must not be a link to another file
                 with contextlib.suppress(FileNotFoundError):

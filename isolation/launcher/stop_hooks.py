@@ -12,11 +12,11 @@ from typing import NamedTuple
 
 from ...protocol.environment import CONTAINER_ID, SANDBOX
 from .container import Container
-from .spawn import DEFAULT_PATH, Program, spawn
+from .program import Program
+from .spawn import DEFAULT_PATH, spawn
 
 MAX_WAIT_S = 5.0
 """The stop signal waits for a hook this long, and at most half the grace period."""
-_SHARED_FIELDS = ("cwd", "user", "limits", "cgroup", "confine")
 
 
 class _Awaited(NamedTuple):
@@ -24,14 +24,21 @@ class _Awaited(NamedTuple):
     due_s: float
 
 
-def hook_of(program: Program) -> dict[str, object] | None:
-    """Return the fields of the program that is the stop hook of `program`, if it has one."""
+def hook_of(program: Program) -> Program | None:
+    """Return the stop hook of `program`, if it has one. The hook keeps every field that is not replaced here."""
     if program.shortcut is None:
         return None
 
-    fields = {name: program.fields[name] for name in _SHARED_FIELDS if name in program.fields}
     env = {name: program.env[name] for name in (CONTAINER_ID, SANDBOX)} | {"PATH": DEFAULT_PATH}
-    return fields | {"argv": program.shortcut.stop_hook, "env": env, "out": ".stop-hook.out", "err": ".stop-hook.err"}
+    return program._replace(
+        argv=program.shortcut.stop_hook,
+        env=env,
+        chdir="",
+        out=".stop-hook.out",
+        err=".stop-hook.err",
+        wrapper=[],
+        shortcut=None,
+    )
 
 
 class StopHooks:
@@ -43,7 +50,7 @@ class StopHooks:
     def start(self, container: Container, grace_s: float) -> int:
         """Start the container's hook, and return its pid. Changes our working directory. Raises SpawnError."""
         assert container.stop_hook is not None
-        pid, report = spawn(Program(container.stop_hook))
+        pid, report = spawn(container.stop_hook)
         if report >= 0:
             os.close(report)  # its exit status tells of a failure too
 

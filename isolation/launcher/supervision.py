@@ -38,7 +38,8 @@ from . import process_tree as tree
 from .adoption import Adoption
 from .container import ENDED_WITH_LAUNCHER, NO_INPUT, Container, InputPipe, replay, signal_one
 from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
-from .spawn import Program, read_report
+from .program import Program
+from .spawn import read_report
 from .stop_hooks import StopHooks, hook_of
 from .stopping import helpers_and_command, receivers
 from .wire import MAX_CONTAINERS
@@ -248,9 +249,8 @@ class Watcher:
             pipe = InputPipe(program.is_of_a_team)
         except OSError as error:
             raise SpawnError("spawn", f"cannot make a pipe for the standard input: {error.strerror}") from None
-        program.stdin = pipe.reader
         try:
-            return *self.zygotes.spawn(program), pipe
+            return *self.zygotes.spawn(program, pipe.reader), pipe
         except SpawnError:
             pipe.close()
             raise

@@ -21,8 +21,12 @@ from ...protocol.environment import FORKABLE, PYTHON
 from ..portable_calls import pidfd_open, spawn_in_session
 from ..spawn_errors import SpawnError, step
 from ..zygote import request_fork, serve, show_as
-from .spawn import OUTPUT_FLAGS, Program, enter_cgroup, spawn
+from .program import SUPERVISION_FIELDS, Program, decode_program, encode_program
+from .spawn import OUTPUT_FLAGS, enter_cgroup, spawn
 from .wire import pack, unpacker
+
+ZYGOTE_FIELDS = SUPERVISION_FIELDS | {"argv", "env", "cwd", "out", "err", "cgroup"}
+"""What `_become` carries out. A worker that sets any other field is executed."""
 
 MAX_ZYGOTES = 8
 START_LIMIT_S = 10.0
@@ -43,9 +47,7 @@ def _key_of(program: Program) -> _Key | None:
     name = program.argv[3] if len(program.argv) > 3 else ""
     if not name.startswith(FORKABLE) or PYTHON not in program.env:
         return None
-    if program.user or program.confine or program.is_of_a_team or program.limits:
-        return None
-    if program.chdir or program.input or program.output_files:
+    if program.is_of_a_team or not program.sets_only(ZYGOTE_FIELDS):
         return None
     if any(variable.startswith(("PYTHON", "LD_")) for variable in program.env):  # they may name files of the sandbox
         return None
@@ -100,24 +102,23 @@ class Zygotes:
         self._zygotes[key] = zygote
         self.pids.add(zygote.pid)
 
-    def spawn(self, program: Program) -> tuple[int, int]:
+    def spawn(self, program: Program, stdin: int = -1) -> tuple[int, int]:
         """Like `spawn.spawn`, but from a zygote if one is ready for `program`."""
         if (key := _key_of(program)) is None or (zygote := self._zygotes.get(key)) is None or not zygote.pid:
-            return spawn(program)
+            return spawn(program, stdin)
         try:
             with request_fork(zygote.control) as connection:
                 connection.settimeout(FORK_LIMIT_S)
                 pid = int(connection.recv(32))
                 # The child runs nothing until it has all of this, so after an error the exec is the only run.
-                fields = {"argv": program.argv, "env": program.env, "cwd": program.cwd, "cgroup": program.cgroup}
-                connection.sendall(pack(fields | {"out": program.out, "err": program.err}))
+                connection.sendall(pack(encode_program(program)))
                 connection.settimeout(None)
                 zygote.workers.add(pid)
                 return pid, connection.detach()
         except (OSError, ValueError):
             self._say(f"the zygote of {key[1]} is out of date or does not answer; the next worker gets a new one")
             self._end(self._zygotes.pop(key))
-            return spawn(program)
+            return spawn(program, stdin)
 
     def next_time(self) -> float | None:
         """When `on_time` is due."""
@@ -210,7 +211,7 @@ def _receive_program(connection: socket.socket) -> Program:
         while data := connection.recv(4096):
             reader.feed(data)
             for fields in reader:
-                return Program(fields)
+                return decode_program(fields)
     os._exit(0)
 
 

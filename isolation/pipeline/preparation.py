@@ -1,4 +1,4 @@
-"""Prepares a launch: creates the sandbox, fetches files, runs the isolators, and builds the launcher's fields.
+"""Prepares a launch: creates the sandbox, fetches files, runs the isolators, and builds the launcher's `Program`.
 
 Most launches are prepared on the loop, with one mkdir and a few system calls by the isolators. A launch that fetches
 more than a few small files that it carries, or has a slow isolator, uses a thread. The result is always delivered once,
@@ -15,17 +15,17 @@ import signal
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.values import ContainerSpec
+from ...protocol.messages.values import Command, ContainerSpec
 from ...protocol.validation.network import BRIDGE
 from ..disk.homes import Homes
 from ..images.errors import FULL_ERRNOS
+from ..launcher.program import Program
 from ..privacy.plan import with_privacy
 from .command import CommandError, Owner, argv_of, directory_of, environment_of, host_identity, limits_of, owner_of
 from .fetch import Sources, fetch, write_carried
@@ -68,10 +68,10 @@ def may_reuse_container(launch: LaunchContainer) -> bool:
 
 
 def may_take_shortcut(launch: LaunchContainer) -> bool:
-    """Whether the launch has the usual streams, and no mounts of its own choice. A shortcut's stop hook repeats the
-    confinement while the task runs, and so could interfere with those."""
+    """Whether the launch has no terminal, and no mounts of its own choice. A shortcut's stop hook repeats the
+    confinement while the task runs, and so could interfere with those. launcher/shortcut.py has its own conditions."""
     command = launch.command
-    if launch.volumes or command.group_volumes or command.terminal or command.input or command.output_files:
+    if launch.volumes or command.group_volumes or command.terminal:
         return False
     return command.container in (None, ContainerSpec(), ContainerSpec(network=BRIDGE))
 
@@ -196,42 +196,68 @@ class Preparation:
             sources = self._sources.of(launch)._replace(is_of_a_team=launch.is_of_a_team, outlet=outlet)
             fetch(uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), sources, launch.principal)
 
-    def fields(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> dict[str, Any]:
-        """Build the launch request for the launcher (launcher/wire.py). Raises IsolatorError."""
+    def program(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Program:
+        """Build the record that the launcher starts. Raises IsolatorError."""
+        command = launch.command
         extra = {}
         if launch.executor and self._executor_environment is not None:
             extra = self._executor_environment(launch.container_id)
         try:
-            fields: dict[str, Any] = {
-                "argv": list(added.argv) or argv_of(launch.command),
-                "env": environment_of(launch, added.sandbox or sandbox.path, {**extra, **added.env}, added.defaults),
-                "cwd": sandbox.path,
-            }
-            if launch.command.user and launch.command.container is None:
-                fields["user"] = launch.command.user if owner_of(launch.command.user) else ""
-            limits = limits_of(launch.command.rlimits)
+            argv = list(added.argv) or argv_of(command)
+            env = environment_of(launch, added.sandbox or sandbox.path, {**extra, **added.env}, added.defaults)
+            user = _user_on_host(command)
+            own_limits = limits_of(command.rlimits)
         except CommandError as error:
             raise IsolatorError("spawn", str(error)) from None
-        if launch.private:
-            fields["team"] = launch.team
-        if launch.command.input:
-            fields["input"] = True
-        if launch.command.output_files and not launch.command.terminal:
-            fields["output_files"] = msgspec.to_builtins(launch.command.output_files)
-        if launch.command.cwd and "confine" not in added.fields:
-            fields["chdir"] = directory_of(launch.command, sandbox.path)
-        fields |= added.fields
-        if (name := launch.command.stop_signal) is not None:
-            confine = dict(fields.get("confine", {}))
-            if of_image := confine.pop("stop_signal", 0):
-                fields["confine"] = confine
-            fields["stop_signal"] = int(signal.Signals[f"SIG{name}"] if name else of_image or signal.SIGTERM)
-        if launch.command.terminal:
-            fields["confine"] = {**fields.get("confine", {}), "terminal": True}
-            fields["env"].setdefault("TERM", "xterm")
-        if limits and "confine" in fields:
+
+        # An isolator that confines the command also chooses its working directory.
+        chdir = added.chdir
+        if not (chdir or added.confine):
+            chdir = directory_of(command, sandbox.path)
+
+        confine = dict(added.confine)
+        stop_signal = 0
+        if command.stop_signal is not None:
+            stop_signal = _stop_signal_number(command.stop_signal, of_image=confine.pop("stop_signal", 0))
+
+        output_files = []
+        if command.terminal:
+            confine["terminal"] = True
+            env.setdefault("TERM", "xterm")
+        elif command.output_files:
+            output_files = list(msgspec.to_builtins(command.output_files))
+
+        limits = dict(added.limits)
+        if own_limits and confine:
             # Apply the command's limits last, so that they do not affect namespace and mount setup.
-            fields["confine"] = {**fields["confine"], "rlimits": limits}
-        elif limits:
-            fields["limits"] = limits
-        return fields
+            confine["rlimits"] = own_limits
+        else:
+            limits |= own_limits
+
+        return Program(
+            argv=argv,
+            env=env,
+            cwd=sandbox.path,
+            chdir=chdir,
+            output_files=output_files,
+            input=command.input,
+            user=user,
+            limits=limits,
+            cgroup=added.cgroup,
+            confine=confine,
+            team=launch.team if launch.private else "",
+            stop_signal=stop_signal,
+        )
+
+
+def _user_on_host(command: Command) -> str:
+    """Empty for the agent's own user, and for a container, whose user is in `confine`. Raises CommandError."""
+    if command.container is None and owner_of(command.user) is not None:
+        return command.user
+    return ""
+
+
+def _stop_signal_number(name: str, of_image: int) -> int:
+    if name:
+        return int(signal.Signals[f"SIG{name}"])
+    return of_image or int(signal.SIGTERM)

@@ -120,7 +120,7 @@ def with_privacy(
     """Write the launch's secrets, and return the isolators' contribution with what they and `launch.private` need.
     `home` is from disk/homes.py. Raises OSError, InvalidInput."""
     user_id = os.stat(sandbox).st_uid  # noqa: PTH116 - once for every task
-    confine: dict[str, Any] = dict(added.fields.get("confine", {}))
+    confine: dict[str, Any] = dict(added.confine)
     env = dict(added.env)
     kept = [sandbox]
     own = ""
@@ -134,7 +134,7 @@ def with_privacy(
             confine["volumes"] = [*confine.get("volumes", ()), *added_volumes]
         else:
             _link_secrets(launch, own, sandbox)
-    fields = dict(added.fields)
+    chdir = added.chdir
     if launch.private and not launch.command.image:
         if launch.command.group_volumes:  # they are in the first task's sandbox
             kept.append(str(Path(sandbox).with_name(directory_name("group_container", launch.group_container))))
@@ -146,21 +146,21 @@ def with_privacy(
             confine = _namespace(confine) | {"hidden": [list(other) for other in everything], "cwd": directory}
             confine["kept"] = list(dict.fromkeys(kept))
             if launch.is_of_a_team:
-                confine = _view_of_agents_user(_with_own_memory(confine), sandbox, kept, fields.get("cgroup", ""))
+                confine = _view_of_agents_user(_with_own_memory(confine), sandbox, kept, added.cgroup)
         elif launch.is_of_a_team and _may_mount():
             if "cwd" not in confine:
-                fields["chdir"] = directory  # as the task's user: root may not enter a home directory on NFS
+                chdir = directory  # as the task's user: root may not enter a home directory on NFS
             in_memory = [path for path in kept if path.startswith(f"{MEMORY_DIRECTORY}/")]
             confine = _with_own_memory({"namespaces": ["mount"], "hidden": [], "kept": in_memory} | confine)
-            confine = _view_of_other_user(confine, sandbox, kept, home, fields.get("cgroup", ""))
-    elif launch.is_of_a_team and "cgroup" in fields:  # in a user namespace, an image may have the host's /sys
-        confine["masked"] = [*confine.get("masked", ()), tree_of(str(Path(fields["cgroup"]).parent))]
+            confine = _view_of_other_user(confine, sandbox, kept, home, added.cgroup)
+    elif launch.is_of_a_team and added.cgroup:  # in a user namespace, an image may have the host's /sys
+        confine["masked"] = [*confine.get("masked", ()), tree_of(str(Path(added.cgroup).parent))]
     if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:
         # Their directory is on the host's /dev/shm, which the task could fill.
         confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]
     if launch.team_name and _may_mount():
         confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
-    return replace(added, env=env, fields=fields | ({"confine": confine} if confine else {}))
+    return replace(added, env=env, chdir=chdir, confine=confine)
 
 
 def _write_secrets(files: SecretFiles, launch: LaunchContainer, confine: dict[str, Any], user_id: int) -> Path:

@@ -12,10 +12,9 @@ from collections.abc import Callable, Iterator
 from ..confinement import syscalls as linux_calls
 from ..confinement.namespaces import close_all_but
 from ..confinement.wait_loops import FAILED
-from ..launcher.shortcut import Shortcut
-from ..launcher.spawn import RESET_SIGNALS, Program
+from ..launcher.spawn import RESET_SIGNALS
 from ..launcher.wire import pack
-from .terms import REFUSED, unpack
+from .terms import REFUSED
 
 
 def fork(serve: Callable[[socket.socket, socket.socket], None], launcher: socket.socket, peer: socket.socket) -> int:
@@ -43,15 +42,6 @@ def fork(serve: Callable[[socket.socket, socket.socket], None], launcher: socket
         serve(launcher, peer)
     finally:
         os._exit(FAILED)  # never a success: it becomes the status of a task whose start was not reported
-
-
-def unpack_request(request: bytes) -> Program:
-    """Decode the result of `terms.pack_request`."""
-    program = Program.__new__(Program)
-    program.__dict__ = unpack(request)
-    if program.shortcut is not None:
-        program.shortcut = Shortcut(*program.shortcut)
-    return program
 
 
 def end_with_parent(parent: int) -> None:

@@ -19,7 +19,7 @@ from typing import NoReturn
 from ..confinement import syscalls as linux_calls
 from ..confinement import wait_loops
 from ..confinement.namespaces import PidNamespace
-from ..launcher.spawn import Program
+from ..launcher.program import Program
 
 CAP_SYS_ADMIN = 1 << 21
 """The runner retains it for the cgroup namespaces. It is outside the bounding set, so no command gets it."""

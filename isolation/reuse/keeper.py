@@ -15,11 +15,12 @@ from ..confinement.namespaces import close_from
 from ..inside import closed_after
 from ..launcher import cgroup_members
 from ..launcher.process_tree import children_of
-from ..launcher.spawn import OUTPUT_FLAGS, Program, enter_cgroup, identity_of
+from ..launcher.program import Program
+from ..launcher.spawn import OUTPUT_FLAGS, enter_cgroup, identity_of
 from ..spawn_errors import SpawnError
-from .forking import refusing, unpack_request
+from .forking import refusing
 from .task_mounts import ImageMounts, PrivateMounts, TaskMounts
-from .terms import MAX_REQUEST_BYTES, has_mount_namespace, has_pid_namespace
+from .terms import MAX_REQUEST_BYTES, has_mount_namespace, has_pid_namespace, unpack_request
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from ..launcher.container import Container
 from ..launcher.process_tree import boot_ticks
-from ..launcher.spawn import Program
+from ..launcher.program import Program
 from .terms import EXITED, MAX_REQUEST_BYTES, REFUSED, has_pid_namespace, key_of, pack_request, unpack
 
 SHORT_S = 1.0

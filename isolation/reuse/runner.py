@@ -14,10 +14,11 @@ from ..confinement import syscalls as linux_calls
 from ..confinement.namespaces import close_all_but
 from ..launcher import shortcut, spawn
 from ..launcher.output_files import redirect
+from ..launcher.program import Program
 from ..launcher.wire import pack
 from ..portable_calls import spawn_in_session
 from . import shared_view
-from .forking import end_with_parent, refusing, unpack_request
+from .forking import end_with_parent, refusing
 from .init import Init
 from .terms import (
     EXITED,
@@ -26,6 +27,7 @@ from .terms import (
     STARTED,
     has_mount_namespace,
     has_pid_namespace,
+    unpack_request,
 )
 from .traces import Traces
 
@@ -33,7 +35,7 @@ _RUSAGE_WORDS = 18
 _WITHOUT_REAPING = os.WEXITED | os.WNOWAIT
 
 
-def serve(first: spawn.Program, parked: str, launcher: socket.socket, keeper: socket.socket) -> None:
+def serve(first: Program, parked: str, launcher: socket.socket, keeper: socket.socket) -> None:
     """Make the container of `first`, and run the keeper's requests until one leaves a trace."""
     with refusing(launcher):
         init = Init() if has_pid_namespace(first) else None
@@ -61,7 +63,7 @@ def serve(first: spawn.Program, parked: str, launcher: socket.socket, keeper: so
                 keeper.send(b".")
 
 
-def _follow(pid: int, program: spawn.Program, traces: Traces, launcher: socket.socket, keeper: socket.socket) -> bool:
+def _follow(pid: int, program: Program, traces: Traces, launcher: socket.socket, keeper: socket.socket) -> bool:
     """Report a command's start and its exit. Returns False instead of the latter if the container must end."""
     launcher.send(pack([STARTED, pid]))
     _release_sandbox()
@@ -90,7 +92,7 @@ def _follow_as_init(pid: int, init: Init, traces: Traces, launcher: socket.socke
     init.end(pid)
 
 
-def _confine(program: spawn.Program, parked: str, init: Init | None) -> None:
+def _confine(program: Program, parked: str, init: Init | None) -> None:
     parent = os.getppid()
     if init is not None:
         linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, 0)  # this process becomes the waiter
@@ -115,7 +117,7 @@ def _receive(keeper: socket.socket) -> tuple[bytes, list[int]]:
     return data, list(descriptors)
 
 
-def _start(program: spawn.Program, streams: list[int], init: Init | None) -> int:
+def _start(program: Program, streams: list[int], init: Init | None) -> int:
     for number, stream in zip((1, 2), streams, strict=True):
         os.dup2(stream, number)
         os.close(stream)

@@ -9,11 +9,12 @@ from typing import Any
 from ..confinement import entry
 from ..confinement import syscalls as linux_calls
 from ..launcher import spawn
+from ..launcher.program import Program
 from .init import CAP_SYS_ADMIN, Init
 from .terms import own_paths
 
 
-def enter(first: spawn.Program, parked: str, init: Init | None) -> None:
+def enter(first: Program, parked: str, init: Init | None) -> None:
     """Make the container. An image's writable layer is created in `parked`. Raises OSError or SpawnError."""
     identity = spawn.identity_of(first)
     if not first.confine:

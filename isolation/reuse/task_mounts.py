@@ -14,7 +14,7 @@ from ..confinement import mounts
 from ..confinement import syscalls as linux_calls
 from ..confinement.syscalls import CLONE_NEWNS, MOUNT_ATTR_NODEV, MOUNT_ATTR_RDONLY
 from ..inside import ROOT_LINKS, open_inside
-from ..launcher.spawn import Program
+from ..launcher.program import Program
 from ..privacy import hiding
 from ..spawn_errors import SpawnError
 from .terms import own_paths

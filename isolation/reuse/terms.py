@@ -10,7 +10,8 @@ from typing import Any
 import msgpack
 
 from ..launcher import process_tree as tree
-from ..launcher.spawn import Program, needs_fork
+from ..launcher.program import SUPERVISION_FIELDS, Program, decode_program, encode_program
+from ..launcher.spawn import needs_fork
 from ..launcher.wire import pack
 from ..launcher.zygotes import has_zygote
 
@@ -23,6 +24,13 @@ REFUSED = "refused"
 
 MAX_REQUEST_BYTES = 120 << 10
 RUNNER_NAME = "mesos-runner"
+
+REUSE_FIELDS = SUPERVISION_FIELDS | {
+    *("argv", "env", "cwd", "chdir", "out", "err", "output_files", "shortcut"),
+    *("user", "cgroup", "confine"),
+}
+"""A program that sets any other field gets a new container. Each of these is either applied anew for every task
+(`runner._start`, `keeper`), or is the same for all tasks of a container (`key_of`)."""
 
 _ON_HOST = frozenset(
     (
@@ -43,8 +51,13 @@ def unpack(data: bytes) -> Any:
 
 
 def pack_request(program: Program) -> bytes:
-    """Encode a program so that its keeper and its runner need not check it again. They get no `fields`."""
-    return pack(vars(program) | {"fields": {}})
+    """Encode a program so that its keeper and its runner need not check it again."""
+    return pack(encode_program(program))
+
+
+def unpack_request(request: bytes) -> Program:
+    """Decode the result of `pack_request`."""
+    return decode_program(unpack(request))
 
 
 def own_paths(program: Program) -> list[str]:
@@ -86,7 +99,7 @@ def key_of(program: Program) -> bytes:
 
 def _is_supported(program: Program) -> bool:
     confine = program.confine
-    if program.input or program.limits or program.wrapper or (program.shortcut and has_pid_namespace(program)):
+    if not program.sets_only(REUSE_FIELDS) or (program.shortcut and has_pid_namespace(program)):
         return False
     if not confine:  # the others start faster without a runner
         return (needs_fork(program) or bool(program.user)) and not has_zygote(program)

@@ -20,7 +20,7 @@ from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule
 from mesos_actor.isolation.devices.isolator import GPU_VARIABLE, DevicesIsolator, GpuPool, NotEnoughGpus
 from mesos_actor.isolation.docker.spec import engine_limits
 from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation
+from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError, Limitation
 from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
 from mesos_actor.isolation.spawn_errors import SpawnError
 from mesos_actor.protocol.environment import VISIBLE_GPUS
@@ -225,11 +225,11 @@ def launch(container_id: ContainerId, gpus: int = 0, container: ContainerSpec | 
 def test_gpus_come_with_nodes_rules_and_a_name(kernel: Recorder, tmp_path: Path) -> None:
     isolator = made(kernel, tmp_path)
 
-    assert isolator.prepare(launch(A), "/box").fields == {}
+    assert isolator.prepare(launch(A), "/box") == Contribution()
     assert kernel.attached["/cgroup/a"] == DEFAULT_RULES
     contribution = isolator.prepare(launch(B, 2), "/box")
     assert contribution.env == {GPU_VARIABLE: "0000:00:00.0,0000:01:00.0"} | dict.fromkeys(VISIBLE_GPUS, "0,1")
-    assert [node[0] for node in contribution.fields["confine"]["devices"]] == [
+    assert [node[0] for node in contribution.confine["devices"]] == [
         "/dev/dri/card0",
         "/dev/kfd",
         "/dev/dri/card1",
@@ -286,7 +286,7 @@ def test_contributions_of_both_are_one(kernel: Recorder, tmp_path: Path) -> None
 
     merged = Isolation((root, made(kernel, tmp_path))).prepare(launch(A, 1), "/box")
 
-    assert merged.fields["confine"].keys() == {*alone.fields["confine"], "devices"}
+    assert merged.confine.keys() == {*alone.confine, "devices"}
 
 
 def test_running_container_keeps_its_gpus(kernel: Recorder, tmp_path: Path) -> None:
@@ -354,15 +354,15 @@ def described(host: Host, kernel: Recorder) -> DevicesIsolator:
 
 def test_an_image_gets_its_own_nodes_and_the_driver_once(described: DevicesIsolator, kernel: Recorder) -> None:
     assert kernel.logged == [("gpus_found", {"gpus": "0000:41:00.0, nvidia.com/gpu=1"})]
-    single = described.prepare(launch(A, 1, IMAGE), "/box").fields["confine"]
+    single = described.prepare(launch(A, 1, IMAGE), "/box").confine
     assert [node[0] for node in single["devices"]] == ["/dev/nvidia0", "/dev/nvidiactl"]
 
     both = described.prepare(launch(A, 2, IMAGE), "/box")
-    confine = both.fields["confine"]
+    confine = both.confine
     assert confine["driver_mounts"] == [{"source": "/bin/sh", "target": "/lib/libcuda.so.1", "read_only": True}]
     assert [hook["args"] for hook in confine["hooks"]["programs"]] == [["hook", "update-ldcache"]]
     assert both.env["NVIDIA_VISIBLE_DEVICES"] == "void"
-    assert described.prepare(launch(A, 2), "/box").fields["confine"].keys() == {"devices"}
+    assert described.prepare(launch(A, 2), "/box").confine.keys() == {"devices"}
 
 
 @pytest.mark.parametrize(
@@ -381,7 +381,7 @@ def test_an_edit_that_cannot_be_made_fails_the_launch(
 def test_an_image_is_told_of_a_file_that_cannot_be_used(described: DevicesIsolator, host: Host, text: str) -> None:
     host.write("etc/cdi/nvidia.yaml", text)
 
-    assert "nvidia.yaml cannot be used" in described.prepare(launch(A, 1, IMAGE), "/box").fields["confine"]["warning"]
+    assert "nvidia.yaml cannot be used" in described.prepare(launch(A, 1, IMAGE), "/box").confine["warning"]
 
 
 def test_a_hook_gets_the_state_and_its_failure_is_told(tmp_path: Path) -> None:
@@ -396,11 +396,9 @@ def test_allowed_devices_pass_the_filter_and_enter_images(kernel: Recorder, tmp_
     isolator = DevicesIsolator(str, tmp_path, allowed_nodes(["/dev/full"]), attach_filter=kernel.attach)
     isolator.start(kernel)
 
-    assert not isolator.prepare(launch(A), "/box").fields
+    assert isolator.prepare(launch(A), "/box") == Contribution()
     assert kernel.attached[A] == (*DEFAULT_RULES, DeviceRule("c", 1, 7, "rw"))
-    assert isolator.prepare(launch(B, 0, IMAGE), "/box").fields["confine"] == {
-        "devices": [["/dev/full", "c", 1, 7, 0o666]]
-    }
+    assert isolator.prepare(launch(B, 0, IMAGE), "/box").confine == {"devices": [["/dev/full", "c", 1, 7, 0o666]]}
     for path in ("/dev", "/dev/missing", "/etc/passwd"):
         with pytest.raises(ConfigError, match=f"allowed_devices: {path} is neither"):
             allowed_nodes([path])

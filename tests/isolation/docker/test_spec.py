@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.isolation.docker.spec import (
+    ENGINE_FIELDS,
     EngineState,
     agent_key,
     create_parameters,
@@ -15,6 +16,7 @@ from mesos_actor.isolation.docker.spec import (
     engine_ulimits,
     engine_update,
     exited_of,
+    spec_of,
     volume_error,
 )
 from mesos_actor.isolation.pipeline.command import CommandError
@@ -110,6 +112,15 @@ def test_rates_name_the_disk_and_stay_as_they_were_at_the_launch() -> None:
         "BlkioDeviceWriteIOps": [{"Path": "/dev/vda", "Rate": 4}],
     }
     assert not any(name.startswith("Blkio") for name in engine_update(Resources(), limits))
+
+
+def test_a_field_that_is_not_declared_for_the_engine_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert set(Command.__struct_fields__) >= ENGINE_FIELDS
+    monkeypatch.setattr("mesos_actor.isolation.docker.spec.ENGINE_FIELDS", ENGINE_FIELDS - {"cwd"})
+
+    assert spec_of(Command((), container=ContainerSpec("busybox")))
+    with pytest.raises(CommandError, match="cwd: Docker Engine cannot apply it; leave it out, or use"):
+        spec_of(Command((), container=ContainerSpec("busybox"), cwd="/srv"))
 
 
 def test_limits_of_processes_are_ulimits() -> None:

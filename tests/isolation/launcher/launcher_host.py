@@ -91,8 +91,19 @@ class Host:
         self.directory.mkdir(parents=True, exist_ok=True)
         command = _command(self.directory, idle_s)
         tail = command[command.index("-c", 6) - 5 :]  # without the part that detaches it
+        return self._run(tail)
+
+    def start_as_subreaper(self, patches: str = "") -> subprocess.Popen[bytes]:
+        """Start a launcher that inherits orphans, as an agent's does. It first runs the Python code `patches`."""
+        self.directory.mkdir(parents=True, exist_ok=True)
+        command = _command(self.directory, 30)
+        command[6] = command[6].replace("if os.fork(): os._exit(0)", "")  # it stays our child
+        command[-3] = command[-3].replace("; main()", f"\n{patches}\nmain()")
+        return self._run(command)
+
+    def _run(self, command: list[str]) -> subprocess.Popen[bytes]:
         with (self.directory / OUTPUT_NAME).open("ab") as output:
-            launcher = subprocess.Popen(tail, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            launcher = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         self.launchers.append(launcher)
         return launcher
 

@@ -15,6 +15,7 @@ import msgpack
 import pytest
 
 from mesos_actor.isolation.launcher.client import MAX_LAUNCH_BYTES, LauncherClient
+from mesos_actor.isolation.launcher.program import FIELDS, Program
 from mesos_actor.isolation.launcher.wire import (
     LATE_PROBES,
     LISTING_CHUNK,
@@ -26,6 +27,8 @@ from mesos_actor.isolation.launcher.wire import (
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ReportCondition
+
+TRUE = Program(["true"], {}, "/")
 
 
 @pytest.fixture
@@ -41,8 +44,8 @@ def said(client: LauncherClient) -> list[dict[str, Any]]:
 
 
 def test_launch_of_a_killed_container_is_not_said_again(client: LauncherClient) -> None:
-    client.launch("a", {"argv": ["true"]})
-    client.launch("b", {"argv": ["true"]})
+    client.launch("a", TRUE)
+    client.launch("b", TRUE)
     client.kill("a", 0)
 
     client._on_all_listed()
@@ -53,7 +56,7 @@ def test_launch_of_a_killed_container_is_not_said_again(client: LauncherClient) 
 def test_launch_that_is_too_long_is_never_said(client: LauncherClient) -> None:
     assert MAX_LAUNCH_BYTES < MAX_FRAME_BYTES
     with pytest.raises(ValueError, match="arguments and environment are too long"):
-        client.launch("a", {"argv": ["x" * MAX_LAUNCH_BYTES]})
+        client.launch("a", TRUE._replace(argv=["x" * MAX_LAUNCH_BYTES]))
 
     client._on_all_listed()
 
@@ -131,10 +134,27 @@ def connected(tmp_path: Path, events: list[dict[str, Any]]) -> tuple[LauncherCli
     return client, outlet, launcher
 
 
+def test_a_launcher_gets_no_field_that_it_does_not_know(tmp_path: Path) -> None:
+    events: list[dict[str, Any]] = []
+    client = LauncherClient(tmp_path, events.append, lambda _listing: None)
+    client._loop = Mock()
+    elsewhere = TRUE._replace(chdir="/tmp")
+    client.launch("early", elsewhere)
+    client.launch("ordinary", TRUE)
+
+    client._on_message({"k": "welcome", "pid": 77, "fields": sorted(FIELDS - {"chdir"})})
+    client._on_all_listed()
+    with pytest.raises(ValueError, match=r"^chdir: .* earlier release .* drain the host") as refusal:
+        client.launch("late", elsewhere)
+
+    assert events == [{"k": "failed", "id": "early", "reason": "spawn", "text": str(refusal.value)}]
+    assert [message["id"] for message in said(client)] == ["ordinary"]
+
+
 def test_a_launcher_that_does_not_answer_is_told_and_its_launches_go_elsewhere(tmp_path: Path) -> None:
     events: list[dict[str, Any]] = []
     client, outlet, launcher = connected(tmp_path, events)
-    client.launch("a", {"argv": ["true"]})
+    client.launch("a", TRUE)
 
     for _ in range(SILENT_PROBES):
         assert outlet.go_on() == []

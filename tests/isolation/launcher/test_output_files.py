@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.isolation.launcher.output_files import redirect
+from mesos_actor.isolation.launcher.program import OutputFileFields
 
 
 @pytest.mark.parametrize(
@@ -53,8 +54,11 @@ def test_a_series_continues_its_file_and_both_streams_keep_their_order(
 ) -> None:
     def attempt(receipt: str, series: str, marker: str = "marker") -> str:
         own = {descriptor: os.dup(descriptor) for descriptor in (2, 1)}
-        file = {"streams": ["stdout", "stderr"], "directory": str(tmp_path), "name": "log", "marker": marker}
-        redirect([file | {"receipt": receipt, "series": series}])
+        file = OutputFileFields(
+            streams=["stdout", "stderr"], directory=str(tmp_path), name="log", marker=marker, receipt=receipt
+        )
+        file["series"] = series
+        redirect([file])
         for descriptor, before in own.items():
             os.write(descriptor, f"{receipt}{descriptor}".encode())
             os.dup2(before, descriptor)

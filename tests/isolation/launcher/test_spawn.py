@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.isolation.launcher.spawn import Program, read_report, resolve
+from mesos_actor.isolation.launcher.program import Program, read_program
+from mesos_actor.isolation.launcher.spawn import read_report, resolve
 from mesos_actor.isolation.launcher.spawn import spawn as begin
 from mesos_actor.isolation.spawn_errors import SpawnError
 
@@ -28,21 +29,21 @@ def _come_back() -> Any:
 
 
 def program(tmp_path: Path, *argv: str, **fields: Any) -> Program:
-    return Program(
+    return read_program(
         {"argv": list(argv), "env": {"PATH": f"{tmp_path}/bin:/usr/bin:/bin"}, "cwd": str(tmp_path), **fields}
     )
 
 
-def spawn(started: Program) -> int:
-    pid, report = begin(started)
+def spawn(started: Program, stdin: int = -1) -> int:
+    pid, report = begin(started, stdin)
     if report >= 0 and (failure := read_report(report)):
         os.waitpid(pid, 0)
         raise failure
     return pid
 
 
-def output(started: Program) -> tuple[int, str]:
-    _, status = os.waitpid(spawn(started), 0)
+def output(started: Program, stdin: int = -1) -> tuple[int, str]:
+    _, status = os.waitpid(spawn(started, stdin), 0)
     return os.waitstatus_to_exitcode(status), (Path(started.cwd) / "stdout").read_text()
 
 
@@ -103,9 +104,8 @@ def test_standard_input_is_empty_or_what_is_given(tmp_path: Path, apart: dict[st
     os.write(writer, b"given")
     os.close(writer)
     fed = program(tmp_path, "cat", input=True, **apart)
-    fed.stdin = reader
 
-    assert output(fed) == (0, "given")
+    assert output(fed, reader) == (0, "given")
     os.close(reader)
 
 
@@ -221,7 +221,7 @@ def test_fields_of_the_wrong_kind_are_named(tmp_path: Path, fields: dict[str, An
     whole: dict[str, Any] = {"argv": ["true"], "env": {}, "cwd": str(tmp_path)}
 
     with pytest.raises(ValueError, match=next(iter(fields))):
-        Program({**whole, **fields})
+        read_program({**whole, **fields})
 
 
 def test_child_writes_itself_into_its_cgroup_before_all_else(tmp_path: Path) -> None:
@@ -243,6 +243,8 @@ def test_cgroup_that_cannot_be_entered_fails_the_launch(tmp_path: Path) -> None:
         ({"cgroup": "/etc/passwd"}, "cgroup: expected the absolute path of a cgroup.procs"),
         ({"cgroup": 3}, "cgroup: expected a string"),
         ({"confine": "x"}, "confine: expected a map"),
+        ({"limits": {"core": [0]}}, "limits: expected a soft and a hard limit for 'core'"),
+        ({"teleport": True}, "teleport: this host's launcher.* earlier release.* drain the host"),
     ],
 )
 def test_isolation_that_cannot_be_read_is_refused(tmp_path: Path, fields: dict[str, Any], text: str) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-import subprocess
 import sys
 import venv
 from collections.abc import Iterator
@@ -15,9 +14,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.calls.environment import Environment
-from mesos_actor.isolation.launcher.client import _command
 from mesos_actor.isolation.launcher.process_tree import children_of, stat_of
-from mesos_actor.isolation.launcher.spawn import Program
+from mesos_actor.isolation.launcher.program import Program
 from mesos_actor.isolation.launcher.wire import OUTPUT_NAME
 from mesos_actor.isolation.launcher.zygotes import IDLE_S, Zygotes, _key_of
 from tests.isolation.launcher.launcher_host import Host, _until
@@ -54,16 +52,9 @@ class Workers:
         (self.packages / "worker.py").write_text(WORKER)
         (self.packages / "__pycache__").mkdir()
         self.host = Host(top / "launcher")
-        self.host.directory.mkdir()
-        self.host.launchers.append(self._start())
+        self.host.start_as_subreaper()
         self.link = self.host.link()
         self.link.greet()
-
-    def _start(self) -> subprocess.Popen[bytes]:
-        command = _command(self.host.directory, 30)
-        command[6] = command[6].replace("if os.fork(): os._exit(0)", "")  # a subreaper, but our child
-        with (self.host.directory / OUTPUT_NAME).open("ab") as output:
-            return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
 
     def fields(self, name: str = "fork:worker", **env: str) -> dict[str, Any]:
         env |= {"MESOS_ACTOR_PYTHON": f"{self.top}/venv/bin/python", "MESOS_CONTAINER_ID": "c", "LANG": "C.UTF-8"}
@@ -140,7 +131,7 @@ def test_a_worker_that_cannot_enter_its_cgroup_does_not_run(workers: Workers) ->
 
 def program(env: dict[str, str] | None = None, description: str = "", **fields: Any) -> Program:
     argv = list(Environment(description).command("keyword").argv)
-    return Program({"argv": argv, "env": {"MESOS_ACTOR_PYTHON": sys.executable, **(env or {})}, "cwd": "/", **fields})
+    return Program(argv, {"MESOS_ACTOR_PYTHON": sys.executable, **(env or {})}, "/", **fields)
 
 
 def test_only_unconfined_workers_of_our_user_in_the_same_environment_share_a_zygote() -> None:

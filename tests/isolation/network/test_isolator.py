@@ -277,7 +277,7 @@ def test_agent_without_bridge_says_why(tmp_path: Path) -> None:
 def test_container_joins_its_network_and_sees_its_resolver(host: PretendedNetwork, tmp_path: Path) -> None:
     isolator = agent(host)
     isolator.prepare(launch(A), "/sandbox")
-    confine = RootIsolator(tmp_path, user_id=0, joined=isolator.joined).prepare(launch(A), "/s").fields["confine"]
+    confine = RootIsolator(tmp_path, user_id=0, joined=isolator.joined).prepare(launch(A), "/s").confine
     assert confine["joined"] == {"net": str(host.spaces / "ma0123abcd-2")}
     assert "net" not in confine["namespaces"]
     (mounted,) = confine["volumes"]

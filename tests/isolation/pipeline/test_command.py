@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from mesos_actor.isolation.disk.homes import Homes
+from mesos_actor.isolation.launcher.program import Program
 from mesos_actor.isolation.pipeline.command import CommandError, limits_of, may_raise
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError
@@ -64,24 +65,24 @@ def test_privilege_is_a_capability(tmp_path: Path, content: str, found: bool) ->
     assert may_raise(str(tmp_path / "none")) is False
 
 
-def fields(added: Contribution, *rlimits: RLimit) -> dict[str, Any]:
+def program(added: Contribution, *rlimits: RLimit) -> Program:
     launch = LaunchContainer(A, FrameworkId("f"), Command(("true",), rlimits=rlimits), Resources())
     return Preparation(
         Path("/w"), Isolation(), None, DEFAULT_SOURCES, Homes(Path("/w"), ContainerSettings(), tuple)
-    ).fields(launch, Sandbox("/s", None), added)
+    ).program(launch, Sandbox("/s", None), added)
 
 
 def test_launcher_is_told_where_they_belong() -> None:
     """In a confined child they are set last: what makes its namespaces must not run into them."""
     core = RLimit("core", 0, 0)
-    plain = fields(Contribution(), core)
-    confined = fields(Contribution(fields={"confine": {"root": "/r"}}), core)
+    plain = program(Contribution(), core)
+    confined = program(Contribution(confine={"root": "/r"}), core)
 
-    assert (plain["limits"], "confine" in plain) == ({"core": (0, 0)}, False)
-    assert (confined["confine"], "limits" in confined) == ({"root": "/r", "rlimits": {"core": (0, 0)}}, False)
-    assert not {"limits", "confine"} & fields(Contribution()).keys()
+    assert (plain.limits, plain.confine) == ({"core": (0, 0)}, {})
+    assert (confined.confine, confined.limits) == ({"root": "/r", "rlimits": {"core": (0, 0)}}, {})
+    assert program(Contribution()).sets_only({"argv", "env", "cwd"})
     with pytest.raises(IsolatorError, match="rlimits: there is no resource limit 'x'"):
-        fields(Contribution(), RLimit("x", 0, 0))
+        program(Contribution(), RLimit("x", 0, 0))
 
 
 @pytest.mark.cluster

@@ -93,8 +93,8 @@ class Diary(BaseIsolator):
 def test_contributions_add_up_in_order() -> None:
     chain = Isolation(
         [
-            Diary("1", [], adds=Contribution(env={"A": "1", "B": "1"}, argv=["x"], fields={"confine": {"root": "/r"}})),
-            Diary("2", [], adds=Contribution(env={"B": "2"}, defaults={"C": "2"}, fields={"confine": {"user": [1]}})),
+            Diary("1", [], adds=Contribution(env={"A": "1", "B": "1"}, argv=["x"], confine={"root": "/r"})),
+            Diary("2", [], adds=Contribution(env={"B": "2"}, defaults={"C": "2"}, confine={"user": [1]})),
         ]
     )
 
@@ -104,7 +104,7 @@ def test_contributions_add_up_in_order() -> None:
         env={"A": "1", "B": "2"},
         defaults={"C": "2"},
         argv=["x"],
-        fields={"confine": {"root": "/r", "user": [1]}},
+        confine={"root": "/r", "user": [1]},
     )
 
 
@@ -129,7 +129,7 @@ def test_what_cannot_be_undone_is_said_and_the_rest_is_undone() -> None:
 
 
 def test_two_that_give_the_same_another_value_fail_the_launch() -> None:
-    one, two = (Contribution(fields={"confine": {"root": f"/{n}"}}) for n in range(2))
+    one, two = (Contribution(confine={"root": f"/{n}"}) for n in range(2))
 
     with pytest.raises(IsolatorError, match="2: confine 'root' is given by another isolator already"):
         Isolation([Diary("1", [], adds=one), Diary("2", [], adds=two)]).prepare(launch(A, SLEEP), "/s")

@@ -18,8 +18,8 @@ from mesos_actor.protocol.resources.bundle import Resources
 def test_the_whole_tree_is_masked(tmp_path: Path, own: str) -> None:
     command = Command(("true",), container=ContainerSpec("some"))
     launch = LaunchContainer(ContainerId("c"), FrameworkId("f"), command, Resources(), private=True, team_name="lab")
-    added = Contribution(fields={"cgroup": f"/sys/fs/cgroup/tree/{own}/cgroup.procs"})
+    added = Contribution(cgroup=f"/sys/fs/cgroup/tree/{own}/cgroup.procs")
 
-    confine = with_privacy(added, launch, str(tmp_path), tmp_path, ()).fields["confine"]
+    confine = with_privacy(added, launch, str(tmp_path), tmp_path, ()).confine
 
     assert confine["masked"] == ["/sys/fs/cgroup/tree"]

@@ -306,7 +306,7 @@ class BareCgroups(BaseIsolator):
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         (self._top / launch.container_id).mkdir()
-        return Contribution(fields={"cgroup": f"{self._top}/{launch.container_id}/cgroup.procs"})
+        return Contribution(cgroup=f"{self._top}/{launch.container_id}/cgroup.procs")
 
 
 @pytest.fixture

@@ -1,0 +1,160 @@
+"""`Program`, the one record of a launch. The agent builds it (pipeline/preparation.py), and the launcher starts it.
+
+The **plain path** is a fork of the launcher (`spawn._become`), which carries out every field. Each fast path lists the
+fields that it supports, and leaves a program with any other field to the plain path:
+
+    posix_spawn       spawn.POSIX_SPAWN_FIELDS
+    zygote            zygotes.ZYGOTE_FIELDS
+    shortcut          shortcut.SHORTCUT_FIELDS
+    container reuse   reuse/terms.REUSE_FIELDS
+
+So a new field is never dropped: at worst its tasks start more slowly. A launcher that is older than its agent gets no
+program with a field that it does not know (client.py). Standard library only: the launcher imports this.
+"""
+
+from __future__ import annotations
+
+import resource
+from collections.abc import Set
+from typing import TYPE_CHECKING, Any, NamedTuple, NotRequired, TypedDict
+
+if TYPE_CHECKING:
+    from .shortcut import Shortcut
+
+UMASK = 0o022
+"""The file mode creation mask of tasks and exec sessions, whatever the agent's is."""
+
+SUPERVISION_FIELDS = frozenset(("team", "stop_signal", "reuse", "max_reused"))
+"""The fields that the launcher acts on itself. The new process needs none of them, so any path can support them."""
+
+
+class OutputFileFields(TypedDict):
+    """The fields of the protocol's `OutputFile` that output_files.py reads."""
+
+    streams: list[str]
+    directory: str
+    name: str
+    marker: str
+    receipt: str
+    series: NotRequired[str]
+
+
+class Program(NamedTuple):
+    """A program to start. A field is **set** if it differs from its default, and only those are sent to the launcher.
+
+    The launcher outlives the agent, so a field keeps its name, meaning and default from one release to the next. The
+    default of a new field must be what happened without it. Never change a list or a map in place: defaults are shared.
+    """
+
+    argv: list[str]
+    env: dict[str, str]
+    cwd: str
+    """The sandbox. It is also the working directory, unless `chdir` or `confine` names another."""
+    chdir: str = ""
+    """The working directory, which is entered as the program's user."""
+    out: str = "stdout"
+    err: str = "stderr"
+    """The files of the standard output and error, relative to `cwd`. They are opened for appending."""
+    output_files: list[OutputFileFields] = []
+    """Files outside the sandbox that take the place of `out` and `err`, if they can be created."""
+    input: bool = False
+    """True: the standard input is a pipe that the agent feeds. Otherwise it is empty."""
+    user: str = ""
+    """A name or a number; empty: the launcher's user."""
+    limits: dict[str, tuple[int, int]] = {}
+    """The name of a resource limit, such as `nofile` -> (soft, hard)."""
+    cgroup: str = ""
+    """The path of the cgroup.procs that the process joins before the program's first instruction."""
+    confine: dict[str, Any] = {}
+    """Namespaces, mounts and privileges. confinement/entry.py describes the keys, and refuses those that it lacks."""
+    wrapper: list[str] = []
+    """An interpreter, its options and a script, which gets the program's file and `argv`, and executes that file."""
+    shortcut: Shortcut | None = None
+    """A cheaper program with the same effect, which is tried first."""
+    team: str = ""
+    """`LaunchContainer.team` of a private container."""
+    stop_signal: int = 0
+    """The signal that a kill sends to the command alone (stopping.py); 0: SIGTERM to all processes."""
+    reuse: str = ""
+    """Programs with the same text here may reuse a container (reuse/); empty: this one gets a new container."""
+    max_reused: int = 0
+    """No container is made for reuse while this many exist."""
+
+    @property
+    def is_of_a_team(self) -> bool:
+        return self.team.startswith("@")
+
+    @property
+    def cgroup_directory(self) -> str:
+        """The directory of `cgroup`; empty without one."""
+        return self.cgroup.removesuffix("/cgroup.procs")
+
+    def sets_only(self, supported: Set[str]) -> bool:
+        """Whether all fields that are set are among the `supported` ones."""
+        return all(getattr(self, name) == _DEFAULTS[name] for name in FIELDS - supported)
+
+
+FIELDS = frozenset(Program._fields)
+_DEFAULTS: dict[str, object] = dict.fromkeys(Program._fields) | Program._field_defaults
+_TYPES = {name: type(default) for name, default in _DEFAULTS.items() if default is not None}
+_TYPES |= {"argv": list, "env": dict, "cwd": str, "shortcut": dict}
+_NOUNS = {str: "a string", int: "a number", bool: "true or false", list: "a list", dict: "a map"}
+
+
+def encode_program(program: Program) -> dict[str, object]:
+    """Return the fields that are set, in a form that msgpack can pack."""
+    values = zip(Program._fields, program, strict=True)
+    fields: dict[str, object] = {name: value for name, value in values if value != _DEFAULTS[name]}
+    if program.shortcut is not None:
+        fields["shortcut"] = program.shortcut._asdict()
+    return fields
+
+
+def decode_program(fields: dict[str, Any]) -> Program:
+    """Undo `encode_program` without checking the values. Raises TypeError for a field that is missing or unknown."""
+    if "shortcut" not in fields:
+        return Program(**fields)
+
+    from .shortcut import Shortcut  # most launchers never need it
+
+    with_shortcut: dict[str, Any] = fields | {"shortcut": Shortcut(**fields["shortcut"])}
+    return Program(**with_shortcut)
+
+
+def read_program(fields: dict[str, Any]) -> Program:
+    """Check and decode what an agent has sent. Raises ValueError or TypeError that names the unusable field."""
+    if not fields.keys() <= FIELDS:
+        raise ValueError(explain_unknown_fields(fields.keys() - FIELDS))
+    for name, value in fields.items():
+        kind = _TYPES.get(name, object)
+        if not isinstance(value, kind):
+            raise ValueError(f"{name}: expected {_NOUNS[kind]}, got {value!r}")
+
+    program = decode_program(fields)
+    if set(map(type, program.argv)) != {str}:
+        raise ValueError(f"argv: expected a list of at least one string, got {program.argv!r}")
+    if not {*map(type, program.env), *map(type, program.env.values())} <= {str}:
+        raise ValueError("env: expected a map of strings to strings")
+    if program.cgroup and not (program.cgroup.startswith("/") and program.cgroup.endswith("/cgroup.procs")):
+        raise ValueError(f"cgroup: expected the absolute path of a cgroup.procs, got {program.cgroup!r}")
+    for name, limit in program.limits.items():
+        limit_number(name)
+        if list(map(type, limit)) != [int, int]:
+            raise ValueError(f"limits: expected a soft and a hard limit for {name!r}, got {limit!r}")
+    return program
+
+
+def explain_unknown_fields(names: Set[str]) -> str:
+    """The error of a launch that sets fields which the running launcher does not know."""
+    return (
+        f"{', '.join(sorted(names))}: this host's launcher, the process that starts its tasks, is still that of an "
+        "earlier release and cannot apply this; drain the host, and restart its agent once no task runs there"
+    )
+
+
+def limit_number(name: str) -> int:
+    """Return the kernel's number for a key of `Program.limits`. Raises ValueError."""
+    number = getattr(resource, f"RLIMIT_{name.upper()}", None)
+    if not isinstance(number, int):
+        raise ValueError(f"limits: there is no resource limit called {name!r}")
+    return number

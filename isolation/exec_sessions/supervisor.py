@@ -80,6 +80,7 @@ def _become_command(plan: dict[str, Any], task: int, report: int) -> NoReturn:
             _enter_nested_sandbox(plan["nested_sandbox"])
         else:
             os.chdir(plan["cwd"])
+        os.umask(plan["umask"])  # only now, so that the agent can read a nested sandbox
         execute(resolve(plan["argv"][0], plan["env"]["PATH"] or DEFAULT_PATH), plan["argv"], plan["env"])
     except (SpawnError, OSError, ValueError) as error:
         os.write(report, str(error).encode(errors="replace")[:MAX_ERROR_BYTES])

@@ -22,7 +22,7 @@ from ..confinement.namespaces import KINDS
 from ..docker import spec
 from ..inside import closed_after
 from ..launcher.process_tree import children_of, marker_of, stat_of
-from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, limits_of, owner_of
+from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, limits_of, owner_of, umask_of
 from ..pipeline.paths import directory_name, sandbox_of
 from ..pipeline.records import ExecContext, ExecContexts
 from ..portable_calls import pidfd_open
@@ -162,6 +162,7 @@ class Targets:
                 **context.confine.get("rlimits", {}),
                 **limits_of(command.rlimits),
             },
+            "umask": umask_of(command),
             "user": owner and [owner.user_id, owner.group_id, os.getgrouplist(owner.name, owner.group_id)],
             "terminal": spawn.terminal is not None,
             **{name: context.confine[name] for name in PRIVILEGES if name in context.confine},

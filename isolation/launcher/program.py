@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from .shortcut import Shortcut
 
 UMASK = 0o022
-"""The file mode creation mask of tasks and exec sessions, whatever the agent's is."""
+"""The file mode creation mask of tasks and exec sessions that ask for no other, whatever the agent's is."""
 
 SUPERVISION_FIELDS = frozenset(("team", "stop_signal", "reuse", "max_reused"))
 """The fields that the launcher acts on itself. The new process needs none of them, so any path can support them."""
@@ -63,6 +63,8 @@ class Program(NamedTuple):
     """A name or a number; empty: the launcher's user."""
     limits: dict[str, tuple[int, int]] = {}
     """The name of a resource limit, such as `nofile` -> (soft, hard)."""
+    umask: int = UMASK
+    """Applied last, so it does not affect the files of the standard streams, which the agent must be able to read."""
     cgroup: str = ""
     """The path of the cgroup.procs that the process joins before the program's first instruction."""
     confine: dict[str, Any] = {}

@@ -395,6 +395,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
             from .output_files import redirect
 
             redirect(program.output_files, redirect_stream)
+        os.umask(program.umask)
         _execute_shortcut(program.shortcut)
         _execute_wrapper(program, file)
         try:

@@ -24,6 +24,7 @@ from ...protocol.errors import MesosActorError
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import UNLIMITED, Command, RLimit
 from ...protocol.validation.rlimits import rlimits_error
+from ..launcher.program import UMASK
 from ..launcher.spawn import DEFAULT_PATH
 from .fetch import Reader
 
@@ -83,6 +84,11 @@ def argv_of(command: Command) -> list[str]:
 def directory_of(command: Command, sandbox: str) -> str:
     """The command's absolute working directory; empty if unset. Both it and `sandbox` are paths in the container."""
     return posixpath.join(sandbox, command.cwd) if command.cwd else ""
+
+
+def umask_of(command: Command) -> int:
+    """The file mode creation mask of the command's processes."""
+    return UMASK if command.umask is None else command.umask
 
 
 @functools.lru_cache(maxsize=1_000)

@@ -27,7 +27,17 @@ from ..disk.homes import Homes
 from ..images.errors import FULL_ERRNOS
 from ..launcher.program import Program
 from ..privacy.plan import with_privacy
-from .command import CommandError, Owner, argv_of, directory_of, environment_of, host_identity, limits_of, owner_of
+from .command import (
+    CommandError,
+    Owner,
+    argv_of,
+    directory_of,
+    environment_of,
+    host_identity,
+    limits_of,
+    owner_of,
+    umask_of,
+)
 from .fetch import Sources, fetch, write_carried
 from .helper_process import FetchError
 from .isolator import Contribution, Isolation, IsolatorError, context_of
@@ -243,6 +253,7 @@ class Preparation:
             input=command.input,
             user=user,
             limits=limits,
+            umask=umask_of(command),
             cgroup=added.cgroup,
             confine=confine,
             team=launch.team if launch.private else "",

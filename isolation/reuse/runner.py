@@ -14,7 +14,7 @@ from ..confinement import syscalls as linux_calls
 from ..confinement.namespaces import close_all_but
 from ..launcher import shortcut, spawn
 from ..launcher.output_files import redirect
-from ..launcher.program import Program
+from ..launcher.program import UMASK, Program
 from ..launcher.wire import pack
 from ..portable_calls import spawn_in_session
 from . import shared_view
@@ -118,6 +118,7 @@ def _receive(keeper: socket.socket) -> tuple[bytes, list[int]]:
 
 
 def _start(program: Program, streams: list[int], init: Init | None) -> int:
+    os.umask(UMASK)  # the previous task may have had another
     for number, stream in zip((1, 2), streams, strict=True):
         os.dup2(stream, number)
         os.close(stream)
@@ -135,6 +136,7 @@ def _start(program: Program, streams: list[int], init: Init | None) -> int:
     redirect(program.output_files)
     if init is not None:
         init.prepare(program)
+    os.umask(program.umask)
 
     # The command can change the flags of an open file, so each gets its own.
     actions = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]

@@ -290,6 +290,8 @@ def _surroundings_error(command: Command, whose: str) -> str | None:
         )
     if problem := rlimits_error(command.rlimits):
         return f"{whose} has invalid 'rlimits': {problem}"
+    if command.umask is not None and not 0 <= command.umask <= 0o777:
+        return f"{whose} has the 'umask' {command.umask:#o}; give a number from 0 to 0o777"
     if problem := output_error(command.output):
         return f"{whose} has an invalid 'output': {problem}"
     return None

@@ -78,7 +78,7 @@ class TaskWithSidecars(Task, frozen=True):
 
 
 class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One init step. It has the variables, secrets, files, user and container of its task."""
+    """One init step. It has the variables, secrets, files, user, umask and container of its task."""
 
     name: str
     """Unique among the task's steps and sidecars. Its task id is `MAIN_TASK:NAME`."""
@@ -109,7 +109,7 @@ class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
         if container is not None and (self.image or self.shell):
             container = replace(container, entrypoint=None)
-        inherited = ("secrets", "files", "user", "disk", "group_volumes", "kill_grace")
+        inherited = ("secrets", "files", "user", "umask", "disk", "group_volumes", "kill_grace")
         return _InitStep(
             name=self.name,
             command=self.command,

@@ -143,6 +143,8 @@ class Command(Value, frozen=True):
     """Never run it in a container that another task of its framework uses before or after it. (Mesos: always so)"""
     results: Many[Text] = ()
     """Paths in the sandbox that are saved before its host leaves. `%a` is MESOS_ACTOR_INDEX, `%t` the task's id."""
+    umask: int | None = None
+    """The file mode creation mask of its processes, such as 0o027. None: 0o022, or what Docker Engine sets."""
 
     @property
     def image(self) -> str:

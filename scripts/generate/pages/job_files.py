@@ -113,6 +113,7 @@ EXAMPLES = {
     "secrets": '["db-password"]',
     "uris": '["/srv/model.bin"]',
     "cwd": '"/srv/app"',
+    "umask": '"027"',
     "terminal": "true",
     "user": '"ada"',
     "container": '{image = "python:3.12"}',

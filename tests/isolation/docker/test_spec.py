@@ -123,6 +123,11 @@ def test_a_field_that_is_not_declared_for_the_engine_is_refused(monkeypatch: pyt
         spec_of(Command((), container=ContainerSpec("busybox"), cwd="/srv"))
 
 
+def test_a_umask_is_refused() -> None:
+    with pytest.raises(CommandError, match="umask: Docker Engine cannot apply it"):
+        spec_of(Command((), container=ContainerSpec("busybox"), umask=0))
+
+
 def test_limits_of_processes_are_ulimits() -> None:
     rlimits = (RLimit("nofile", 1, 2), RLimit("core", UNLIMITED, UNLIMITED))
 

@@ -208,3 +208,9 @@ def test_the_command_starts_with_the_defaults_of_a_task(tmp_path: Path, monkeypa
 
         assert not bench.start(Command((str(script),))).error
         assert bench.rest() == (b"0022\n70\n", 0)
+
+
+def test_the_command_has_the_umask_of_its_task() -> None:
+    with beside() as bench:
+        assert not bench.start(shell("umask", umask=0o027)).error
+        assert bench.rest() == (b"0027\n", 0)

@@ -53,6 +53,7 @@ err=$err
 input=$input
 user=$(id -u)
 open_files=$(ulimit -n)
+umask=$(umask)
 cgroup=$cgroup
 no_new_privs=$(grep -c '^NoNewPrivs:.1' /proc/$$/status)
 wrapped=$WRAPPED
@@ -104,6 +105,7 @@ def samples(top: Path, base: Program) -> dict[str, Sample]:
         "input": Sample(True, {"input": "fed"}),
         "user": Sample(OTHER_USER.pw_name, {"user": str(OTHER_USER.pw_uid)}),
         "limits": Sample({"nofile": (77, 77)}, {"open_files": "77"}),
+        "umask": Sample(0o027, {"umask": "0027"}),
         "cgroup": Sample(f"{task}/cgroup.procs", {"cgroup": "joined"}),
         "confine": Sample({"no_new_privs": True}, {"no_new_privs": "1"}),
         "wrapper": Sample(["/bin/sh", f"{top}/wrapper"], {"wrapped": "yes"}),

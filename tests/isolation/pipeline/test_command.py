@@ -97,6 +97,17 @@ def test_command_sees_its_limits(real: RealBench) -> None:
 
 
 @pytest.mark.cluster
+@pytest.mark.parametrize("umask", [0, 0o077])
+def test_command_has_its_umask_and_its_output_stays_readable(real: RealBench, umask: int) -> None:
+    real.send(LaunchContainer(A, FrameworkId("c1-0001"), Command(("umask",), shell=True, umask=umask), Resources()))
+
+    assert real.expect(ContainerExited, A).exit_status == 0
+    stdout = real.sandbox(A) / "stdout"
+    assert int(stdout.read_text(), 8) == umask
+    assert stdout.stat().st_mode & 0o777 == 0o644
+
+
+@pytest.mark.cluster
 def test_launch_with_limits_that_cannot_be_had_fails_with_the_reason(real: RealBench) -> None:
     """Whoever refuses it: the agent that may not raise it, or the kernel, which has a bound of its own."""
     command = Command(("true",), rlimits=(RLimit("nofile", 1, 1 << 62),))

@@ -92,6 +92,14 @@ def test_a_task_sees_and_may_do_the_same_as_in_a_new_container(job: Job) -> None
     assert job.parent() == runner
 
 
+@of("team", "team-image")
+def test_each_task_of_a_container_has_its_own_umask(job: Job) -> None:
+    runner = job.warm_up()
+
+    assert [job.run("umask", umask=0o027), job.run("umask")] == ["0027", "0022"]
+    assert job.parent(umask=0o027) == runner
+
+
 @of("team")
 def test_no_task_follows_one_that_has_left_a_trace(job: Job) -> None:
     mq_open = 240 if os.uname().machine == "x86_64" else 180

@@ -90,6 +90,10 @@ def executor(**fields: Any) -> ExecutorInfo:
             "Task's command has invalid 'rlimits': 'core' has a soft limit of 1 above its hard one of 0;"
             " lower the one or raise the other",
         ),
+        (
+            make(command=replace(TRUE, umask=0o1000)),
+            "Task's command has the 'umask' 0o1000; give a number from 0 to 0o777",
+        ),
         (make(name="x" * 256), "Task's 'name' must not be longer than 255 characters"),
         (make(resources=Resources()), "Task uses no resources"),
         (

@@ -51,6 +51,13 @@ def test_a_whole_batch_is_read() -> None:
     assert spec.task[1].task_limits("x") == TaskLimits()
 
 
+@pytest.mark.parametrize(("text", "umask"), [("027", 0o027), ("0027", 0o027), ("000", 0), ("", None)])
+def test_a_umask_is_octal_and_holds_for_init_steps_too(text: str, umask: int | None) -> None:
+    (task,) = batch_spec(_batch(umask=text, init=[{"name": "first", "shell": "true"}])).task
+
+    assert [shape.to_command().umask for shape in (task, *task.members())] == [umask, umask]
+
+
 @pytest.mark.parametrize(
     ("data", "words"),
     [
@@ -85,6 +92,11 @@ def test_a_whole_batch_is_read() -> None:
         (_batch(env={"A=B": "x"}), "'A=B' cannot be the name"),
         (_batch(constraints=["rack"]), "constraints"),
         (_batch(ports=-1), "ports: -1"),
+        (_batch(umask="27"), r"\(t\)\.umask: '27' is not three octal digits"),
+        (_batch(umask="089"), "umask: '089' is not three octal digits"),
+        (_batch(umask="1027"), "umask: '1027' is not three octal digits"),
+        (_batch(umask="u=rwx"), "umask: 'u=rwx' is not three octal digits"),
+        (_batch(umask=27), "umask.*put it in quotes"),
         (_batch(rlimits={"nofile": "2:1"}), r"\(t\)\.rlimits: 'nofile' has a soft limit of 2 above its hard one of 1"),
         (_batch(rlimits={"files": 1}), r"\.rlimits: there is no resource limit 'files'; name one of as"),
         (

@@ -40,7 +40,7 @@ from ..protocol.ids import ContainerId
 from ..protocol.messages.values import Command
 from ..protocol.ports import Batching, Port
 from ..protocol.validation.network import DEFAULT_SUBNET
-from .launcher.shortcut import Shortcut
+from .launcher.program import Shortcut
 from .pipeline.fetch import DEFAULT_SOURCES, Sources
 
 FindShortcut = Callable[[Command, Mapping[str, str]], Shortcut | None]

@@ -16,10 +16,7 @@ from __future__ import annotations
 
 import resource
 from collections.abc import Set
-from typing import TYPE_CHECKING, Any, NamedTuple, NotRequired, TypedDict
-
-if TYPE_CHECKING:
-    from .shortcut import Shortcut
+from typing import Any, NamedTuple, NotRequired, TypedDict
 
 UMASK = 0o022
 """The file mode creation mask of tasks and exec sessions that ask for no other, whatever the agent's is."""
@@ -37,6 +34,33 @@ class OutputFileFields(TypedDict):
     marker: str
     receipt: str
     series: NotRequired[str]
+
+
+class Shortcut(NamedTuple):
+    """What shortcut.py needs to start a program. The launcher gets this as a map, to which fields may only be added."""
+
+    argv: list[str]
+    """The first is an absolute path."""
+    env: dict[str, str]
+    directory_env: dict[str, str]
+    """Further variables, each of which is set only if its value is a directory."""
+    directory: str
+    umask: int
+    streams: list[str]
+    """The absolute paths of standard input, output and error. The directories of the last two are created."""
+    appends: bool
+    notice: str
+    """For the standard output in the sandbox."""
+    folders: list[str]
+    """To create, parents first."""
+    scripts: dict[str, bytes]
+    """Path -> the content of an executable file to create."""
+    links: dict[str, str]
+    """Path -> the file to which it becomes a hard link."""
+    stop_hook: list[str]
+    """The command that runs before the task's processes get SIGTERM (stop_hooks.py)."""
+    least_limits: dict[str, int] = {}
+    """See `raise_soft_limits`."""
 
 
 class Program(NamedTuple):
@@ -116,8 +140,6 @@ def decode_program(fields: dict[str, Any]) -> Program:
     """Undo `encode_program` without checking the values. Raises TypeError for a field that is missing or unknown."""
     if "shortcut" not in fields:
         return Program(**fields)
-
-    from .shortcut import Shortcut  # most launchers never need it
 
     with_shortcut: dict[str, Any] = fields | {"shortcut": Shortcut(**fields["shortcut"])}
     return Program(**with_shortcut)

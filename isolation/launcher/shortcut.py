@@ -13,10 +13,9 @@ import signal
 import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import NamedTuple
 
 from ..inside import ROOT_LINKS, closed_after, open_inside
-from .program import Program
+from .program import Program, Shortcut
 from .soft_limits import raise_soft_limits
 
 SHORTCUT_FIELDS = frozenset(
@@ -26,33 +25,6 @@ SHORTCUT_FIELDS = frozenset(
 gets no shortcut."""
 
 _NULL_DEVICE = os.makedev(1, 3)
-
-
-class Shortcut(NamedTuple):
-    """A program, and what it needs. The launcher gets this as a map, to which fields may only be added."""
-
-    argv: list[str]
-    """The first is an absolute path."""
-    env: dict[str, str]
-    directory_env: dict[str, str]
-    """Further variables, each of which is set only if its value is a directory."""
-    directory: str
-    umask: int
-    streams: list[str]
-    """The absolute paths of standard input, output and error. The directories of the last two are created."""
-    appends: bool
-    notice: str
-    """For the standard output in the sandbox."""
-    folders: list[str]
-    """To create, parents first."""
-    scripts: dict[str, bytes]
-    """Path -> the content of an executable file to create."""
-    links: dict[str, str]
-    """Path -> the file to which it becomes a hard link."""
-    stop_hook: list[str]
-    """The command that runs before the task's processes get SIGTERM (stop_hooks.py)."""
-    least_limits: dict[str, int] = {}
-    """See `raise_soft_limits`."""
 
 
 def with_shortcut(program: Program, shortcut: Shortcut) -> Program:

@@ -14,15 +14,12 @@ import resource
 import signal
 import stat
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from ..portable_calls import spawn_in_session
 from ..spawn_errors import SpawnError, error_text, step
 from .cgroup_members import write_file
-from .program import SUPERVISION_FIELDS, Program, limit_number
-
-if TYPE_CHECKING:
-    from .shortcut import Shortcut
+from .program import SUPERVISION_FIELDS, Program, Shortcut, limit_number
 
 RESET_SIGNALS = [
     signal.SIGPIPE,

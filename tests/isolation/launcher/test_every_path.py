@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from mesos_actor.isolation.launcher.program import FIELDS, OutputFileFields, Program, encode_program
-from mesos_actor.isolation.launcher.shortcut import SHORTCUT_FIELDS, Shortcut, with_shortcut
+from mesos_actor.isolation.launcher.program import FIELDS, OutputFileFields, Program, Shortcut, encode_program
+from mesos_actor.isolation.launcher.shortcut import SHORTCUT_FIELDS, with_shortcut
 from mesos_actor.isolation.launcher.spawn import POSIX_SPAWN_FIELDS
 from mesos_actor.isolation.launcher.zygotes import ZYGOTE_FIELDS
 from mesos_actor.isolation.reuse.terms import REUSE_FIELDS

@@ -23,7 +23,7 @@ from collections.abc import Mapping
 import msgspec
 
 from .....isolation.exec_sessions.stand_in import ASKS_FOR_SIGNAL, StandIn
-from .....isolation.launcher.shortcut import Shortcut
+from .....isolation.launcher.program import Shortcut
 from .....protocol.environment import SANDBOX
 from .....protocol.errors import MesosActorError
 from .....protocol.messages.values import Command

@@ -64,8 +64,7 @@ def __getattr__(name: str) -> Any:
     modules = (
         *(scheduler, agents, executors, containers, registry, raft, questions, clients, hosts, quotas, access),
         *(events, operations, watching, history, jobs, lane, records, http, exec_sessions, reload),
-        *(values.tasks, values.commands, values.containers, values.limits, values.checks, values.discovery),
-        *(values.statuses, values.offers, values.members),
+        *(values.tasks, values.commands, values.containers, values.statuses, values.offers),
     )
     if name == "MODULES":
         return modules

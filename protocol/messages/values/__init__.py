@@ -3,15 +3,53 @@
 Names and meanings follow Mesos' include/mesos/v1/mesos.proto unless noted. A name ends with its unit.
 """
 
-from .checks import COMMAND, GENERAL, HEALTH, HTTP, HTTPS, KINDS, READINESS, TCP, Check, CheckStatus
 from .commands import Command, OutputFile, SecretUse, Template, Uri
-from .containers import ContainerSpec, GroupVolume, PortMapping, Volume, VolumeMount
-from .discovery import VISIBILITIES, Discovery, NamedPort
-from .limits import NO_LIMITS, UNLIMITED, HugePages, OutputLimit, RLimit, TaskLimits
-from .members import AgentInfo, Condition, FrameworkInfo
-from .offers import DEFAULT_REFUSE_MS, MAX_REFUSE_MS, Demand, Filters, Launch, Offer, Unavailability
+from .containers import (
+    NO_LIMITS,
+    UNLIMITED,
+    ContainerSpec,
+    GroupVolume,
+    HugePages,
+    OutputLimit,
+    PortMapping,
+    RLimit,
+    TaskLimits,
+    Volume,
+    VolumeMount,
+)
+from .offers import (
+    DEFAULT_REFUSE_MS,
+    MAX_REFUSE_MS,
+    AgentInfo,
+    Condition,
+    Demand,
+    Filters,
+    FrameworkInfo,
+    Launch,
+    Offer,
+    Unavailability,
+)
 from .statuses import EndCause, InstanceEnd, Statistics, Status, TaskReport
-from .tasks import DEFAULT_KILL_GRACE_MS, ArrayName, ExecutorInfo, LimitWarning, Task
+from .tasks import (
+    COMMAND,
+    DEFAULT_KILL_GRACE_MS,
+    GENERAL,
+    HEALTH,
+    HTTP,
+    HTTPS,
+    KINDS,
+    READINESS,
+    TCP,
+    VISIBILITIES,
+    ArrayName,
+    Check,
+    CheckStatus,
+    Discovery,
+    ExecutorInfo,
+    LimitWarning,
+    NamedPort,
+    Task,
+)
 
 __all__ = [
     "COMMAND",

@@ -7,8 +7,7 @@ import msgspec
 
 from ..base import Value
 from ..bounds import Few, Id, Many, Strings, Text, Variables
-from .containers import ContainerSpec, GroupVolume, VolumeMount
-from .limits import OutputLimit, RLimit
+from .containers import ContainerSpec, GroupVolume, OutputLimit, RLimit, VolumeMount
 
 
 class SecretUse(Value, frozen=True):

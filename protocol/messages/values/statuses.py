@@ -6,9 +6,8 @@ from ...resources.bundle import Resources
 from ...task_state import TERMINAL, Reason, Source, TaskState
 from ..base import Value
 from ..bounds import Few, Id, Many, Variables
-from .checks import CheckStatus
 from .containers import VolumeMount
-from .discovery import Discovery
+from .tasks import CheckStatus, Discovery
 
 
 class Statistics(Value, frozen=True):

@@ -225,10 +225,13 @@ def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(
         assert dialled is not None
         world.loop.remove_reader(dialled._descriptor)
     answer = FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), b"x" * 1_000_000)
-    for count in range(1, 51):
+    # What the kernel has taken is not ours to count, and it may grow a receive buffer to 32 MiB (tcp_rmem).
+    for count in range(1, 201):
         for found in master.delivered:
             master.send(found.sender, answer)
         world.run_until(lambda count=count: len(reader.delivered) == count)  # type: ignore[misc]
+        if len(master.lost) == 2:
+            break
     world.run_until(lambda: len(master.lost) == 2)
 
     assert {client.node for client in silent} == set(master.lost)

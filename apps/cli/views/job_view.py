@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 
 from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, kind_of, state_of
 from ....protocol.errors import InvalidInput, Unavailable
-from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
 from ....runtime.connection import Connection
@@ -140,6 +139,7 @@ async def describe(client: Client, target: Target) -> Description:
     import asyncio
 
     from ....features.dns.shell.endpoints import read_endpoints
+    from ....protocol.messages.jobs import OUTPUT_LABEL
     from .top_view import read_usage
 
     (job,) = await with_history(client, [target.job])

@@ -144,13 +144,13 @@ def test_what_cannot_return_is_refused_by_persist(cluster: BaseCluster, value: A
         after_a_restart(cluster, value)
 
 
-def test_state_moves_between_this_release_and_the_previous_one(cluster: BaseCluster) -> None:
+def test_a_layout_that_was_written_for_other_data_is_disregarded(cluster: BaseCluster) -> None:
     codec = Codec(cluster, make_array)
     ours = encode_stored("key", {DAY})
     overwritten = StoredValue(encoded("key", {2}), ours.layout)
 
     assert ours.data == encoded("key", {DAY})
-    assert codec.decode_stored("key", overwritten, set(), Any) == {2}
+    assert codec.decode_stored("key", overwritten, set(), Any) == [2]
 
 
 @dataclass

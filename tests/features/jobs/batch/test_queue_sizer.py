@@ -5,11 +5,9 @@ from __future__ import annotations
 from itertools import pairwise, permutations
 from typing import Any, NamedTuple
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.output_names import name_values, output_files
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.batch.state import BatchState
@@ -258,12 +256,3 @@ def test_the_ends_of_a_chain_may_arrive_in_any_order(ends: str, expected: list[s
 
         assert ids(batch.place(offer())) == expected
         assert bool(batch.outcome) is (not expected)
-
-
-def test_for_an_old_scheduler_a_chained_task_waits_until_its_dependency_has_finished() -> None:
-    batch, tasks = first_queue(chain(9))
-    batch.apply_status(status(tasks[0], TaskState.FINISHED))
-    kept = store(batch)
-
-    records = [msgspec.msgpack.decode(kept[f"instance/{name}/0"], type=InstanceRecord) for name in ("t7", "t8")]
-    assert [record.awaits_retry for record in records] == [False, True]

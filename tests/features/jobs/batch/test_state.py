@@ -354,12 +354,13 @@ def test_the_tasks_of_a_graph_are_one_demand_and_spread_over_the_offers() -> Non
     assert list(map(ids, placed)) == [["t0.0", "t1.0"], ["t2.0", "t3.0"]]
 
 
-def test_short_tasks_of_a_graph_are_queued_but_at_an_old_agent_never_behind_what_they_wait_for() -> None:
+def test_short_tasks_of_a_graph_are_queued_but_never_ahead_of_what_they_wait_for() -> None:
     first = [{"name": f"t{at}"} for at in range(40)]
     batch = state(*first, *({"name": f"u{at}", "after": [f"t{at}"]} for at in range(40)))
     slot, finished, longest = replace(offer("cpus:1"), max_queued=31), set[str](), 0
     while tasks := batch.place(slot):
-        assert all(name.replace("u", "t") in finished for name in ids(tasks) if name.startswith("u"))
+        for at, name in enumerate(ids(tasks)):
+            assert name.replace("u", "t") in finished | set(ids(tasks)[:at]) or name.startswith("t")
         assert batch.started().total() == 1
         for task in tasks:
             batch.apply_status(replace(status(task, TaskState.FINISHED), source=Source.AGENT, timestamp_us=1))

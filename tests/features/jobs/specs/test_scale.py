@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 
 from mesos_actor.features.jobs.specs.services import service_spec
@@ -39,10 +38,6 @@ WEB = {"name": "web", "command": ["serve"], "ports": 1}
 def test_a_table_that_would_mean_something_else_is_refused(table: dict[str, Any], error: str) -> None:
     with pytest.raises(InvalidInput, match=error):
         service_spec(WEB | {"scale": {"max": 3, **table}})
-
-
-def test_a_spec_without_the_table_has_no_key_that_the_last_release_would_refuse() -> None:
-    assert "scale" not in msgspec.to_builtins(service_spec(WEB))
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])

@@ -195,6 +195,7 @@ def test_it_has_left_by_its_end_time() -> None:
     assert (load(sim), states(sim)) == ([0], ["gone"])
 
 
+@pytest.mark.slow
 def test_any_task_but_the_hosts_own_services_restarts_the_idle_time() -> None:
     sim = cluster(0)
     add_ephemeral(sim, idle_exit_ms=20_000)

@@ -43,6 +43,7 @@ def test_users_take_turns_and_each_job_follows_the_limits_before_it() -> None:
     assert [(row["place"], row["length"], row["hosts"]) for row in queue(sim).values()][1] == (2, 5, ["host0"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "jobs",
     [

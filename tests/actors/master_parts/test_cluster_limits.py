@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.framework import Framework
@@ -26,6 +27,7 @@ def test_agents_that_register_together_stay_within_the_limit() -> None:
     assert titles(sim) == [("warning", "agent-limit", "The cluster refuses new hosts")]
 
 
+@pytest.mark.slow
 def test_frameworks_and_jobs_that_arrive_together_stay_within_the_limit() -> None:
     sim = cluster(agents=1, masters=3, master={"max_frameworks": 2, "max_batches": 3})
     sim.run(3)

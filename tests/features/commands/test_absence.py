@@ -44,6 +44,7 @@ def check_jobs_in_every_state(kind: str, for_s: float) -> None:
     assert [bench.user.records[run].output.get("stdout") for run in jobs[2:]] == [b"once\n"] * 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_ten_minutes_away_lose_and_double_nothing(kind: str) -> None:
     check_jobs_in_every_state(kind, 600)

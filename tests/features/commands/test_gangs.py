@@ -107,6 +107,7 @@ def test_detach_keeps_the_framework_only_for_launched_jobs(has_launched: bool) -
     assert left == ([["RUNNING"]] if has_launched else [])
 
 
+@pytest.mark.slow
 def test_small_jobs_do_not_starve_a_gang_of_one() -> None:
     bench = Bench(1, resources="cpus:2;mem:1024")
     small = [bench.submit("sleep", str(2 + number % 3), cpus=0.5) for number in range(30)]

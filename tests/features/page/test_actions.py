@@ -50,6 +50,7 @@ def audited(sim: SimCluster, principal: str) -> list[tuple[str, str]]:
     ]
 
 
+@pytest.mark.slow
 @BOTH
 def test_every_action_has_its_effect_and_its_audit_line(has_own_process: bool) -> None:
     sim = teams()

@@ -116,6 +116,7 @@ def test_a_leader_that_dies_before_the_answer_forgets_no_instance(dead_share: in
     assert len(sim.cloud.instances) == 1 + dead_share
 
 
+@pytest.mark.slow
 def test_hosts_that_do_not_join_are_terminated_and_tried_ever_more_rarely() -> None:
     sim = with_pool()
     sim.cloud.weather.dead_share = 1

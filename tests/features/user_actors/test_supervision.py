@@ -204,6 +204,7 @@ def test_shared_actors_use_one_process_and_crash_alone() -> None:
     sim.settle()
 
 
+@pytest.mark.slow
 def test_a_blocked_actor_can_be_stopped() -> None:
     sim = cluster()
     actors = sim.actors()

@@ -112,6 +112,7 @@ def test_the_richest_yield_first() -> None:
     assert scene.launches.total() == 16
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cpus", [1, 2])
 def test_past_use_does_not_hand_the_room_back(cpus: int) -> None:
     scene = Scene(4, fair_share_half_life_ms=60_000)

@@ -237,6 +237,7 @@ def test_a_guarantee_of_gpus_puts_no_other_work_first(cpus: int) -> None:
     assert "other" in queue.starts(10)
 
 
+@pytest.mark.slow
 def test_a_wait_for_gpus_leaves_the_cpus_a_planned_start() -> None:
     queue = Queue("cpus:4;gpus:1")
     queue.job("gpu", 999, limit_s=1_000, gpus=1, cpus=0.5)
@@ -247,6 +248,7 @@ def test_a_wait_for_gpus_leaves_the_cpus_a_planned_start() -> None:
     assert "wide" in queue.starts(12)
 
 
+@pytest.mark.slow
 def test_each_partition_has_its_own_planned_start() -> None:
     queue = Queue("cpus:2", "cpus:2")
     for host, run_s in (("host0", 999), ("host1", 20)):

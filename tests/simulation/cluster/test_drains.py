@@ -33,6 +33,7 @@ def submit(sim: SimCluster, kind: type[Batch] = Batch, **fields: Any) -> SimFram
     return added
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, *thorough([2, 3])])
 def test_a_service_keeps_all_copies_through_a_drain_and_crashes(seed: int) -> None:
     sim, rng = start(3, masters=3, seed=seed), random.Random(seed)

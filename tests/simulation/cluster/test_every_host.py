@@ -28,6 +28,7 @@ def busy_cluster(hosts: int = 1, **fields: Any) -> SimCluster:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("opening", ["new", "new with the leader", "uncordoned", "rebooted"])
 def test_waiting_work_starts_on_an_opened_host_only_when_the_copies_are_ready(opening: str) -> None:
     sim = busy_cluster(readiness_check={"command": ["true"], "delay": "12s"})

@@ -146,6 +146,7 @@ def may_apply(sim: SimCluster, job: FrameworkId, principal: str) -> bool:
     return bool(answer.ok)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_agent_away", [False, True])
 def test_only_a_colleague_takes_over_and_only_once_the_owner_has_left(team: SimCluster, is_agent_away: bool) -> None:
     wiki = submit(team, "service", WIKI, "bob")

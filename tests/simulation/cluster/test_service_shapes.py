@@ -118,6 +118,7 @@ def unrest(seed: int) -> None:
     assert sum(load(sim)) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 2, *thorough(range(3, 60))])
 def test_no_copy_runs_twice_through_partitions_and_overtaken_updates(seed: int) -> None:
     unrest(seed)

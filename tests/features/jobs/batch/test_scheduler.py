@@ -56,6 +56,7 @@ class Bench:
         leader.host.crash()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["failure", "teardown", "teardown and failover"])
 def test_a_follower_waits_for_the_grace_period(how: str) -> None:
     bench = Bench(masters=3)
@@ -95,6 +96,7 @@ def test_dependencies_between_batches_mean_what_they_mean_in_one_file(program: s
     assert ran[0] == ran[1]
 
 
+@pytest.mark.slow
 def test_a_hold_a_start_time_and_max_running_can_be_changed_and_outlive_the_leader() -> None:
     bench = Bench(masters=3)
     job = bench.submit(group("minute", instances=4), hold=True)

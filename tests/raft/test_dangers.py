@@ -577,6 +577,7 @@ def test_r14_dropping_the_logs_beginning_loses_nothing_of_its_end(undone: int) -
         raise AssertionError("it never lived to its end")
 
 
+@pytest.mark.slow
 def test_r15_every_torn_write_leaves_a_log_that_opens() -> None:
     """A power cut in the middle of a write leaves a log that no replica can start from."""
     lone = Lone(segment_bytes=1_500)

@@ -66,6 +66,7 @@ def test_a_lost_write_is_found(calm: Trial, monkeypatch: pytest.MonkeyPatch) -> 
         calm.judge()
 
 
+@pytest.mark.slow
 def test_a_write_that_was_refused_and_applied_is_found(calm: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = calm.history.asked[_an_acknowledged_write(calm.history)]
     monkeypatch.setattr(asked, "outcome", "failed")

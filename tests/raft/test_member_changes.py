@@ -274,6 +274,7 @@ def test_no_limit_to_one_change_at_a_time_is_found(monkeypatch: pytest.MonkeyPat
         shrink_while_cut_off(founded(3))
 
 
+@pytest.mark.slow
 def test_a_snapshot_with_uncommitted_members_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     take_snapshot = Replica.take_snapshot
 

@@ -228,6 +228,7 @@ def test_the_vote_of_a_learner_that_was_let_in_counts_before_it_knows() -> None:
     group.check()
 
 
+@pytest.mark.slow
 def test_a_learner_has_no_vote_and_does_not_campaign() -> None:
     check_a_learner_has_no_vote_and_does_not_campaign()
 

@@ -138,6 +138,7 @@ def run(seed: int) -> Group:
     return story.group
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(SEEDS // 15), *thorough(range(SEEDS // 15, SEEDS))])
 def test_replacing_loses_nothing(seed: int) -> None:
     run(seed).check()

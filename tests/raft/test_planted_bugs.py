@@ -255,6 +255,7 @@ def test_a_machine_that_applies_repeats(monkeypatch: pytest.MonkeyPatch) -> None
         machine_cases.check_a_repeat_gets_the_records_as_they_stand_now()
 
 
+@pytest.mark.slow
 def test_without_a_bug_nothing_is_caught() -> None:
     """The same settings, with the code as it is."""
     assert caught([4], kinds=CRASHES, faults=10, early=False) == ""

@@ -64,6 +64,7 @@ def test_a_row_runs_again_if_it_is_named_or_its_command_has_changed(check: Check
     assert check() == (0, ["a1"])
 
 
+@pytest.mark.slow
 def test_the_table_names_what_failed_and_what_was_not_run(check: Check) -> None:
     check.rows = {"a": ["echo 1 ok; false"], "b": ["echo needs root; exit 3"], "mute": ["true"], "d": ["echo 1 ok"]}
 

@@ -17,6 +17,7 @@ from tests.simulation import bugs
 FILES = sorted((Path(__file__).parent / "regressions").glob("*.json"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
 def test_it_ends_well(path: Path) -> None:
     replay = read_replay(path)
@@ -25,6 +26,7 @@ def test_it_ends_well(path: Path) -> None:
     assert play(replay.trial).broken is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [path for path in FILES if read_replay(path).bug], ids=lambda path: path.stem)
 def test_with_its_bug_it_breaks_the_same(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     replay = read_replay(path)

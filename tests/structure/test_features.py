@@ -36,6 +36,7 @@ assert not play(Trial(shape=Shape(masters=1), work=(workload.RunJob(0),))).broke
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("feature", get_args(OptionalFeature))
 def test_all_the_rest_is_imported_and_runs_a_batch_without_a_feature(feature: str) -> None:
     paths = [path for path in modules(*KERNEL, "features", "simulation", "apps") if not path.stem.startswith("__")]

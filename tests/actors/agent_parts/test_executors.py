@@ -40,6 +40,7 @@ def test_a_plain_status_is_unchanged() -> None:
     assert bounded(told, now_us=5) == told
 
 
+@pytest.mark.slow
 @given(structs(TaskHistory))
 def test_counters_take_no_negative_time_and_only_so_many_roles(task: TaskHistory) -> None:
     task = replace(task, principal=Principal("eve"), launched_us=1, seen_us=1, ended_us=1, cpu_time_ms=-(2**63))

@@ -123,6 +123,7 @@ def test_two_keys_of_one_team_do_not_quarantine_a_host() -> None:
     assert hosts.events().count("agent-withheld") == 2
 
 
+@pytest.mark.slow
 def test_two_keys_of_one_team_do_not_quarantine_a_host_from_the_shared_role() -> None:
     hosts = Hosts("work")
     rules = (rule("@lab", members="eve lars", roles="lab *", users=":agent"),)

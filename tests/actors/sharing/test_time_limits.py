@@ -117,6 +117,7 @@ def test_a_job_that_is_too_long_is_told_the_maximum_and_waits_for_an_update(grou
     assert set(limits_by_host(sim, job).values()) == {50}
 
 
+@pytest.mark.slow
 def test_waiting_jobs_follow_new_limits_and_hosts_also_after_a_failover() -> None:
     sim = partitioned(partition("big", max_s=80), role("lab", max_s=100), masters=3)
     wide = submit(sim, "batch", batch({"cpus": 2}))

@@ -64,6 +64,7 @@ def test_copies_follow_another_job_up_at_once_and_down_to_zero_after_the_delay_a
     rise_and_fall()
 
 
+@pytest.mark.slow
 def test_the_invariant_finds_a_service_that_forgets_its_window(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Autoscaler, "_most_needed", lambda *_: 0)
     with pytest.raises(InvariantViolation, match="before its down_after"):
@@ -184,6 +185,7 @@ def test_a_retired_copy_stays_away_and_disturbs_no_other() -> None:
     assert "only web.3" in refusal(sim, job, do="retire", copy="web.2")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["start-first", *thorough(["stop-first"])])
 def test_an_update_succeeds_although_the_service_has_scaled_beyond_the_cluster(order: str) -> None:
     sim = cluster(1, resources=HOST)

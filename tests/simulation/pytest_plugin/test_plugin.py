@@ -291,6 +291,7 @@ def test_the_plugin_is_an_entry_point() -> None:
     assert found == ["mesos_actor.simulation.pytest_plugin.plugin"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fixture", "verdict"),
     [("", "No fault was needed."), ("tmp_path", "1 fault occurred; the failure may need fewer:")],

@@ -90,6 +90,7 @@ def test_two_faults_at_one_place_are_refused() -> None:
         Plan.of([F.Drop("a", "b", 1), F.Delay("a", "b", 1, 5)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault",
     [
@@ -204,6 +205,7 @@ def test_a_host_that_never_returns_stays_away_when_all_is_calm() -> None:
     assert not sim.agents[1].up
 
 
+@pytest.mark.slow
 def test_a_framework_that_does_not_answer_goes_on_when_all_is_calm() -> None:
     sim = busy()
     sim.faults.pause("framework-0", at_s=2)

@@ -589,6 +589,7 @@ def test_an_invariant_sees_each_event_and_stops_the_run() -> None:
     assert {"start", "message", "timer"} <= set(seen)
 
 
+@pytest.mark.slow
 def test_after_calm_nothing_goes_wrong_any_more() -> None:
     world = World(Plan({("client", "server", n): () for n in range(1_000)}))
     client, server = pair(world)

@@ -37,6 +37,7 @@ def test_each_job_in_a_shared_process_has_only_the_rights_of_its_owner(monkeypat
         assert ask(sim, request, process.principal).text == "No job is assigned to this scheduler"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["crash", "stall"])
 def test_a_job_that_ends_its_process_is_set_apart(fault: str) -> None:
     sim = cluster(agents=1)

@@ -66,6 +66,7 @@ def test_a_service_on_a_fixed_port_is_updated_on_one_host(fixed: int) -> None:
     assert ports_of(sim) == [{"http": fixed, "admin": 101 if fixed == 100 else 100}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fixed", "is_master_blind"), [(80, False), (100, False), (80, True), (100, True)])
 def test_a_fixed_port_has_one_holder_on_each_host(
     monkeypatch: pytest.MonkeyPatch, fixed: int, is_master_blind: bool

@@ -52,6 +52,7 @@ def test_the_long_way_of_reading_json_ends_where_the_short_one_does(drawn: tuple
     assert json_reader.read(kind, unknown) == json_reader.read(kind, body)
 
 
+@pytest.mark.slow
 @laws
 @given(st.sampled_from(KINDS), ANY_JSON.map(json.dumps).map(str.encode) | st.binary())
 def test_no_json_does_more_than_be_refused(kind: str, body: bytes) -> None:

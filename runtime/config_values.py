@@ -37,6 +37,7 @@ _MAY_BE_ZERO = (
     "max_completed_",
     "fair_share_half_life_ms",
     "gc_delay_ms",
+    "hold_timeout_ms",
     "max_task_bytes_per_principal",
     "max_offers_per_principal",
     "max_tasks_per_principal",

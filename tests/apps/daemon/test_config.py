@@ -590,3 +590,15 @@ def test_state_is_kept_where_the_system_keeps_it() -> None:
     assert default_work_dir({}, is_root=True) == Path("/var/lib/mesos-actor")
     assert default_work_dir({"XDG_STATE_HOME": "/s"}, is_root=False) == Path("/s/mesos-actor")
     assert default_work_dir({"XDG_STATE_HOME": "s"}, is_root=False) == Path.home() / ".local/state/mesos-actor"
+
+
+@pytest.mark.parametrize("line", ['demand_patience = "5s"', "demand_patience_ms = 5", "hold_timeout_ms = 0"])
+def test_a_retired_setting_is_accepted_with_a_warning(line: str, tmp_path: Path) -> None:
+    path = tmp_path / "master.toml"
+    path.write_text(f"[master]\n{line}")
+
+    config = config_module.load_config({}, {}, path)
+
+    (warning,) = config.retirement_warnings()
+    assert line.split()[0] in warning and str(path) in warning
+    assert config.master == MasterSettings()

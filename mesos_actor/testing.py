@@ -24,11 +24,13 @@ from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.checks.base import ClusterInvariant, Watch
 from mesos_actor.simulation.cluster import workload
 from mesos_actor.simulation.cluster.agents import SimAgent
-from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.cluster import BrokenPromise, SimCluster
 from mesos_actor.simulation.cluster.fault_builder import Faults
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.simulation.runs.trial import Shape, Trial, draw_trial, play
+from mesos_actor.simulation.drawing.trials import draw_trial
+from mesos_actor.simulation.judge.promises import Breach
+from mesos_actor.simulation.runs.trial import Machine, Shape, Trial, play
 from mesos_actor.simulation.world import faults
 from mesos_actor.simulation.world.containers import Run, run_of
 from mesos_actor.simulation.world.faults import Fate, Key
@@ -71,6 +73,8 @@ __all__ = [
     "SIM_SETTINGS",
     "START_US",
     "ActorFailed",
+    "Breach",
+    "BrokenPromise",
     "Chances",
     "ClusterInvariant",
     "ClusterMachine",
@@ -82,6 +86,7 @@ __all__ = [
     "InvariantViolation",
     "Key",
     "LocalCluster",
+    "Machine",
     "MemoryLog",
     "MemoryStore",
     "NetworkSettings",

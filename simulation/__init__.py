@@ -5,13 +5,17 @@ simulated. The same seed and the same faults give the same run, event for event.
 
     world/          virtual time, hosts, network, disks, faults
       |
+    judge/          the promises to users, decided on a record of job files and processes; it knows no scheduler
+      |
     cluster/        masters, agents and frameworks on these hosts; the work they are given
       |
-    checks/         invariants: what must hold after every event
+    checks/         invariants of the protocols: what must hold after every event
       |
-    build.py        cluster(): puts the three together
+    recorder/       writes the record for the judge
       |
-    runs/           one run as data: generate it, run it, shrink and save a failing one
+    build.py        cluster(): puts these together
+      |
+    runs/           one run as data: run it, shrink a failing one, tell and save it; `drawing/` makes one from a seed
       |
     pytest_plugin/  fixtures and options for tests
 

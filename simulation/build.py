@@ -24,7 +24,6 @@ from .checks import (
     jobs,
     orders,
     pools,
-    queue,
     sharing,
     tasks,
     updates,
@@ -34,8 +33,10 @@ from .checks import registry as replicas
 from .checks.base import ClusterInvariant, Watch
 from .cluster.agents import Runs
 from .cluster.cluster import SimCluster
+from .cluster.evictions import evict
 from .cluster.fault_builder import host_name
 from .cluster.nemesis import Nemesis
+from .recorder.recorder import Recorder, TroubleWatch
 from .world.containers import run_of
 from .world.faults import RandomFaults
 from .world.kernel import WorldSettings
@@ -58,7 +59,6 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = tuple(
         updates,
         agent_api,
         sharing,
-        queue,
         volumes,
         pools,
     )
@@ -109,7 +109,7 @@ def cluster(
         allocator: Makes each leader's allocator.
         runs: Says how each command behaves; see `run_of`.
         settings: The speed of the network and the disks.
-        invariants: Whether the invariants are checked after every event.
+        invariants: Whether the invariants are checked after every event, and a record is kept for the promises.
         tolerate_failures: Whether an actor that raises is restarted, as in production. Otherwise the run stops with
             ActorFailed.
 
@@ -131,6 +131,8 @@ def cluster(
     fields: dict[str, Any] = {"event_write_delay_ms": 0, "history_max_age_ms": 0, **(master or {})}
     sim = SimCluster(world, MasterSettings(**fields), allocator, runs, masters, registry)
     world.on_random = partial(_draw_faults, sim)
+    world.on_eviction = partial(evict, sim)
+    recorder = Recorder(sim) if invariants else None
     if recorded is not None:
         recorded.sims.append(sim)
         sim.faults.fixed = recorded.replays
@@ -147,8 +149,9 @@ def cluster(
         from .checks.user_actors import ActorInvariants
 
         ActorInvariants(sim)
-    if invariants:
-        watched = [kind(sim) for kind in INVARIANTS]
+    if recorder is not None:
+        sim.read_record = recorder.read
+        watched = [TroubleWatch(sim, recorder), *(kind(sim) for kind in INVARIANTS)]
         sim.final_checks += [invariant.finish for invariant in watched]
         world.invariants.append(Watch(watched).__call__)  # Python calls a method faster than an object
     return sim

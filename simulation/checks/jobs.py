@@ -1,46 +1,34 @@
-"""Invariants of jobs and of `Commands`: schedulers, the order of batches, and the updates, placement and discovery
-of services."""
+"""Invariants of jobs and of `Commands`: schedulers, signals and scaling. What becomes of a job's work is for the judge
+(simulation/judge)."""
 
 from __future__ import annotations
 
 from collections import Counter
 
 from ...actors.agent_parts.workload import TaskRun
-from ...actors.constraints import Operator, Site, site_of
 from ...actors.leader_term import LeaderTerm
 from ...actors.tables.entries import FrameworkEntry
 from ...features.commands.runs import CommandRun
-from ...features.jobs.batch.attempts import LOST
-from ...features.jobs.batch.scheduler import Batch
 from ...features.jobs.cron import SCHEDULED_TIME
 from ...features.jobs.hosting.dormancy import DormantJobs
 from ...features.jobs.hosting.log import JobLog
 from ...features.jobs.hosting.pools import SchedulerPools
 from ...features.jobs.hosting.submission import read_state
-from ...features.jobs.service.scheduler import Service
-from ...features.jobs.specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
-from ...features.jobs.specs.jobs import BatchSpec
-from ...features.jobs.specs.services import START_FIRST
 from ...features.jobs.summary import CRON_LABEL
-from ...protocol.arrays import task_ids
-from ...protocol.environment import INDEX
-from ...protocol.ids import AgentId, ContainerId, FrameworkId
+from ...protocol.ids import ContainerId, FrameworkId
 from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import KillContainer, LaunchContainer, TaskSampled
 from ...protocol.messages.jobs import ReportProgress, ScaleDecision, SubmitJob, WriteJob
-from ...protocol.messages.scheduler import Accept, AcceptGang, Kill, Offers, Subscribe, Update
-from ...protocol.messages.values import Launch, Task
-from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.messages.scheduler import Accept, AcceptGang, Subscribe
+from ...protocol.task_state import TaskState
 from ..cluster.cluster import SimCluster
-from ..cluster.frameworks import SimFramework
 from ..cluster.sample_frameworks import JOB, CommandRecord, CommandUser
 from ..world.trace import Event
 from .base import AGENT, ClusterInvariant, TaskKey, tasks_of
 
 CLOCK_TOLERANCE = 0.9
 """The share of a delay that must pass in true time: an agent's clock may run fast."""
-GroupKey = tuple[FrameworkId, str]
 
 
 class NoCommandTwice(ClusterInvariant):
@@ -87,39 +75,6 @@ class JobsOfAGangGoTogether(ClusterInvariant):
                 gang = {member.command_id for member in run.gang}
                 if gang & launched and not (isinstance(message, AcceptGang) and gang == launched):
                     self.fail_later(f"the gang {sorted(gang)} was launched as {sorted(map(str, launched))}")
-
-
-class GangsHaveOneFate(ClusterInvariant):
-    """A batch launches a gang only at its full size, and takes it for finished only if all ranks of one attempt have
-    finished. It does not fail a gang whose last attempt lost a rank to a preemption, a drain or an operator."""
-
-    name = "gangs-have-one-fate"
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        #: gang -> the ranks of its latest attempt
-        self._attempts: dict[GroupKey, set[str]] = {}
-        sim.world.listen(AcceptGang, self._sent)
-
-    def _sent(self, host: str, message: object) -> None:
-        assert isinstance(message, AcceptGang)
-        if (mine := self.framework_on(host)) is not None and isinstance(mine.framework, Batch):
-            ranks = [task for task in tasks_of(message) if not task.sidecar]
-            spec = mine.framework.state.groups[ranks[0].name.partition("/")[2].partition(" ")[0]].spec
-            self._attempts[message.framework_id, spec.name] = {task.task_id for task in ranks}
-            if len(ranks) != spec.instances:
-                self.fail_later(f"{host} has launched {len(ranks)} of the {spec.instances} ranks of {spec.name}")
-
-    def finish(self) -> None:
-        for mine in self.sim.frameworks:
-            for name, group in mine.framework.state.groups.items() if isinstance(mine.framework, Batch) else ():
-                ranks = self._attempts.get((mine.framework_id, name), set())
-                told = [status for status in mine.statuses if status.task_id in ranks]
-                unfinished = ranks - {status.task_id for status in told if status.state is TaskState.FINISHED}
-                if group.result == FINISHED and unfinished:
-                    self.fail(f"the gang {name} of {mine.name} counts as finished without {min(unfinished)}")
-                if group.failed and any(status.killed_by for status in told):
-                    self.fail(f"the gang {name} of {mine.name} has failed because a rank was taken away")
 
 
 class EveryJobEnds(ClusterInvariant):
@@ -201,38 +156,6 @@ class InitStepsComeFirst(ClusterInvariant):
                 self.fail(f"{run.task.task_id} is launched while {other.task.task_id} is {other.stream.state.value}")
 
 
-class AtMostOneCopy(ClusterInvariant):
-    """No copy of a service with `at_most_one` is launched while an earlier task of it runs, on whichever machine."""
-
-    name = "at-most-one-copy"
-    looks_at = (LaunchContainer,)
-
-    def look(self, event: Event) -> None:
-        if not isinstance(launch := event.message, LaunchContainer) or not (copy := self._copy(launch)):
-            return
-        running = (
-            container
-            for agent in self.sim.agents
-            for container in agent.survivors.containers.values()
-            if not container.ended
-        )
-        for other in (container.launch for container in running):
-            if other.container_id != launch.container_id and self._copy(other) == copy:
-                self.fail(f"{launch.container_id} is launched while {other.container_id} runs")
-
-    def _copy(self, launch: LaunchContainer) -> str:
-        """Return the name of the copy, if it belongs to such a service."""
-        task_id = launch.env.get("MESOS_TASK_ID", "")
-        for scheduler in (mine.framework for mine in self.sim.frameworks if mine.host.up):
-            if (
-                isinstance(scheduler, Service)
-                and scheduler.state.spec.at_most_one
-                and task_id.startswith(f"{scheduler.name}.")
-            ):
-                return "" if ":" in task_id else task_id.rpartition(".")[0]
-        return ""
-
-
 class ScalingFollowsSamples(ClusterInvariant):
     """A service scales by itself only after an agent has read a number for it. It goes down no sooner than `down_after`
     from when it went up, also under another leader."""
@@ -270,253 +193,6 @@ class ScalingFollowsSamples(ClusterInvariant):
         if decision.to_copies < decision.from_copies and any(decision.to_copies < rise.to_copies for rise in rises):
             self.fail_later(f"{message.framework_id} went down to {decision.to_copies} copies before its down_after")
         earlier.append(decision)
-
-
-class CopiesKeepTheirDistance(ClusterInvariant):
-    """No attribute value has more copies of a service's current version than UNIQUE or MAX_PER allows. The check uses
-    its own record of the agents, which outlives the scheduler."""
-
-    name = "copies-keep-their-distance"
-    looks_at = (Offers,)
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        self._sites: dict[AgentId, Site] = {}
-
-    def look(self, event: Event) -> None:
-        mine = self.framework_on(event.host)
-        if mine is None or not isinstance(event.message, Offers) or not isinstance(mine.framework, Service):
-            return
-        if all(event.sender != master.address for master in self.sim.masters):
-            return
-        self._sites |= {offer.agent_id: site_of(offer) for offer in event.message.offers}
-        state = mine.framework.state
-        for limit in (
-            constraint
-            for constraint in state.wanted.constraints
-            if constraint.operator in (Operator.UNIQUE, Operator.MAX_PER)
-        ):
-            copies = [copy for copy in state.slots() if copy.task_id and copy.version == state.version]
-            values = [self._sites[copy.agent_id][limit.name] for copy in copies]
-            if any(values.count(value) > int(limit.value or 1) for value in values):
-                self.fail(f"{state.spec.name} has {limit}, and copies at {sorted(values)}")
-
-
-class NoCopyEndedTooSoon(ClusterInvariant):
-    """A `start-first` service kills a running copy only after its replacement has run, so applying a version never
-    reduces the number of running copies."""
-
-    name = "no-copy-ended-too-soon"
-    looks_at = (Update,)
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        #: (framework, copy) -> number of each task reported as running -> whether it is still alive
-        self._ran: dict[tuple[FrameworkId, str], dict[int, bool]] = {}
-        #: Tasks that were unreachable. The service has replaced them and does not want them back.
-        self._away: set[TaskKey] = set()
-        #: Tasks whose checks do not pass. They serve nobody, so they count neither as copies nor as replacements.
-        self._unready: set[TaskKey] = set()
-        self._judged: set[TaskKey] = set()
-        #: The updates that drivers have accepted. They ignore one whose predecessor is missing, until it is sent again.
-        self._accepted = {""}
-        sim.world.listen(Kill, self._told)
-
-    def look(self, event: Event) -> None:
-        message = event.message
-        if not isinstance(message, Update) or self.sim.is_master(event.host):
-            return
-        task_id = message.status.task_id
-        state = message.status.state
-        copy, _, generation = task_id.rpartition(".")
-        is_early = message.status.after_update_id not in self._accepted
-        if not is_early:
-            self._accepted.add(message.status.update_id)
-        if state in (TaskState.UNREACHABLE, TaskState.UNKNOWN):
-            self._away.add((message.framework_id, task_id))
-        elif generation.isdecimal():
-            ran = self._ran.setdefault((message.framework_id, copy), {})
-            if state is TaskState.RUNNING and message.status.healthy is False:
-                self._unready.add((message.framework_id, task_id))
-            elif state is TaskState.RUNNING:
-                service = self._service_on(event.host)
-                is_leaving = service is not None and task_id in service.state.leaving  # its kill waits for the disk
-                if not (is_early or is_leaving):
-                    self._unready.discard((message.framework_id, task_id))
-                ran.setdefault(int(generation), True)
-            elif state is TaskState.KILLING:
-                self._judged.add((message.framework_id, task_id))  # by a forced drain, say; another kill ends nothing
-            elif state in TERMINAL and int(generation) in ran:
-                ran[int(generation)] = False
-            elif state in TERMINAL:
-                self._judged.add((message.framework_id, task_id))  # its RUNNING may still arrive, and is then stale
-
-    def _service_on(self, host: str) -> Service | None:
-        mine = next((framework.framework for framework in self.sim.frameworks if framework.name == host), None)
-        return mine if isinstance(mine, Service) else None
-
-    def _told(self, host: str, message: Message) -> None:
-        """Check a framework's request to kill a task."""
-        service = self._service_on(host)
-        if not isinstance(message, Kill) or service is None:
-            return
-        key = (message.framework_id, message.task_id)
-        if key in self._judged or key in self._away:
-            return
-        self._judged.add(key)
-        if key in self._unready:
-            return
-        state = service.state
-        copy, _, generation = message.task_id.rpartition(".")
-        index = int(copy.rpartition(".")[2])
-        if index not in state.members or state.spec.update.order != START_FIRST:
-            return
-        if state.spec.sidecar and not state.copies[index].running_since_us:
-            return  # one of its sidecars is not ready
-        if (state.trial.stopped or state.trial.failure) and message.task_id in state.leaving:
-            return  # a successor that never became a copy: its update has failed
-        if message.agent_id in state.draining and state.running >= state.spec.drain_minimum:
-            return  # a drain may stop copies above the minimum
-        ran = self._ran.get((message.framework_id, copy), {})
-        this = int(generation)
-        if ran.get(this) and not any(other > this or runs for other, runs in ran.items() if other != this):
-            self.fail_later(f"{host} ends {message.task_id}, and no other task of copy {index} has run")
-
-
-def _result(mine: SimFramework) -> str:
-    return FINISHED if mine.framework.state.outcome == "finished" else FAILED
-
-
-class MaxRunningIsKept(ClusterInvariant):
-    """A group never has more than `max_running` running instances, as far as its batch knows. Only the driver's view
-    counts, because until it reconciles, a restarted batch assumes that every task not recorded as ended runs.
-    The tasks of a queue count at most as often as it has slots; `queued-tasks-take-turns` holds agents to that."""
-
-    name = "max-running-is-kept"
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        #: Each task that was sent -> the tasks that were the first in the slots of its queue.
-        self._slots: dict[TaskKey, tuple[str, ...]] = {}
-        sim.world.listen(Accept, self._sent)
-
-    def _sent(self, host: str, message: object) -> None:
-        assert isinstance(message, Accept)
-        mine = self.framework_on(host)
-        if mine is None or not mine.up or not isinstance(mine.framework, Batch):
-            return
-
-        for launch in message.operations:
-            self._note_slots(message.framework_id, launch)
-        for group in mine.framework.spec.task:
-            if group.max_running and (count := self._count_slots(mine, group.name)) > group.max_running:
-                self.fail_later(
-                    f"{host} has {count} of {group.name} running, and asked for {group.max_running} at most"
-                )
-
-    def _note_slots(self, framework_id: FrameworkId, launch: Launch) -> None:
-        slots: tuple[str, ...] = ()
-        if launch.queued_indexes:
-            slots = tuple(task.task_id for task in launch.tasks)
-            self._slots |= {(framework_id, task_id): slots for task_id in task_ids(launch)}
-            return
-
-        for task in launch.tasks:
-            if not task.queued:
-                slots = (task.task_id,)
-            self._slots[framework_id, task.task_id] = slots
-
-    def _count_slots(self, mine: SimFramework, group: str) -> int:
-        known = mine.driver.known.tasks
-        live = Counter(
-            self._slots.get((mine.framework_id, task_id), ())
-            for task_id, (name, _) in mine.framework.state.running.items()
-            if name == group and task_id in known
-        )
-        return sum(min(len(slots), count) for slots, count in live.items())
-
-
-class NothingRunsBeforeItsTurn(ClusterInvariant):
-    """A task launches only after its dependencies have ended as required; if it requires success, never after a
-    failure. Checked against the updates that the batch received in all of its processes."""
-
-    name = "nothing-runs-before-its-turn"
-    looks_at = (Accept, Update)
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        self._instance_of: dict[TaskKey, tuple[GroupKey, int]] = {}
-        self._over: set[TaskKey] = set()
-        #: group -> its tasks without a terminal update; the indexes of its finished instances
-        self._live: dict[GroupKey, set[TaskKey]] = {}
-        self._finished: dict[GroupKey, set[int]] = {}
-        #: Every address that a framework has launched from: an accept may arrive after its process has ended.
-        self._senders: dict[str, SimFramework] = {}
-        sim.world.listen(Accept, self._sent)
-        sim.world.listen(AcceptGang, self._sent)
-
-    def _sent(self, host: str, _message: object) -> None:
-        self._senders.update(
-            (framework.host.address("framework"), framework)
-            for framework in self.sim.frameworks
-            if framework.name == host
-        )
-
-    def look(self, event: Event) -> None:
-        message = event.message
-        if isinstance(message, Update) and not self.sim.is_master(event.host):
-            self._told((message.framework_id, message.status.task_id), message.status.state)
-        elif isinstance(message, Accept) and self.sim.is_master(event.host):
-            # Match by sender, because a hostile client may name any framework.
-            mine = self._senders.get(event.sender)
-            if mine is not None and isinstance(mine.framework, Batch):
-                for task in [task for task in tasks_of(message) if not task.sidecar]:
-                    self._launched(mine, task)
-
-    def _told(self, key: TaskKey, state: TaskState) -> None:
-        if state not in TERMINAL and state not in LOST:
-            return
-        self._over.add(key)
-        if key in self._instance_of:
-            group, index = self._instance_of[key]
-            self._live[group].discard(key)
-            if state is TaskState.FINISHED:
-                self._finished[group].add(index)
-
-    def _launched(self, mine: SimFramework, task: Task) -> None:
-        assert task.command is not None
-        key = (mine.framework_id, task.task_id)
-        name = task.name.partition("/")[2].partition(" ")[0]  # its item may follow
-        group = (mine.framework_id, name)
-        index = int(task.command.env[INDEX])
-        self._instance_of[key] = (group, index)
-        self._finished.setdefault(group, set())
-        live = self._live.setdefault(group, set())
-        if key not in self._over:  # otherwise this launch is stale and has no effect
-            live.add(key)
-        spec = mine.framework.spec
-        for framework_id, condition in spec.others():
-            other = next(framework for framework in self.sim.frameworks if framework.framework_id == framework_id)
-            if not other.ended or condition not in (ENDED, _result(other)):
-                self.fail(f"{mine.name} has launched {task.task_id}, and runs after {framework_id}:{condition}")
-
-        awaited = self._instance_of.get((mine.framework_id, task.queued_after))
-        for dependency in spec.dependencies()[name]:
-            indexes = next(other.all_indexes() for other in spec.task if other.name == dependency.name)
-            is_awaited = len(indexes) == 1 and awaited == ((mine.framework_id, dependency.name), indexes[0])
-            if task.queued and is_awaited and dependency.condition == FINISHED:
-                continue  # `queued-tasks-take-turns` holds its agent to that
-            if not self._met(mine, dependency, index):
-                self.fail(f"{mine.name} has launched {task.task_id}, which runs after {':'.join(dependency)}")
-
-    def _met(self, mine: SimFramework, dependency: Dependency, index: int) -> bool:
-        name, condition = dependency
-        finished, live = (known.get((mine.framework_id, name), set()) for known in (self._finished, self._live))
-        if condition == SAME_INDEX:
-            return index in finished
-        spec: BatchSpec = mine.framework.spec
-        all_finished = finished.issuperset(next(group.chosen() for group in spec.task if group.name == name))
-        return {FINISHED: all_finished, FAILED: not all_finished and not live, ENDED: not live}[condition]
 
 
 class OneSchedulerPerJob(ClusterInvariant):

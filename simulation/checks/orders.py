@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
 
 from ...actors.actor import SECOND_US
 from ...actors.master import Master
-from ...features.jobs.batch.scheduler import Batch
 from ...protocol.ids import FrameworkId, OfferId, TaskId
 from ...protocol.messages.agents import Registered, RunTasks
 from ...protocol.messages.containers import ContainerExited, LaunchContainer
@@ -237,32 +235,3 @@ class NobodyWaitsInVain(ClusterInvariant):
                 is_back = task.state is TaskState.UNREACHABLE and agent is not None and agent.connected
                 if is_back and task_id not in known.tasks and key not in streams.get(task.agent_id, {}):
                     yield key
-
-
-class NoInstanceTwice(ClusterInvariant):
-    """A batch launches no second attempt at an instance while it considers the first one running, and no attempt
-    twice."""
-
-    name = "no-instance-twice"
-    looks_at = (Offers,)
-
-    def look(self, event: Event) -> None:
-        mine = self.framework_on(event.host)
-        if mine is None or not mine.up or not isinstance(mine.framework, Batch):
-            return
-        running = mine.framework.state.running
-        if len(running) > len(set(running.values())):
-            name, index = next(key for key, count in Counter(running.values()).items() if count > 1)
-            tasks = sorted(task_id for task_id, container_id in running.items() if container_id == (name, index))
-            self.fail(f"{mine.name} has {' and '.join(tasks)} running, both {name}[{index}]")
-
-    def finish(self) -> None:
-        for mine in (mine for mine in self.sim.frameworks if isinstance(mine.framework, Batch)):
-            runs = {
-                (status.task_id, status.container_id)
-                for status in mine.statuses
-                if status.container_id and status.update_id
-            }
-            for task_id, count in Counter(task_id for task_id, _ in sorted(runs)).items():
-                if count > 1:
-                    self.fail(f"{mine.name} has launched {task_id} {count} times")

@@ -1,5 +1,4 @@
-"""Invariants of sharing: quotas hold, preemption is justified, gangs are whole, and what
-is lent returns."""
+"""Invariants of sharing: no offer exceeds a quota, gangs are whole, and what is lent returns."""
 
 from __future__ import annotations
 
@@ -9,12 +8,9 @@ from typing import ClassVar
 
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.allocator.agent_pool import Claim
-from ...actors.allocator.elastic import may_lend
 from ...actors.allocator.state import state_of
-from ...actors.inspection.consumption import consumed as in_use
 from ...actors.inspection.consumption import consumption
 from ...actors.master import Master
-from ...actors.sharing.host_facts import running_since_us
 from ...actors.sharing.victims import is_ending
 from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...actors.tables.offer_table import Outstanding
@@ -24,8 +20,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
 from ...protocol.messages.jobs import PARENT_LABEL, WORKERS_LABEL
 from ...protocol.messages.scheduler import AcceptGang
-from ...protocol.ownership import PREEMPTION
-from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of, priority_of
+from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of
 from ...protocol.resources.bundle import MIB, MILLI, total
 from ...protocol.validation.quotas import lineage
 from ..cluster.cluster import SimCluster
@@ -55,35 +50,6 @@ def _elastic_minimums(master: Master) -> dict[FrameworkId, dict[str, int]]:
             sizes = {name: sorted(resources.scalar(name) for resources in held) for name in total(held).scalars()}
             minimums[framework_id] = {name: sum(sizes[name][:min_tasks]) for name in sizes}
     return minimums
-
-
-def _has_unmet_guarantee(master: Master) -> bool:
-    quotas = master.cluster.quotas
-    consumed = in_use(master.cluster, quotas)
-    return any(consumed[role][name] < amount for role in quotas for name, amount in quotas[role].guarantees.items())
-
-
-def _owner_path(framework: FrameworkEntry, role: str) -> list[str]:
-    """Its roles from the top, the role's own users as a whole, and its user."""
-    return [*lineage(role), f"{role}/.", f"{role}/./{framework.info.principal}"]
-
-
-def _present_shares(master: Master) -> dict[str, float]:
-    """The weighted dominant share of the tasks of each step of an `_owner_path`."""
-    state = state_of(master.allocator)
-    assert state is not None
-    capacity: Counter[str] = Counter()
-    held: dict[str, Counter[str]] = {}
-    for agent in master.cluster.agents.values():
-        capacity.update(agent.total.scalars() if agent.registered else {})
-        for (framework_id, role), used in agent.used.items():
-            for owner in _owner_path(master.cluster.frameworks[framework_id], role):
-                held.setdefault(owner, Counter()).update(used.scalars())
-
-    return {
-        owner: max(amounts[name] / amount for name, amount in capacity.items()) / state.tree.weights.get(owner, 1_000)
-        for owner, amounts in held.items()
-    }
 
 
 class OffersInvariant(ClusterInvariant):
@@ -162,69 +128,6 @@ class QuotasHold(OffersInvariant):
             if outstanding.framework_id not in elastic:
                 free.subtract(outstanding.offer.resources.unreserved().scalars())
         return free
-
-
-class PreemptionIsJustified(ClusterInvariant):
-    """A task is preempted only while its own team has demand of a higher priority, or while another role with a
-    guarantee has demand and the task's role is above its own guarantee, without its offers. A victim has neither
-    claim on its preemptor. Only a preemptible framework's task may also end for fair share: after its minimum age,
-    above the framework's minimum, and while a role or user that holds less has demand."""
-
-    name = "preemption-is-justified"
-    looks_at = ("timer claims",)
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        self._judged: set[TaskEntry] = set()
-
-    def look(self, event: Event) -> None:
-        if (master := self.leader_on(event.host)) is None:
-            return
-        for framework in master.cluster.frameworks.values():
-            for task in framework.tasks.values():
-                if task.killed_by == PREEMPTION and task.held and task not in self._judged:
-                    self._judged.update((task, *task.queue))
-                    if not (self._is_justified(master, framework, task) or self._must_yield(master, framework, task)):
-                        self.fail(f"{task.task_id} in role '{task.role}' is preempted, and nobody may claim its place")
-
-    def _must_yield(self, master: Master, owner: FrameworkEntry, task: TaskEntry) -> bool:
-        state = state_of(master.allocator)
-        min_tasks = min_tasks_of(owner.info.labels)
-        staying = [other for other in owner.tasks.values() if other.held and other.killed_by != PREEMPTION]
-        if state is None or min_tasks is None or sum(not is_sidecar(other.task_id) for other in staying) < min_tasks:
-            return False
-        if not may_lend(state) and _has_unmet_guarantee(master):  # guarantees are recalled at any age
-            return True
-
-        min_age_us = master.cluster.settings.preemption_min_age_ms * 1_000
-        began_us = max((effort.began_us for effort in master.led.preemption.efforts.values()), default=0)
-        if began_us - running_since_us(task) < min_age_us:
-            return False
-
-        shares = _present_shares(master)
-        for client in master.led.preemption.efforts:
-            path = _owner_path(master.cluster.frameworks[client.framework_id], client.role)
-            pairs = zip(path, _owner_path(owner, task.role), strict=False)
-            rival, own = next((pair for pair in pairs if pair[0] != pair[1]), ("", ""))
-            if shares.get(rival, 0) < shares.get(own, 0):
-                return True
-        return False
-
-    def _is_justified(self, master: Master, owner: FrameworkEntry, task: TaskEntry) -> bool:
-        quotas = {str(role): quota.guarantees for role, quota in master.cluster.quotas.items() if quota.guarantees}
-        consumed = in_use(master.cluster, quotas)
-        is_protected = task.role in quotas and all(consumed[task.role][k] <= v for k, v in quotas[task.role].items())
-        for other in master.cluster.frameworks.values():
-            for role in (demand.role for demand in other.demands):
-                is_team = other.info.principal == owner.info.principal or (
-                    master.cluster.access.enforced and role != "*"
-                )
-                if role == task.role:
-                    if is_team and priority_of(other.info.labels) > priority_of(owner.info.labels):
-                        return True
-                elif not is_protected and not quotas.keys().isdisjoint(lineage(role)):
-                    return True
-        return False
 
 
 class GangsAreWhole(OffersInvariant):

@@ -176,6 +176,19 @@ class SimAgent:
         """The ids of the containers that run on the machine now, whether the agent is up or not."""
         return [name for name, container in self.survivors.containers.items() if not container.ended]
 
+    @property
+    def is_launcher_stuck(self) -> bool:
+        """Whether its launcher stands still."""
+        return self._containerizer is not None and self._containerizer.is_stopped
+
+    def crash_container(self, container_id: ContainerId) -> None:
+        """Let a container's process die of SIGSEGV.
+
+        Args:
+            container_id: The container's id.
+        """
+        self._signal(container_id, 11)
+
     def crash(self, *, machine: bool = False, keep_unsynced: int = 0) -> None:
         """Kill the agent with SIGKILL; its containers survive. With `machine`, cut the power, which ends them too.
 
@@ -210,6 +223,7 @@ class SimAgent:
 
     def _power_lost(self) -> None:
         for container in list(self.survivors.containers.values()):
+            container.power_lost_us = self.host.kernel.schedule.now_us
             self.end(container.launch.container_id)
         self.survivors.containers.clear()
         self.survivors.boot_id = f"boot-{self.host.kernel.schedule.now_us}"

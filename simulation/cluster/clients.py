@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from ...actors.actor import Actor, Context, handles
 from ...protocol.ids import Address, OperationId, Role
 from ...protocol.messages.base import Message
-from ...protocol.messages.clients import SetRoleWeight
+from ...protocol.messages.clients import QueryResult, SetRoleWeight
 from ...protocol.messages.raft import ReadRegistry, RegistryPiece, TransferLeadership
 from ...protocol.messages.registry import WeightRecord
 from ...protocol.messages.scheduler import OperationResult, Refused
@@ -29,6 +29,8 @@ PACE_US = (10_000, 40_000, 150_000)
 """The usual pause between two calls."""
 ASK_AGAIN_US = 500_000
 OPERATOR = "operator"
+FINAL_REFUSALS = ("invalid", "unauthorized")
+"""The reasons of a refusal after which asking again is of no use."""
 
 
 # Simulated registry clients that use role weights as registers and record the history of their calls.
@@ -179,10 +181,14 @@ class Operator(Actor):
             self.open.pop(message.operation_id, None)
             self.answers.setdefault(message.operation_id, message)
 
+    @handles(QueryResult)
+    def on_rows(self, ctx: Context, sender: Address, message: QueryResult) -> None:
+        self.on_result(ctx, sender, OperationResult(message.operation_id, ok=True))
+
     @handles(Refused)
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
         """Retry at the leader that the refusal names. An agent that is already uncordoned is a final reply."""
-        if message.text == NOT_CORDONED:
+        if message.text == NOT_CORDONED or message.reason in FINAL_REFUSALS:
             self.on_result(
                 ctx, sender, OperationResult(message.operation_id, ok=False, reason=message.reason, text=message.text)
             )
@@ -202,21 +208,25 @@ class Clients:
         self._world = world
         self._masters = masters
         self._users = 0
-        self._operator: Operator | None = None
+        #: User -> the client with that user's key. The operator's name is empty.
+        self._operators: dict[str, Operator] = {}
         self._operations = 0
 
-    def ask(self, question: Callable[[OperationId], Message | None]) -> OperationId:
-        """Send an operator request and retry it until it gets a final reply. `question` builds the request for each
-        attempt, and returns None while the ids that it needs are unknown. Returns the request's id."""
-        operator = self._operator = self._operator or self._begin_operator()
+    def ask(self, question: Callable[[OperationId], Message | None], user: str = "") -> OperationId:
+        """Send a request as `user`, or else as the operator, and retry it until it gets a final reply. `question`
+        builds the request for each attempt, and returns None while the ids that it needs are unknown. Returns the
+        request's id."""
+        if user not in self._operators:
+            self._operators[user] = self._begin_operator(user)
         self._operations += 1
         operation_id = OperationId(f"operator-{self._operations}")
-        operator.open[operation_id] = question
+        self._operators[user].open[operation_id] = question
         return operation_id
 
     def answer(self, operation_id: OperationId) -> OperationResult | None:
         """Return the final reply to a request of `ask`; None while there is none."""
-        return None if self._operator is None else self._operator.answers.get(operation_id)
+        answers = (operator.answers.get(operation_id) for operator in self._operators.values())
+        return next(filter(None, answers), None)
 
     def use_registry(self, users: int, pace_us: int, patience_us: int) -> list[RegistryUser]:
         """Start `users` clients that write and read role weights (see RegistryUser)."""
@@ -242,9 +252,12 @@ class Clients:
         host.restartable = False
         return intruder
 
-    def _begin_operator(self) -> Operator:
+    def _begin_operator(self, user: str) -> Operator:
         operator = Operator(master.address for master in self._masters)
-        host = self._world.add_host(OPERATOR, node="tcp://10.0.9.9:1")
+        if user:
+            host = self._world.add_host(f"laptop-of-{user}", principal=user)
+        else:
+            host = self._world.add_host(OPERATOR, node="tcp://10.0.9.9:1")
         host.spawn("operator", lambda: operator).start()
         host.restartable = False
         return operator

@@ -31,6 +31,8 @@ class Weather(msgspec.Struct):
     """Calls that have their effect, and fail all the same."""
     dead_share: float = 0
     """Instances that never boot."""
+    life_s: float | None = None
+    """If set, each instance dies this long after its boot, as with a bad image."""
     capacity: int | None = None
     can_list: bool = True
 
@@ -45,6 +47,8 @@ class Instance(msgspec.Struct, eq=False):
     listed_from_us: int = 0
     ended_us: int | None = None
     agent: SimAgent | None = None
+    is_terminated: bool = False
+    """Whether a cluster has asked for its end."""
 
 
 class SimCloud:
@@ -97,6 +101,7 @@ class SimCloud:
         if call.action == "launch":
             self._launch(call)
         elif call.host in listed:
+            self.running[call.host].is_terminated = True
             self.end(call.host)
         return call.answer("Connection reset" if self.rng.random() < weather.unanswered_share else "")
 
@@ -104,6 +109,12 @@ class SimCloud:
         def boot() -> None:
             if instance.ended_us is None:
                 instance.agent = self._boot(instance)
+                if self.weather.life_s is not None:
+                    self._schedule.after(round(self.weather.life_s * SECOND_US), die)
+
+        def die() -> None:
+            if instance.ended_us is None:
+                self.end(instance.name)
 
         now_us = self._schedule.now_us
         listed_from_us = now_us + self._draw_us(self.weather.max_list_delay_s)

@@ -31,13 +31,16 @@ from ...features.history.shell.port import Retention
 from ...features.optional import has_feature
 from ...features.pools.survey import describe_host
 from ...protocol.errors import ConfigError
-from ...protocol.ids import AgentId, ContainerId, FrameworkId, TaskId
+from ...protocol.ids import AgentId, ContainerId, FrameworkId, Node, TaskId
 from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.task_state import TaskState
 from ...raft.node_settings import NodeSettings
+from ..judge.promises import Breach, KnownFault
+from ..judge.record import Process, Record
+from ..judge.verdict import judge
 from ..world.host import Host
 from ..world.machine import Disk
-from ..world.world import NotReached, World
+from ..world.world import InvariantViolation, NotReached, World
 from .agents import Runs, SimAgent, SimExecutors
 from .clients import Clients, History
 from .cloud import FakeProviders, Instance, SimCloud
@@ -100,6 +103,14 @@ class SimCluster:
             self.user_actors = SimActors(world, self.executors)
         self.final_checks: list[Callable[[], None]] = []
         """Called by `check`. Each raises InvariantViolation when something does not hold."""
+        self.when_agent_added: list[Callable[[SimAgent], None]] = []
+        """Called before the agent's first start."""
+        self.read_record: Callable[[], Record] = lambda: Record(end_s=self.now_s)
+        """Returns what the judge knows of the run so far. It is empty in a cluster without invariants."""
+        self.known_faults: set[KnownFault] = set(KnownFault)
+        """The faults of this release that `check_promises` tolerates."""
+        self.known_breaches: list[Breach] = []
+        """What the latest `check_promises` has tolerated."""
         self.plays: list[Play] = []
         self.faults = Faults(world, self.frameworks)
         """Adds faults to the run."""
@@ -150,6 +161,8 @@ class SimCluster:
         attributes: Mapping[str, str] | None = None,
         settings: Mapping[str, Any] | None = None,
         runs: Runs | None = None,
+        *,
+        invited: bool = False,
     ) -> SimAgent:
         """Add and start an agent, and return it.
 
@@ -158,6 +171,7 @@ class SimCluster:
             attributes: An agent's attributes, for constraints.
             settings: Fields of AgentSettings.
             runs: Says how each command behaves; see `run_of`.
+            invited: Whether it has joined by an invitation, so that no master can dial it.
         """
         number = len(self.agents)
         total = resources if isinstance(resources, Resources) else Resources.parse(resources)
@@ -167,14 +181,17 @@ class SimCluster:
         own = AgentSettings(masters=masters, resources=total, **fields)
         name = f"agent{number}"
         node = f"tcp://10.0.1.{number}:5051"
+        if invited:
+            self.world.network.refusals[Node(node)] = self.master_on
         return self._begin(SimAgent(self.world, name, node, own, runs or self.runs, self.executors))
 
     def _boot(self, instance: Instance) -> SimAgent:
         info = describe_host(instance.pool)
         settings = {"hostname": instance.name, "attributes": info.attributes, "ephemeral": True}
+        settings["isolation"] = instance.pool.isolation
         if instance.pool.lifetime_ms:
             settings["ends_us"] = self.world.schedule.now_us + instance.pool.lifetime_ms * 1_000
-        return self.add_agent(info.resources, settings={**self.agent_settings, **settings})
+        return self.add_agent(info.resources, settings={**self.agent_settings, **settings}, invited=True)
 
     def add_copy(self, agent: SimAgent) -> SimAgent:
         """Add a machine with a clone of this agent's current disk.
@@ -195,6 +212,8 @@ class SimCluster:
 
         agent.host.when_copied = copied
         self.agents.append(agent)
+        for listener in self.when_agent_added:
+            listener(agent)
         agent.start()
         return agent
 
@@ -453,13 +472,45 @@ class SimCluster:
                 found.append(f"the master counts {used} of {entry.agent_id} as used")
         return found
 
+    def ledger(self) -> list[Process]:
+        """Every process of a task that has run so far, in the order of the starts: its job, index and host, its start
+        and end in seconds, and who ended it. It is empty in a cluster without invariants."""
+        return self.read_record().processes
+
+    def breaches(self) -> list[Breach]:
+        """Every breach of a promise to the owners of batches and services so far, known faults included."""
+        return judge(self.read_record())
+
+    def check_promises(self) -> None:
+        """Raise BrokenPromise for the first breach that is not of `known_faults`, and note those that are."""
+        __tracebackhide__ = True
+        breaches = self.breaches()
+        self.known_breaches = [breach for breach in breaches if breach.known in self.known_faults]
+        for breach in breaches:
+            if breach.known not in self.known_faults:
+                self.world.violation = BrokenPromise(breach)
+                raise self.world.violation
+
     def check(self) -> None:
-        """Check all invariants and all tables of the master once. Raises InvariantViolation, and ConfigError for a
-        fault that cannot strike."""
+        """Check all invariants, all tables of the master and all promises once. Raises InvariantViolation, and
+        ConfigError for a fault that cannot strike."""
         if self.world.violation is None:
-            for judge in self.final_checks:
-                judge()
+            for check in self.final_checks:
+                check()
+            self.check_promises()
             self.faults.check()
+
+
+class BrokenPromise(InvariantViolation):
+    """The cluster has broken one of the promises of docs/reference/promises.md.
+
+    Args:
+        breach: Which promise, when, and how.
+    """
+
+    def __init__(self, breach: Breach) -> None:
+        super().__init__(str(breach))
+        self.breach = breach
 
 
 def _only_once(framework: Framework, name: str) -> Callable[[], Framework]:

@@ -8,6 +8,7 @@ import hypothesis
 from hypothesis.errors import InvalidArgument
 
 from ...protocol.messages.values import Status
+from ...protocol.ownership import DRAIN, PREEMPTION
 from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ..world.callbacks import Callback
 from ..world.faults import RandomFaults
@@ -24,6 +25,9 @@ RARITY = {
         "task DROPPED by an agent's restart": 3,
         "task back from UNREACHABLE": 4,
         "task's end told twice": 3,
+        "task killed by an operator": 1,
+        "task drained": 1,
+        "task preempted": 1,
         "its own restart": 1,
         "master failover": 1,
         "on_disconnected": 0,
@@ -35,6 +39,7 @@ RARITY = {
     "actor": {"its own restart": 2, "ActorCrashed": 1, "NotDelivered": 2, "OutcomeUnknown": 2},
 }
 """What each kind of code can meet, and how much that adds to an example's score."""
+_EVICTIONS = {DRAIN: "task drained", PREEMPTION: "task preempted"}
 
 
 def report_coverage(sim: SimCluster) -> None:
@@ -111,6 +116,8 @@ class _Coverage:
         self._meet("scheduler", f"task {status.state}")
         if status.state is TaskState.DROPPED and status.reason is Reason.AGENT_RESTARTED:
             self._meet("scheduler", "task DROPPED by an agent's restart")
+        if status.killed_by and status.state in TERMINAL:
+            self._meet("scheduler", _EVICTIONS.get(status.killed_by, "task killed by an operator"))
         if before is TaskState.UNREACHABLE and status.state in (TaskState.RUNNING, TaskState.FINISHED):
             self._meet("scheduler", "task back from UNREACHABLE")
         if before in TERMINAL and status.state in TERMINAL:

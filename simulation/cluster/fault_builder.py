@@ -279,6 +279,38 @@ class Faults:
         """
         self.add(faults.Stuck(self.host(agent), _us("at_s", at_s), _us_or_none("for_s", for_s)))
 
+    # -- what other people do ----------------------------------------------------------------------------------------
+
+    def kill_task(self, agent: Who, *, at_s: float, nth: int = 0) -> None:
+        """Let an operator kill one of the tasks on the agent's host.
+
+        Args:
+            agent: A simulated agent, or the name of its host.
+            at_s: When, in virtual seconds since the start.
+            nth: Any number; it chooses the task.
+        """
+        self.add(faults.Kill(self.host(agent), _us("at_s", at_s), nth))
+
+    def drain(self, agent: Who, *, at_s: float, for_s: float) -> None:
+        """Let an operator drain the agent's host by force, and uncordon it after `for_s`.
+
+        Args:
+            agent: A simulated agent, or the name of its host.
+            at_s: When, in virtual seconds since the start.
+            for_s: For how many seconds.
+        """
+        self.add(faults.Drain(self.host(agent), _us("at_s", at_s), _us("for_s", for_s)))
+
+    def preempt(self, agent: Who, *, at_s: float, for_s: float) -> None:
+        """Let a job with a guarantee take all cpus of the agent's host for `for_s`.
+
+        Args:
+            agent: A simulated agent, or the name of its host.
+            at_s: When, in virtual seconds since the start.
+            for_s: For how many seconds.
+        """
+        self.add(faults.Preempt(self.host(agent), _us("at_s", at_s), _us("for_s", for_s)))
+
     # -- disks and containers ----------------------------------------------------------------------------------------
 
     def crash_at_sync(self, who: Who, *, nth: int) -> None:

@@ -6,6 +6,7 @@ drawn at an **occasion**, and strikes at once:
     a message leaves, a disk syncs, a container starts    that very one is lost, late or fails
     a host has handled a message                          the host fails, with or without what it has just written
     a random time                                         any host fails
+    a task has started                                    a little later it is killed, drained or preempted
 
 Occasions are sorted by what happens to whom, such as "a framework gets an update FINISHED". A run arms a few sorts,
 each for its n-th occurrence, with n drawn on a logarithmic scale. Thus a rare message is struck as often as a frequent
@@ -22,6 +23,7 @@ from typing import Literal
 from ...actors.actor import SECOND_US
 from ...protocol.errors import ConfigError
 from ...protocol.ids import Address, node_of
+from ...protocol.messages.agents import RunTasks
 from ..world import faults
 from ..world.faults import DISK, ISOLATION, SOMETIMES, Counted, Key, RandomFaults, Timed
 from ..world.host import Host
@@ -50,6 +52,9 @@ SHORT_US = (50_000, 300_000, SECOND_US)
 """Outages that no timeout notices."""
 LATE_US = (10_000, 200_000, 2 * SECOND_US)
 ALL_WRITES = 1_000
+MAX_EVICTIONS = 3
+EVICTION_DELAYS_US = (1, 20_000, 300_000, 2 * SECOND_US)
+EVICTION_LENGTHS_US = (3 * SECOND_US, 10 * SECOND_US)
 
 _OF_MESSAGES = ("drop", "drop", "duplicate", "delay", "reorder")
 _OF_ANY_HOST: dict[str, float] = {"cut": 1, "isolate": 2, "stall": 1, "break": 1, "pause": 1, "clock": 0.3}
@@ -70,7 +75,12 @@ class Nemesis:
         self._sim = sim
         self._world = sim.world
         self._order = order
-        self._rng = random.Random(f"{order.seed} {order.kinds}")
+        self._evictions = [kind for kind in order.kinds if kind in faults.EVICTIONS]
+        self._rng = random.Random(f"{order.seed} {tuple(kind for kind in order.kinds if kind in faults.BREAKDOWNS)}")
+        # Its own generator, so that a run's breakdowns are the same with and without evictions until the first one.
+        self._eviction_rng = random.Random(f"{order.seed} evictions")
+        self._evictions_left = self._eviction_rng.randint(1, MAX_EVICTIONS) if self._evictions else 0
+        self._starts_until_eviction = int(MAX_NTH ** self._eviction_rng.random() ** 2)
         self._faults_left = order.max_faults
         self._mean_gap_us = self._rng.choice(MEAN_GAPS_S) * SECOND_US
         self._intensity = self._rng.choice(INTENSITIES)
@@ -128,6 +138,9 @@ class Nemesis:
         host_kind = self._kind_of(event.host) if event.tells else None
         if host_kind is None:
             return
+        if self._evictions_left and host_kind == "agent" and isinstance(event.message, RunTasks):
+            self._count_start(event.host)
+
         host = self._world.hosts[event.host]
         is_writing = host.disk.written > host.disk.synced
         # A crash finds most while a write is not on disk yet.
@@ -135,6 +148,24 @@ class Nemesis:
         chance = ARMING_CHANCE[host_kind] * weight
         if self._is_due((host_kind, _subject_of(event), is_writing), chance):
             self._strike_host(host, host_kind)
+
+    def _count_start(self, agent: str) -> None:
+        self._starts_until_eviction -= 1
+        if self._starts_until_eviction > 0:
+            return
+
+        rng = self._eviction_rng
+        self._starts_until_eviction = int(MAX_NTH ** rng.random() ** 2)
+        self._evictions_left -= 1
+        self._faults_left -= 1
+        at_us = self._world.elapsed_us + rng.choice(EVICTION_DELAYS_US)
+        lasts_us = rng.choice(EVICTION_LENGTHS_US)
+        by_kind: dict[str, Timed] = {
+            "kill": faults.Kill(agent, at_us, rng.randrange(MAX_NTH)),
+            "drain": faults.Drain(agent, at_us, lasts_us),
+            "preempt": faults.Preempt(agent, at_us, lasts_us),
+        }
+        self._world.add_fault(by_kind[rng.choice(self._evictions)])
 
     def _wait_for_a_random_time(self) -> None:
         gap_us = round(self._rng.expovariate(1) * self._mean_gap_us)
@@ -216,7 +247,7 @@ class Nemesis:
     def _strike_host(self, host: Host, host_kind: HostKind) -> None:
         """Add a fault for the next microsecond, which is before any sync that has begun is done."""
         at_us = self._world.elapsed_us + 1
-        if not host.up or at_us == self._last_fault_us:
+        if not host.up or at_us == self._last_fault_us or self._faults_left <= 0:
             return
         possible = self._possible_faults(host, host_kind, at_us)
         weights = {

@@ -162,10 +162,13 @@ def _attempt(name: str, told: Callable[[], str]) -> list[tuple[str, str]]:
 
 
 def _look_for_mistakes(item: pytest.Item) -> None:
-    """Fail a test whose faults could not strike, because it has tested nothing."""
+    """Fail a test whose faults could not strike, because it has tested nothing; and one in which the cluster has broken
+    a promise."""
     recording = item.stash.get(_RECORDING, None)
     for made in recording.sims if recording is not None else ():
         made.faults.check()
+        if made.world.violation is None:
+            made.check_promises()
 
 
 @contextlib.contextmanager

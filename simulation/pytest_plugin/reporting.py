@@ -16,12 +16,13 @@ import pytest
 from ...protocol.errors import StorageError
 from .. import recording as recordings
 from ..build import cluster
-from ..cluster.cluster import SimCluster
+from ..cluster.cluster import BrokenPromise, SimCluster
 from ..recording import Recording
 from ..runs import failure_report as diagram
 from ..runs.failure_report import Told, concerning, tell
 from ..runs.replay import DIRECTORY, Replay
 from ..runs.shrink import minimize
+from ..runs.story import tell_story
 from ..runs.trial import Broken, broken_by, met
 from ..world.faults import AnyFault
 from ..world.plan import Plan, SeededPlan
@@ -59,16 +60,11 @@ class Failure:
         is_shrunk = self._may_be_repeated() and self._shrink()
         world = self._sim.world
         again, file = (STEPS, None) if self._recording.drawn_steps else self._write_down(world.plan)
-        lines = [
-            tell(
-                world,
-                _words(self._error),
-                met(world.plan),
-                drawn=self._drawn if is_shrunk else None,
-                again=[again],
-                file=file,
-            )
-        ]
+        if isinstance(self._error, BrokenPromise):
+            lines = [tell_story(self._sim, self._error.breach, met(world.plan), [again])]
+        else:
+            drawn = self._drawn if is_shrunk else None
+            lines = [tell(world, _words(self._error), met(world.plan), drawn=drawn, again=[again], file=file)]
         if unmet := world.plan.unmet():
             lines.append(f"\n{len(unmet)} of the plan's faults never occurred, such as: {unmet[0].text()}")
         if whole_trace:

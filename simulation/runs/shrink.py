@@ -11,13 +11,14 @@ because removing many faults step by step takes many runs.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, node_of
-from ..cluster.workload import AnyStep, Submit
+from ..cluster.workload import AnyStep, ApplyPool, RunJob
 from ..world.faults import (
     AnyFault,
     Break,
@@ -58,6 +59,8 @@ STRETCHES = (0.25, 1, 1, 4, 16)
 """Factors by which a derived partition, pause or delay is longer than the original."""
 LASTING_S = (0.05, 0.3, 1.0, 4.0, 15.0)
 """Durations of a partition or host outage that replaces a message or sync fault."""
+NEEDED_KEYS = ("name", "task", "command", "schedule", "resources", "max", "commands")
+"""No job file or pool's file is valid, or of the same kind, without these."""
 
 
 class Spent(Exception):
@@ -101,6 +104,8 @@ class Shrinker:
         try:
             before = None
             self._groups()
+            if self.best.cancels_jobs:  # a busy day has few faults, and much work
+                self._work()
             self._draw(FIRST_DRAWS)
             self._direct()
             while before != self.best:  # a smaller workload may need fewer faults, and the other way round
@@ -123,7 +128,10 @@ class Shrinker:
         if self.runs >= self._max_runs or self.events >= self._max_events:
             raise Spent
         self.runs += 1
-        run = self._run(trial)
+        try:
+            run = self._run(trial)
+        except InvalidInput:
+            return False  # a job file needs the key that was left out
         self.events += run.sim.world.events if run.sim is not None else 0
         broken = run.broken
         if broken is None or broken.what != self.broken.what:
@@ -152,7 +160,7 @@ class Shrinker:
     def _direct(self) -> None:
         """Aim a single fault at each kind of message on each link of the fault-free run. Many small faults often amount
         to one late message (compare Alvaro, Rosen and Hellerstein 2015, who search for the messages that matter)."""
-        if len(self.best.faults) <= FEW:
+        if len(self.best.faults) <= FEW or self.best.cancels_jobs:
             return
         self.runs += 1
         calm = self._run(replace(self.best, faults=()))
@@ -174,6 +182,8 @@ class Shrinker:
     def _draw(self, draws: int) -> None:
         """Try random runs with fewer faults, derived from the remaining ones, until one fails in the same way."""
         left = self.best.faults
+        if self.best.cancels_jobs:
+            return  # its faults come together for a reason, and each run is long
         rng = random.Random(f"shrink {self.best.seed} {draws}")
         where: dict[tuple[str, ...], list[AnyFault]] = {}
         for fault in left:  # most are between masters, which send the most messages
@@ -199,18 +209,28 @@ class Shrinker:
                 shape = replace(self.best.shape, **{name: value})
                 self.still_breaks(replace(self.best, shape=shape))
 
+        # Only the last machine can go, because faults name the others by their numbers.
+        while len(machines := self.best.shape.machines) > 1:
+            if not self.still_breaks(replace(self.best, shape=replace(self.best.shape, machines=machines[:-1]))):
+                break
+
     def _work(self) -> None:
         def attempt(work: Sequence[AnyStep]) -> bool:
             return self.still_breaks(replace(self.best, work=tuple(work)))
 
         minimize(self.best.work, attempt)
-        for place, step in enumerate(self.best.work):
-            if isinstance(step, Submit):
-                for tasks in (1, 2, step.tasks // 2):
-                    if 0 < tasks < step.tasks:
-                        smaller = replace(step, tasks=tasks, staged=False)
-                        if attempt((*self.best.work[:place], smaller, *self.best.work[place + 1 :])):
-                            break
+        for place in range(len(self.best.work)):
+            self._file(place)
+
+    def _file(self, place: int) -> None:
+        """Simplify the file of one step, trying each simplification once."""
+        tried = 0
+        while isinstance(step := self.best.work[place], RunJob | ApplyPool):
+            files = list(simpler_files(step.file))
+            if tried >= len(files):
+                return
+            work = (*self.best.work[:place], replace(step, file=files[tried]), *self.best.work[place + 1 :])
+            tried += not self.still_breaks(replace(self.best, work=work))
 
     def _values(self) -> None:
         """Reduce delays to the smallest round number of milliseconds that still fails."""
@@ -219,6 +239,21 @@ class Shrinker:
                 faults = (*self.best.faults[:place], simpler, *self.best.faults[place + 1 :])
                 if self.still_breaks(replace(self.best, faults=faults)):
                     break
+
+
+def simpler_files(table: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    """Yield the job file without one key or one group, or with fewer instances."""
+    for key, value in table.items():
+        if key not in NEEDED_KEYS:
+            yield {other: kept for other, kept in table.items() if other != key}
+        if key == "instances" and value > 2:
+            yield table | {key: value // 2}
+        if key == "task" and len(value) > 1:
+            yield table | {key: value[:-1]}
+        for place, group in enumerate(value if key == "task" else ()):
+            yield from (
+                table | {key: [*value[:place], simpler, *value[place + 1 :]]} for simpler in simpler_files(group)
+            )
 
 
 def _sent(run: TrialRun) -> dict[tuple[str, str, str], list[int]]:

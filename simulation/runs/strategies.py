@@ -19,8 +19,9 @@ from .. import recording
 from ..build import cluster
 from ..cluster.cluster import SimCluster
 from ..cluster.frameworks import SimFramework
-from ..cluster.workload import AddAgent, AnyStep, DoChores, KillTask, Serve, Submit, Transfer, Weigh
-from ..world.faults import KINDS, RandomFaults
+from ..cluster.workload import AddAgent, AnyStep, DoChores, KillTask, RunJob, Transfer, Weigh, sleepers
+from ..drawing.days import draw_guests
+from ..world.faults import EVICTIONS, KINDS, RandomFaults
 from ..world.plan import Plan
 from .trial import CALM_BOUND_S
 
@@ -32,6 +33,8 @@ SIM_SETTINGS = settings(
 MAX_SEED = 1 << 20
 ENABLING_CHANCE = {"crash": 0.85, "lose": 0.7, "drop": 0.7}
 """Of the kinds of fault that most mistakes need. Every other kind is enabled in half of the examples."""
+EVICTION_CHANCE = 0.3
+"""Of each of the three ways in which other people take a task away. Two examples in three have one."""
 
 
 @st.composite
@@ -63,8 +66,8 @@ def fault_plans(
         agents: The same for agents, with their executors.
         frameworks: The same for frameworks.
         kinds: Some of drop, duplicate, delay, reorder, sync, launch, cut, isolate, stall, break, crash, lose, stop,
-            pause, full, clock, copy and stuck. `lose` takes up to half of the agents, or a minority of the masters, for
-            good.
+            pause, full, clock, copy, stuck, kill, drain and preempt. `lose` takes up to half of the agents, or a
+            minority of the masters, for good. With the last three, an operator or another team takes a task away.
         max_faults: The most faults in one example.
         within_s: The virtual seconds within which faults start, unless `calm` comes first. Outages aim at the
             timeouts up to this length, and always at the one after which an agent is unreachable.
@@ -92,13 +95,16 @@ def fault_plans(
         return Plan.of([replace(order, max_faults=0)])
 
     rng = random.Random(swarm)
-    enabled = tuple(kind for kind in kinds if rng.random() < ENABLING_CHANCE.get(kind, 0.5))
-    return Plan.of([replace(order, seed=seed ^ rng.randrange(MAX_SEED), kinds=enabled or order.kinds)])
+    enabled = [kind for kind in kinds if kind not in EVICTIONS and rng.random() < ENABLING_CHANCE.get(kind, 0.5)]
+    seed ^= rng.randrange(MAX_SEED)
+    enabled += [kind for kind in kinds if kind in EVICTIONS and rng.random() < EVICTION_CHANCE]
+    return Plan.of([replace(order, seed=seed, kinds=tuple(enabled) or order.kinds)])
 
 
 @st.composite
 def workloads(draw: st.DrawFn, *, max_steps: int = 5, within_s: float = 20.0) -> tuple[AnyStep, ...]:
-    """A hypothesis strategy of steps for `SimCluster.play`, with at least one batch.
+    """A hypothesis strategy of steps for `SimCluster.play`, with at least one batch. Its job files are those that
+    `mesos-actor sim` draws, cut down to what ends by itself on any cluster whose agents have a cpu.
 
     Example:
         @given(work=workloads())
@@ -116,17 +122,16 @@ def workloads(draw: st.DrawFn, *, max_steps: int = 5, within_s: float = 20.0) ->
     if current is not None and (replayed := current.replayed_work()) is not None:
         return replayed
     at = st.integers(0, round(within_s)).map(lambda seconds: seconds * SECOND_US)
-    batch = st.builds(Submit, at, st.integers(1, 20), st.sampled_from([100, 1_000, 3_000]), staged=st.booleans())
+    batch, *jobs = draw_guests(draw(st.integers(0, MAX_SEED)), within_s)
     other = st.one_of(
-        batch,
+        st.sampled_from(jobs),
         st.builds(KillTask, at, st.integers(0, 9)),
         st.builds(AddAgent, at),
         st.builds(DoChores, at),
-        st.builds(Serve, at, st.integers(1, 3)),
         st.builds(Weigh, at, st.sampled_from([500, 2_000])),
         st.builds(Transfer, at),
     )
-    steps = [draw(batch), *draw(st.lists(other, max_size=max_steps - 1))]
+    steps = [batch, *draw(st.lists(other, max_size=max_steps - 1, unique_by=repr))]
     found = tuple(sorted(steps, key=lambda step: step.at_us))
     if current is not None:
         current.work = found
@@ -184,7 +189,7 @@ class ClusterMachine(RuleBasedStateMachine):
             tasks: The number of its tasks.
             milliseconds: How long each of them runs.
         """
-        self.sim.play([Submit(0, tasks, milliseconds)])
+        self.sim.play([RunJob(0, sleepers(tasks, milliseconds / 1_000), attached=True)])
 
     @rule(nth=st.integers(0, 9))
     def kill(self, nth: int) -> None:

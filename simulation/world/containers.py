@@ -112,8 +112,9 @@ class Fate(Enum):
 
 
 def run_of(launch: LaunchContainer) -> Run:
-    """What a command does by default: `true`, `false`, `sleep SECONDS`, `echo WORDS`, `exit STATUS`, `no-such-program`;
-    anything else succeeds at once. An executor runs until it is killed.
+    """What a command does by default: `true`, `false`, `sleep SECONDS`, `echo WORDS`, `exit STATUS`, `no-such-program`,
+    and `sim-task SECONDS STATUS`, which may be followed by `ignores-term`. Anything else succeeds at once. An executor
+    runs until it is killed.
 
     Example:
         def runs(launch):
@@ -133,6 +134,9 @@ def run_of(launch: LaunchContainer) -> Run:
         return Run(exit_status=1)
     if program == "sleep":
         return Run(duration_us=int(float(words[1]) * 1_000_000))
+    if program == "sim-task":
+        duration_us = int(float(words[1]) * 1_000_000)
+        return Run(duration_us=duration_us, exit_status=int(words[2]), ignores_term="ignores-term" in words)
     if program == "exit":
         return Run(exit_status=int(words[1]))
     if program == "echo":
@@ -158,6 +162,11 @@ class FakeContainer(msgspec.Struct, kw_only=True):
     lose_notice: bool = False
     hangs: bool = False
     ended: bool = False
+    born_us: int = 0
+    """When it started, in true time; `started_us` is by the host's clock."""
+    signalled_us: int | None = None
+    """When it was first told to end, in true time."""
+    power_lost_us: int | None = None
 
 
 class Survivors:
@@ -170,6 +179,10 @@ class Survivors:
         self.true_us = true_us
         self.containers: dict[ContainerId, FakeContainer] = {}
         self.launches = 0
+        self.history: list[FakeContainer] | None = None
+        """If not None, every container that has started here is added, for the ledger."""
+        self.spoilt_us: list[int] = []
+        """The true times of the launches that have failed, or have met a fate."""
         #: Changes with every power cut.
         self.boot_id = ""
         #: (framework, container) -> path -> content, of containers that live or ended.
@@ -296,6 +309,8 @@ class FakeContainerizer:
             run = Run(fails="spawn", text="failed by the plan")
         elif problem := published_error(message.command, message.resources):
             run = Run(fails="spawn", text=f"container: {problem}")
+        if run.fails or fate is not None:
+            self._survivors.spoilt_us.append(self._true_us())
         if run.fails:
             failed = self._ends.remember(ContainerFailed(container_id, run.fails, run.text))
             self._later(SPAWN_US, lambda: self._ends.send(failed))
@@ -327,7 +342,10 @@ class FakeContainerizer:
             exited=exited,
             lose_notice=fate is Fate.LOST_EXIT,
             hangs=fate is Fate.HANG,
+            born_us=self._true_us(),
         )
+        if self._survivors.history is not None:
+            self._survivors.history.append(self._survivors.containers[container_id])
         self._survivors.files[message.framework_id, container_id] = {"stdout": run.stdout, "stderr": b""}
         if run.dropped_bytes:
             self._survivors.kept_from[message.framework_id, container_id] = run.dropped_bytes
@@ -385,6 +403,10 @@ class FakeContainerizer:
 
     # -- a stopped launcher -----------------------------------------------------------------------------------------
 
+    @property
+    def is_stopped(self) -> bool:
+        return self._stopped
+
     def stop(self) -> None:
         """SIGSTOP."""
         if not self._stopped:
@@ -435,6 +457,7 @@ class FakeContainerizer:
         delay_us = grace_us if container.run.ignores_term else 0
         at_us = self._true_us() + delay_us + SPAWN_US
         container.killed = True
+        self._note_signal(container)
         if at_us < container.ends_us:
             container.ends_us = at_us
             container.exited = ContainerExited(container_id, signal=number, killed=True)
@@ -443,6 +466,10 @@ class FakeContainerizer:
             self._watch(container_id)
         else:
             container.exited = msgspec.structs.replace(container.exited, killed=True)
+
+    def _note_signal(self, container: FakeContainer) -> None:
+        if container.signalled_us is None and container.ends_us > self._true_us():
+            container.signalled_us = self._true_us()
 
     def _on_update(self, message: UpdateContainer) -> None:
         container = self._survivors.containers.get(message.container_id)
@@ -462,6 +489,7 @@ class FakeContainerizer:
             if not container.ended and container.ends_us <= self._true_us():
                 self._set_ended(container)
             if container_id not in asked:
+                self._note_signal(container)
                 container.ends_us = min(container.ends_us, self._true_us())
                 if not container.ended:
                     self._set_ended(container)

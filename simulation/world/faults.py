@@ -459,11 +459,67 @@ class Stuck(Fault, frozen=True):
         return f"the launcher of {self.host} stands still from {_moment(self.at_us)} {_until(self.lasts_us)}"
 
 
-KINDS = (
+class Kill(Fault, frozen=True):
+    """An operator kills one of the tasks that run on an agent's host.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        nth: Any number; it chooses the task.
+    """
+
+    host: str
+    at_us: int
+    nth: int = 0
+
+    def text(self) -> str:
+        return f"an operator kills a task on {self.host} at {_moment(self.at_us)}"
+
+
+class Drain(Fault, frozen=True):
+    """An operator drains an agent's host by force and at once, and uncordons it later.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        lasts_us: For how many microseconds.
+    """
+
+    host: str
+    at_us: int
+    lasts_us: int
+
+    def text(self) -> str:
+        return f"{self.host} is drained from {_moment(self.at_us)} {_until(self.lasts_us)}"
+
+
+class Preempt(Fault, frozen=True):
+    """Another team gets a guarantee, and submits a job that needs all cpus of an agent's host. The leader preempts the
+    tasks there. Later the job is cancelled, and the guarantee ends.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        lasts_us: For how many microseconds.
+    """
+
+    host: str
+    at_us: int
+    lasts_us: int
+
+    def text(self) -> str:
+        return f"a job with a guarantee claims {self.host} from {_moment(self.at_us)} {_until(self.lasts_us)}"
+
+
+BREAKDOWNS = (
     *("drop", "duplicate", "delay", "reorder", "sync", "launch"),
     *("cut", "isolate", "stall", "break", "crash", "lose", "stop", "pause", "full", "clock", "copy", "stuck"),
 )
-"""What `RandomFaults` can draw. `crash` includes power cuts; `lose` is a crash for good."""
+"""The kinds of fault in which something breaks. `crash` includes power cuts; `lose` is a crash for good."""
+EVICTIONS = ("kill", "drain", "preempt")
+"""The kinds of fault in which other people take a task away."""
+KINDS = (*BREAKDOWNS, *EVICTIONS)
+"""What `RandomFaults` can draw."""
 
 
 class RandomFaults(Fault, frozen=True):
@@ -501,10 +557,15 @@ class RandomFaults(Fault, frozen=True):
 
 
 Counted = Drop | Duplicate | Delay | Reorder | DieAtSync | SlowSync | FailSync | Launch | Sometimes
-Timed = Cut | Isolate | Stall | Break | Crash | Stop | Pause | FullDisk | BitRot | Clock | Copy | Stuck | RandomFaults
+Eviction = Kill | Drain | Preempt
+Breakdown = Cut | Isolate | Stall | Break | Crash | Stop | Pause | FullDisk | BitRot | Clock | Copy | Stuck
+Timed = Breakdown | Eviction | RandomFaults
 AnyFault = Counted | Timed
 COUNTED = (Drop, Duplicate, Delay, Reorder, DieAtSync, SlowSync, FailSync, Launch, Sometimes)
-TIMED = (Cut, Isolate, Stall, Break, Crash, Stop, Pause, FullDisk, BitRot, Clock, Copy, Stuck, RandomFaults)
+TIMED = (
+    *(Cut, Isolate, Stall, Break, Crash, Stop, Pause, FullDisk, BitRot, Clock, Copy, Stuck),
+    *(Kill, Drain, Preempt, RandomFaults),
+)
 
 
 def key_of(fault: Counted) -> Key:

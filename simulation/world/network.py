@@ -5,6 +5,8 @@ behave like ZeroMQ over TCP:
 
 - A link to `tcp://...` opens on first use, from either side. Without a listener, messages wait; after
   `connect_timeout_us` they are dropped and the loss is reported. A `peer:...` is reachable only while its link is open.
+- A node in `refusals` cannot be dialled by the hosts listed there, as an invited agent cannot by the masters. They
+  reach it only over a link that it has opened.
 - When a process dies, its links close. Messages that it sent still arrive, because the kernel delivers them; messages
   to it are lost. Peers are notified one latency later, and what they send until then is lost too.
 - During a partition frames are dropped, and after `silence_us` the link closes for both hosts.
@@ -20,7 +22,7 @@ from __future__ import annotations
 
 import random
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import lru_cache, partial
 from math import floor
 
@@ -176,6 +178,8 @@ class Network:
         self._cut_number = 0
         #: (source host, destination host) -> what is held up there
         self._stalls: dict[tuple[str, str], Stalled] = {}
+        self.refusals: dict[Node, Container[str]] = {}
+        """Node -> the hosts whose handshakes it refuses."""
         self.on_fault: Callable[[str, str, bytes], None] = lambda source, destination, frame: None
         """Called for every frame to which the plan applies a fault."""
 
@@ -226,6 +230,9 @@ class Network:
             return found
         if _DIALABLE.fullmatch(node) is None:
             self._schedule.after(0, self._tell, source, node)
+            return None
+        if source.host in self.refusals.get(node, ()):
+            self._schedule.after(self.settings.connect_timeout_us, self._tell_unless_linked, source, node)
             return None
         self._epoch += 1
         opened = self._links[pair] = Link(source, node, self._epoch)
@@ -329,7 +336,7 @@ class Network:
     def _try_open(self, pair: tuple[Node, Node], link: Link) -> None:
         ends = [self._ends.get(node) for node in pair]
         first, other = ends
-        if link.open or link.ending or first is None or other is None or self._is_cut(first.host, other.host):
+        if link.open or link.ending or first is None or other is None or self.is_cut(first.host, other.host):
             return
         link.open = True
         link.hosts = frozenset({first.host, other.host})
@@ -360,6 +367,10 @@ class Network:
         for source, batch in link.waiting:  # sent by a process that started after the link closed
             if not source.closed:
                 self.transmit(source, pair[0] if source.node == pair[1] else pair[1], batch)
+
+    def _tell_unless_linked(self, end: SimTransport, node: Node) -> None:
+        if _pair(end.node, node) not in self._links:
+            self._tell(end, node)
 
     def _tell(self, end: SimTransport, node: Node) -> None:
         if not end.closed:
@@ -446,8 +457,13 @@ class Network:
         """Whether a partition drops the frames from one host to another."""
         return (source, destination) in self._cuts
 
-    def _is_cut(self, first: str, other: str) -> bool:
-        """Whether no link between the two can open."""
+    @property
+    def has_cuts(self) -> bool:
+        """Whether any two hosts are cut off from each other, or stalled."""
+        return bool(self._cuts or self._stalls)
+
+    def is_cut(self, first: str, other: str) -> bool:
+        """Whether no link between the two hosts can open."""
         return any(pair in self._cuts or pair in self._stalls for pair in ((first, other), (other, first)))
 
 

@@ -95,6 +95,8 @@ class World:
         """Called for a timed fault that was due and had no effect."""
         self.on_random: Callable[[faults.RandomFaults], None] = _refuse_random
         """Starts to draw faults. Only a cluster knows enough of its hosts for that."""
+        self.on_eviction: Callable[[faults.Eviction], bool] = lambda fault: False
+        """Gives the orders of an eviction, and returns whether there was something to evict. A cluster sets it."""
         self.callbacks = CallbackLog(self.schedule)
         """What the callbacks of frameworks and executors got."""
         self._arrange(self.plan.timed)
@@ -315,6 +317,8 @@ class World:
                 host.when_copied()
             case faults.Stuck() if host.when_stuck is not None and host.incarnation:
                 host.when_stuck(stuck=True)
+            case faults.Kill() | faults.Drain() | faults.Preempt():
+                return self.on_eviction(fault)
             case _:
                 return False
         return True

@@ -65,10 +65,13 @@ def a_service_gets_a_broken_version() -> None:
     """Three copies run when a definition is applied whose command fails at once, and then one that is well."""
     sim = cluster(agents=2)
     second_us = 1_000_000
-    sim.play([workload.Serve(0, 3), workload.Redefine(10 * second_us, fails=True), workload.Redefine(30 * second_us)])
+    file = {"name": "web", "command": ["sleep", "100000"], "instances": 3, "cpus": 0.5, "mem": 32}
+    broken = workload.OrderJob(10 * second_us, "web", {"do": "apply", "spec": file | {"command": ["exit", "1"]}})
+    well = workload.OrderJob(30 * second_us, "web", {"do": "apply", "spec": file | {"command": ["sleep", "100001"]}})
+    sim.play([workload.RunJob(0, file, "ann"), broken, well])
     sim.run(60)
     sim.check()
-    assert sim.plays[0].services[0].framework.show(sim.world.now_us)["update"]["behind"] == 0
+    assert [process.command for process in sim.ledger() if process.works_at(60)] == [("sleep", "100001")] * 3
 
 
 def executors_die() -> None:
@@ -83,7 +86,9 @@ def executors_die() -> None:
 def a_batch_comes_back_between_two_groups() -> None:
     """Its scheduler is killed when the first group is done and before the second one is launched."""
     sim = cluster(agents=1)
-    played = sim.play([workload.Submit(0, 2, 100, staged=True)])
+    file = workload.sleepers(2, 0.1)
+    file["task"].append(file["task"][0] | {"name": "b", "instances": 1, "after": ["a"]})
+    played = sim.play([workload.RunJob(0, file, attached=True)])
     sim.run(0.01)
     (mine,) = played.frameworks
     sim.until(lambda: mine.up and not mine.framework.state.groups["a"].remaining, 60)
@@ -96,7 +101,7 @@ def a_batch_comes_back_between_two_groups() -> None:
 def a_scheduler_comes_back_while_few_run() -> None:
     """The scheduler of a batch that runs two instances at once dies while they run."""
     sim = cluster(agents=2)
-    played = sim.play([workload.Submit(0, 6, 5_000, max_running=2)])
+    played = sim.play([workload.RunJob(0, workload.sleepers(6, 5, max_running=2), attached=True)])
     sim.run(3)
     (mine,) = played.frameworks
     mine.crash()
@@ -112,6 +117,7 @@ def a_batch_fails() -> None:
     first = TaskSpec(name="a", command=("x",), instances=2, max_failures=1)
     mine = sim.add_framework(lambda: Batch(BatchSpec(name="b", task=(first, *groups))))
     sim.until(lambda: mine.ended, 100)
+    sim.check()
 
 
 def two_share() -> None:
@@ -188,7 +194,7 @@ def all_lose_power() -> None:
 def disks_fill_up() -> None:
     """The disks of the leader and of an agent are full for longer than their reserves last, under work."""
     sim = cluster(agents=2, masters=3)
-    sim.play([workload.Submit(0, 20, 1_000)])
+    sim.play([workload.RunJob(0, workload.sleepers(20, 1), attached=True)])
     sim.run(1)
     leader = sim.leading_host()
     assert leader is not None
@@ -254,7 +260,7 @@ def a_launcher_stands_still() -> None:
 def a_stranger_wants_it_all() -> None:
     """A client with a key of its own tries everything on the frameworks of others, while these come and work."""
     sim = cluster(agents=2, masters=3, seed=1)
-    work = [workload.Submit(second * 500_000, tasks=2, milliseconds=1_000) for second in range(1, 10)]
+    work = [workload.RunJob(second * 500_000, workload.sleepers(2, 1), attached=True) for second in range(1, 10)]
     sim.play([workload.Intrude(0, pace_us=10_000), workload.DoChores(0), *work])
     sim.run(15)
     sim.settle(600)

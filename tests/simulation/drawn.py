@@ -7,7 +7,7 @@ from mesos_actor.testing import Plan, cluster, fault_plans, workload
 
 def _after_a_run(plan: Plan) -> Plan:
     sim = cluster(plan=plan, invariants=False)
-    sim.play([workload.Submit(0, tasks=4, milliseconds=100)])
+    sim.play([workload.RunJob(0, workload.sleepers(4, 0.1), attached=True)])
     sim.run(for_s=10)
     return plan.copy()
 

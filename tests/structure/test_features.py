@@ -32,7 +32,7 @@ for name in names:
 
 from mesos_actor.testing import Shape, Trial, play, workload
 
-assert not play(Trial(shape=Shape(masters=1), work=(workload.RunJob(0),))).broken
+assert not play(Trial(shape=Shape(masters=1), work=(workload.RunJob(0, workload.sleepers(2, 3)),))).broken
 """
 
 

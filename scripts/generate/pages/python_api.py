@@ -42,7 +42,9 @@ SUBJECTS = {
         "Test clusters": "cluster SimCluster SimFramework SimProgram SimAgent SimMaster Run run_of LocalCluster",
         "Faults in tests": "Faults Plan SeededPlan Chances faults Key Fate NORMAL",
         "Invariants": "ClusterInvariant Watch Invariant InvariantViolation NotReached ActorFailed NondeterminismError",
-        "Random tests": "Trial Shape draw_trial play workload workloads fault_plans ClusterMachine SIM_SETTINGS",
+        "Promises": "BrokenPromise Breach",
+        "Random tests": "Trial Shape Machine draw_trial play workload workloads fault_plans ClusterMachine "
+        "SIM_SETTINGS",
         "The simulated world": "World Host Event WorldSettings NetworkSettings NodeSettings Timing MemoryLog "
         "MemoryStore SECOND_US START_US",
     },

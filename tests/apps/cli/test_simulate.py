@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.runtime.local_processes import Ended
+from mesos_actor.simulation.drawing.trials import draw_trial
 from mesos_actor.simulation.runs.replay import Replay
-from mesos_actor.simulation.runs.trial import Broken, draw_trial
+from mesos_actor.simulation.runs.trial import Broken
 from tests.cluster.in_process import run_command
 from tests.cluster.real_cluster import LIMIT_S
 from tests.simulation import bugs
@@ -46,7 +47,7 @@ def test_a_run_that_breaks_something_ends_with_its_story_and_a_file(
 ) -> None:
     bugs.accepted_resources_are_offered_again(monkeypatch)
 
-    ended = command("sim", "--runs", "20", "--seed", "2", cwd=tmp_path)
+    ended = command("sim", "--runs", "20", "--seed", "4", cwd=tmp_path)
 
     assert ended.status == 1, ended
     assert "nothing-promised-twice" in ended.out

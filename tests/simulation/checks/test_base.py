@@ -12,6 +12,7 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.build import INVARIANTS
+from mesos_actor.simulation.judge.promises import Promise
 from mesos_actor.testing import InvariantViolation, NotReached, Plan, Run, SimCluster, cluster
 from tests.simulation import bugs, days
 from tests.simulation.cluster.sleeping_tasks import running, sleep
@@ -127,18 +128,18 @@ def live_without_a_bug(day: Callable[[], None]) -> None:
         (bugs.old_leaders_are_obeyed, days.an_old_leader_speaks, "only-the-leader-is-obeyed"),
         (bugs.executors_are_left_running, days.executors_die, "nothing-outlives-its-container"),
         (bugs.tasks_of_a_dead_executor_go_on, days.executors_die, "nothing-outlives-its-container"),
-        (bugs.groups_are_opened_twice, days.a_batch_comes_back_between_two_groups, "no-instance-twice"),
+        (bugs.groups_are_opened_twice, days.a_batch_comes_back_between_two_groups, "success-counts-once"),
         (
             bugs.ranges_are_stored_as_their_first_instance,
             days.a_batch_comes_back_between_two_groups,
-            "no-instance-twice",
+            "success-counts-once",
         ),
-        (bugs.what_runs_already_is_not_counted, days.a_scheduler_comes_back_while_few_run, "max-running-is-kept"),
-        (bugs.any_end_is_taken_for_a_success, days.a_batch_fails, "nothing-runs-before-its-turn"),
+        (bugs.what_runs_already_is_not_counted, days.a_scheduler_comes_back_while_few_run, "limits-hold"),
+        (bugs.any_end_is_taken_for_a_success, days.a_batch_fails, "order-holds"),
         (
             bugs.copies_are_ended_before_their_replacements_start,
             days.a_service_gets_a_broken_version,
-            "no-copy-ended-too-soon",
+            "kills-have-causes",
         ),
         (bugs.the_second_framework_is_passed_over, days.two_share, "nobody-is-left-waiting"),
         (bugs.offers_may_stand_unanswered, days.many_are_silent, "silence-starves-nobody"),
@@ -182,16 +183,12 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
     cases = test_a_planted_bug_is_found.pytestmark[0].args[1]  # type: ignore[attr-defined]
 
     in_other_files = {
-        "copies-keep-their-distance",
-        "at-most-one-copy",
         "ephemeral-hosts-take-what-fits",
         "cordons-are-respected",
-        "demand-is-served",
         "every-job-ends",
         "exec-stays-within-task",
         "executors-speak-for-themselves",
         "gangs-are-whole",
-        "gangs-have-one-fate",
         "gangs-know-their-peers",
         "gangs-preempt-for-all",
         "groups-share-their-fate",
@@ -207,15 +204,11 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "only-spare-resources-are-lent",
         "orders-are-authorized-and-audited",
         "overfull-volumes-get-no-writer",
-        "preemption-is-justified",
         "workers-follow-their-driver",
         "quarantine-needs-evidence",
         "queued-tasks-take-turns",
         "quotas-hold",
         "sandboxes-are-private",
-        "a-job-that-fits-starts",
-        "backfill-delays-nobody",
-        "exclusive-means-alone",
         "secrets-stay-secret",
         "signalled-after-the-delay",
         "init-steps-come-first",
@@ -232,7 +225,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "scaling-follows-samples",
         "every-host-is-last-out",
     }
-    assert {kind.name for kind in INVARIANTS} - in_other_files == {case[2] for case in cases}
+    assert {kind.name for kind in INVARIANTS} - in_other_files == {case[2] for case in cases} - set(Promise)
 
 
 def test_an_end_that_is_just_being_told_is_not_taken_for_forgotten() -> None:

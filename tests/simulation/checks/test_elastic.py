@@ -19,6 +19,7 @@ from tests.features.jobs.job_cluster import instruct, submit
 from tests.repetitions import seeds
 from tests.simulation.checks.elastic_scene import GRACE_S, MIN_AGE_S, Scene, task
 from tests.simulation.checks.sharing_scene import set_quotas
+from tests.simulation.judge.scenes import promises_broken_in
 from tests.simulation.lane_world import LaneWorld
 
 SETTLED_S = MIN_AGE_S + GRACE_S + 3
@@ -317,5 +318,4 @@ def test_a_planted_bug_is_found(
     monkeypatch: pytest.MonkeyPatch, scenario: Callable[[], None], owner: object, name: str, result: object
 ) -> None:
     monkeypatch.setattr(owner, name, lambda *_: result)
-    with pytest.raises(InvariantViolation, match="preemption-is-justified"):
-        scenario()
+    assert "kills-have-causes" in promises_broken_in(scenario, for_s=10)

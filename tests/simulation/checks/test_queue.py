@@ -21,6 +21,7 @@ from tests.actors.allocator.quotas import quota
 from tests.features.jobs.job_cluster import ask, data_of, submit
 from tests.repetitions import thorough
 from tests.simulation.checks.sharing_scene import set_quotas
+from tests.simulation.judge.scenes import promises_broken_in
 
 
 class Queue:
@@ -341,23 +342,35 @@ def test_all_of_a_random_queue_starts(seed: int) -> None:
     queue.sim.until(lambda: len(queue.launches) == count, 300)
 
 
+def a_long_job_comes_behind_a_wide_one() -> None:
+    queue = Queue("cpus:4")
+    queue.job("first", 60, limit_s=70, cpus=2)
+    queue.job("wide", 10, limit_s=20, cpus=4)
+    queue.sim.run(20)
+    queue.job("long", 200, limit_s=300)
+    assert queue.order(80) == "first wide long"
+
+
+def test_a_long_job_does_not_pass_a_wide_one() -> None:
+    a_long_job_comes_behind_a_wide_one()
+
+
 def test_backfill() -> None:
     only_what_delays_nothing_is_backfilled()
 
 
 @pytest.mark.parametrize(
-    ("invariant", "owner", "name", "bug"),
+    ("promise", "owner", "name", "bug"),
     [
-        ("backfill-delays-nobody", PlannedStart, "is_outlasted_by", lambda *_: False),
-        ("a-job-that-fits-starts", Placer, "place", lambda *_: []),
+        ("turns-are-kept", PlannedStart, "is_outlasted_by", lambda *_: False),
+        ("work-starts", Placer, "place", lambda *_: []),
     ],
 )
 def test_a_planted_bug_is_found(
-    monkeypatch: pytest.MonkeyPatch, invariant: str, owner: type, name: str, bug: Callable[..., object]
+    monkeypatch: pytest.MonkeyPatch, promise: str, owner: type, name: str, bug: Callable[..., object]
 ) -> None:
     monkeypatch.setattr(owner, name, bug)
-    with pytest.raises(InvariantViolation, match=invariant):
-        only_what_delays_nothing_is_backfilled()
+    assert promise in promises_broken_in(a_long_job_comes_behind_a_wide_one)
 
 
 def test_an_exclusive_task_beside_another_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -365,5 +378,7 @@ def test_an_exclusive_task_beside_another_is_found(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(Group, "refusal", lambda *_: None)
     queue = Queue("cpus:4")
     queue.job("other", 10)
-    with pytest.raises(InvariantViolation, match="exclusive-means-alone"):
-        queue.job("alone", 10, exclusive=True)
+    queue.job("alone", 10, exclusive=True)
+
+    with pytest.raises(InvariantViolation, match=r"placement-holds: .* exclusive"):
+        queue.sim.check()

@@ -29,6 +29,7 @@ from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
 from tests.actors.allocator.quotas import quota
 from tests.repetitions import thorough
 from tests.simulation.checks.sharing_scene import Stubborn, outcome, preempted, running, set_quotas, submit
+from tests.simulation.judge.scenes import promises_broken_in
 
 
 def full(role: str = "flood", seconds: float = 1_000, by: str = "", **options: Any) -> tuple[SimCluster, SimFramework]:
@@ -423,15 +424,6 @@ PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
         lambda m, depth=0: m.limit - m.consumed,
     ),
     (
-        a_guarantee_preempts_only_what_it_needs_and_never_another_guarantee,
-        "preemption-is-justified",
-        VictimPlanner,
-        "_is_victim",
-        lambda self, holder, by_use=False: True,
-    ),
-    (an_offer_does_not_put_a_task_above_its_guarantee, "preemption-is-justified", Preemption, "_offered", lambda *_: 0),
-    (a_priority_counts_only_in_its_team, "preemption-is-justified", AllocatorState, "priority_group", lambda *_: 0),
-    (
         gangs_never_deadlock,
         "gangs-are-whole: .* is offered",
         Wanted,
@@ -440,11 +432,23 @@ PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
     ),
     (one_invalid_task_refuses_the_gang, "gangs-are-whole: .* only", GangLaunches, "_refusal", lambda *_: None),
     (a_gang_is_told_its_ranks, "gangs-know-their-peers", GangLaunches, "_host_of", lambda *_: "elsewhere"),
-    (a_large_share_is_not_starved, "demand-is-served", AllocatorState, "preferred", lambda state: ()),
+]
+AGAINST_PROMISES: list[tuple[Callable[[], None], str, object, str, object]] = [
+    (
+        a_guarantee_preempts_only_what_it_needs_and_never_another_guarantee,
+        "kills-have-causes",
+        VictimPlanner,
+        "_is_victim",
+        lambda self, holder, by_use=False: True,
+    ),
+    (a_priority_counts_only_in_its_team, "kills-have-causes", AllocatorState, "priority_group", lambda *_: 0),
+    (a_large_share_is_not_starved, "turns-are-kept", AllocatorState, "preferred", lambda state: ()),
 ]
 
 
-@pytest.mark.parametrize("scenario", dict.fromkeys(one[0] for one in PLANTED), ids=lambda one: one.__name__)
+@pytest.mark.parametrize(
+    "scenario", dict.fromkeys(one[0] for one in PLANTED + AGAINST_PROMISES), ids=lambda one: one.__name__
+)
 def test_without_a_bug(scenario: Callable[[], None]) -> None:
     scenario()
 
@@ -456,3 +460,20 @@ def test_a_planted_bug_is_found(
     monkeypatch.setattr(owner, name, bug)
     with pytest.raises(InvariantViolation, match=found):
         scenario()
+
+
+@pytest.mark.parametrize(("scenario", "promise", "owner", "name", "bug"), AGAINST_PROMISES)
+def test_a_planted_bug_breaks_a_promise(
+    monkeypatch: pytest.MonkeyPatch, scenario: Callable[[], None], promise: str, owner: object, name: str, bug: object
+) -> None:
+    monkeypatch.setattr(owner, name, bug)
+    assert promise in promises_broken_in(scenario)
+
+
+def test_an_offer_that_counts_against_a_guarantee_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The judge cannot know what the framework that holds the offer may claim, so the scenario itself must tell."""
+    an_offer_does_not_put_a_task_above_its_guarantee()
+    monkeypatch.setattr(Preemption, "_offered", lambda *_: 0)
+
+    with pytest.raises(AssertionError, match=r"\(1, 1\) == \(0, 0\)"):
+        an_offer_does_not_put_a_task_above_its_guarantee()

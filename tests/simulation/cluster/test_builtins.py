@@ -12,7 +12,7 @@ from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.cluster.workload import Submit, Transfer
+from mesos_actor.simulation.cluster.workload import RunJob, Transfer, sleepers
 from mesos_actor.testing import Run, SimCluster, cluster
 from tests.simulation.cluster.builtin_jobs import SERVICE, instruct
 
@@ -206,7 +206,7 @@ def test_a_service_obeys_its_operator_and_ends_when_removed() -> None:
 @pytest.mark.parametrize("first", range(3))
 def test_a_batch_outlives_two_transfers_of_the_lead(first: int) -> None:
     sim = cluster(agents=3, masters=3, seed=first)
-    sim.play([Submit(0, 24, 1_000), Transfer(3_000_000), Transfer(7_000_000)])
+    sim.play([RunJob(0, sleepers(24, 1), attached=True), Transfer(3_000_000), Transfer(7_000_000)])
     sim.run(12)
     leader = sim.leading_host()
     assert leader is not None

@@ -182,7 +182,7 @@ def test_why_names_what_is_missing_and_who_holds_it(cpus: int, advice: str) -> N
     [
         (AgentEntry, "ready", True, "which is cordoned"),
         (Drains, "_handles_drains", lambda *_: False, "does not allow"),
-        (MovableService, "_settle_predecessor", lambda self, old, _now: self._kill_predecessor(old), "no other task"),
+        (MovableService, "_settle_predecessor", lambda self, old, _now: self._kill_predecessor(old), "without a cause"),
     ],
 )
 def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, bug: Any, text: str) -> None:
@@ -193,6 +193,7 @@ def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, owner: type, na
 
     with pytest.raises(InvariantViolation, match=text):
         sim.run(20)
+        sim.check()
 
 
 @pytest.mark.parametrize("kind", ["agent-draining", "task-killed", "agent-gone", "agent-disconnected"])

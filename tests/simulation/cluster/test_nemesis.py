@@ -13,7 +13,7 @@ from mesos_actor.testing import SECOND_US, Plan, SimCluster, cluster, faults, wo
 def played(*planned: faults.AnyFault, for_s: float = 15, **shape: Any) -> SimCluster:
     sim = cluster(plan=Plan.of(planned), **shape)
     sim.spawn(Framework(), name="mine")
-    sim.play([workload.Submit(0, tasks=6, milliseconds=2_000)])
+    sim.play([workload.RunJob(0, workload.sleepers(6, 2), attached=True)])
     sim.run(for_s)
     return sim
 

@@ -14,9 +14,9 @@ from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.messages.scheduler import Offers
 from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.simulation.cluster.builtin_jobs import SERVICE, instruct
+from tests.simulation.judge.scenes import promises_broken_in
 
 
 def zoned() -> SimCluster:
@@ -74,10 +74,9 @@ def test_a_limit_outlives_the_scheduler_and_is_explained() -> None:
     assert declines[sim.agents[3].agent_id] == "zone:MAX_PER:2: b already has 2 of the tasks"
 
 
-def test_the_invariant_finds_a_scheduler_that_forgets_its_sites(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_judge_finds_a_scheduler_that_forgets_its_sites(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Sites, "save", lambda *_: None)
-    with pytest.raises(InvariantViolation, match="copies-keep-their-distance"):
-        test_a_limit_outlives_the_scheduler_and_is_explained()
+    assert "placement-holds" in promises_broken_in(test_a_limit_outlives_the_scheduler_and_is_explained)
 
 
 def test_a_batch_runs_one_instance_per_zone_at_a_time() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+from functools import partial
 from typing import Any
 
 import pytest
@@ -14,9 +15,10 @@ from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.messages.clients import Instruct, MarkAgentGone
 from mesos_actor.protocol.messages.hosts import CordonAgent
 from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+from mesos_actor.testing import SimCluster, cluster
 from tests.repetitions import thorough
 from tests.simulation.cluster.drain_scene import drain, fail_over, fewest, load, uncordon
+from tests.simulation.judge.scenes import promises_broken_in
 
 SPEC = {"name": "db", "command": ["sleep", "99999"], "cpus": 1, "update": {"start_within": "20s"}}
 LOST_S = 120
@@ -124,8 +126,8 @@ def test_no_copy_runs_twice_through_partitions_and_overtaken_updates(seed: int) 
     unrest(seed)
 
 
-def test_the_invariant_finds_a_service_that_replaces_what_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_judge_finds_a_service_that_replaces_what_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state, "replace", lambda status, **_: status)
 
-    with pytest.raises(InvariantViolation, match="at-most-one-copy"):
-        test_a_copy_that_is_cut_off_is_replaced_only_when_it_is_known_to_have_ended("back")
+    scenario = partial(test_a_copy_that_is_cut_off_is_replaced_only_when_it_is_known_to_have_ended, "back")
+    assert "at-most-one" in promises_broken_in(scenario)

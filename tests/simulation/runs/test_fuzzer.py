@@ -44,7 +44,7 @@ from tests.simulation.workloads import ONE_CPU, One
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [(0, 1, 9, 16), *thorough([range(20), range(20, 40), range(40, 60)])], ids=str)
+@pytest.mark.parametrize("seeds", [(0, 4, 7, 15), *thorough([range(20), range(20, 40), range(40, 60)])], ids=str)
 def test_seeds_end_well_and_cover_faults_and_rare_branches(seeds: Sequence[int]) -> None:
     seen = swarm.play_seeds(seeds)
 
@@ -73,7 +73,7 @@ def test_a_refused_trial_names_its_seed(stage: str, error: type[Exception], monk
         pytest.param(bugs.the_driver_forgets_what_it_has_heard, 14, "no-step-back", marks=pytest.mark.thorough),
         pytest.param(bugs.tasks_are_not_recovered, 12, "nothing-kept-is-forgotten", marks=pytest.mark.thorough),
         pytest.param(bugs.unstarted_tasks_are_launched_anew, 12, "no-task-run-twice", marks=pytest.mark.thorough),
-        (bugs.accepted_resources_are_offered_again, 2, "nothing-promised-twice"),
+        (bugs.accepted_resources_are_offered_again, 4, "nothing-promised-twice"),
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )
@@ -306,7 +306,7 @@ def test_a_framework_may_expire_only_if_faults_outlast_its_failover_timeout(
     kind: type[Crash | Isolate | Stop],
 ) -> None:
     outage = kind("framework0", 2 * SECOND_US, 720 * SECOND_US)
-    work = (workload.Submit(0, tasks=1, milliseconds=5_000),)
+    work = (workload.RunJob(0, workload.sleepers(1, 5) | {"failover_timeout": "10m"}, attached=True),)
     trial = Trial(shape=Shape(masters=1, agents=1), bad_us=750 * SECOND_US, work=work, faults=(outage,))
 
     run = play(trial)

@@ -15,6 +15,7 @@ from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.cluster.agents import DISK_BYTES
+from mesos_actor.simulation.drawing.storms import draw_storm
 from mesos_actor.simulation.runs.replay import Replay, read_replay
 from mesos_actor.simulation.runs.trial import Broken
 from mesos_actor.simulation.world.world import TAIL, NotReached
@@ -39,7 +40,7 @@ ROOT = Path(__file__).resolve().parents[3]
 def busy(**arguments: object) -> SimCluster:
     """A batch of twenty tasks on two agents."""
     sim = cluster(agents=2, **arguments)  # type: ignore[arg-type]
-    sim.play([workload.Submit(0, 20, 1_000)])
+    sim.play([workload.RunJob(0, workload.sleepers(20, 1), attached=True)])
     sim.run(0.01)
     return sim
 
@@ -62,7 +63,7 @@ def test_a_plan_is_written_and_read_again(plan: Plan) -> None:
 
 @pytest.mark.slow
 def test_what_a_seed_has_drawn_is_written_down_and_repeats_the_run() -> None:
-    trial, plan = draw_trial(3)
+    trial, plan = draw_storm(4)
     run = play(trial, plan)
     again = play(trial, Plan.from_json(plan.to_json()))
 

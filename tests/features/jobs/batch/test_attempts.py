@@ -14,7 +14,8 @@ from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
+from mesos_actor.testing import Run, SimCluster, cluster
+from tests.simulation.judge.scenes import promises_broken_in
 
 STUBBORN = Run(duration_us=None, ignores_term=True)
 
@@ -80,8 +81,7 @@ def test_a_gang_that_loses_a_rank_runs_again_whole_without_a_retry(
 def test_a_gang_whose_first_end_decides_is_found(peer_status: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state, "end_of_gang", lambda ends: next(iter(ends)))
 
-    with pytest.raises(InvariantViolation, match="gangs-have-one-fate"):
-        lose_a_rank("kill", peer_status)
+    assert "outcomes-are-true" in promises_broken_in(lambda: lose_a_rank("kill", peer_status))
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.simulation.build import cluster
+from tests.simulation.cluster.builtin_jobs import instruct
 
 MAIN = {"name": "main", "shell": "sleep 20", "cpus": 0.5, "ports": 1}
 SIDE = {"name": "side", "shell": "sleep 100000", "cpus": 0.5}
@@ -40,7 +41,7 @@ def test_a_changed_sidecar_replaces_the_whole_copy() -> None:
     service = sim.spawn(Service(service_spec({**MAIN, "sidecar": [SIDE]})))
     sim.run(1)
 
-    assert service.state.apply(service_spec({**MAIN, "sidecar": [SIDE | {"env": {"A": "b"}}]}))
+    assert instruct(sim, service.framework_id, do="apply", spec={**MAIN, "sidecar": [SIDE | {"env": {"A": "b"}}]}).ok
     sim.run(15)
 
     assert [run.task.task_id for run in sim.agents[0].actor.workload.runs()] == ["main.0.2", "main.0.2:side"]

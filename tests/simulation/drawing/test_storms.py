@@ -9,17 +9,9 @@ import pytest
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.simulation.cluster.workload import Submit, Transfer
-from mesos_actor.simulation.runs.trial import (
-    SITUATIONS,
-    Scene,
-    Shape,
-    Situation,
-    Trial,
-    absence,
-    seesaw,
-    storm,
-)
+from mesos_actor.simulation.cluster.workload import RunJob, Transfer
+from mesos_actor.simulation.drawing.storms import SITUATIONS, Scene, Situation, absence, seesaw, storm
+from mesos_actor.simulation.runs.trial import Shape, Trial
 from mesos_actor.simulation.world.faults import Clock, Crash, Stall
 from mesos_actor.testing import cluster, draw_trial, play
 
@@ -50,7 +42,7 @@ def test_a_seesaw_passes_the_lead_between_two_while_lines_of_one_of_them_are_hel
         SCENE.masters
     )
     assert int(lame.removeprefix("master")) in targets
-    assert any(isinstance(step, Submit) for step in steps)
+    assert any(isinstance(step, RunJob) for step in steps)
 
     shape = Shape(masters=3, agents=2)
     run = play(Trial(shape=shape, work=tuple(sorted(steps, key=lambda s: s.at_us)), faults=tuple(faults)))

@@ -1,0 +1,45 @@
+"""What the steps of a workload may use of a simulated cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Protocol
+
+from ...actors.executor import Executor
+from ...actors.framework import Framework
+from ...actors.master import Master
+from ..world.world import World
+from .agents import SimAgent
+from .clients import Clients
+from .cloud import SimCloud
+from .frameworks import SimFramework
+from .masters import SimMaster
+
+if TYPE_CHECKING:
+    from .user_actors import SimActors
+
+
+class Stage(Protocol):
+    """Implemented and documented by SimCluster."""
+
+    world: World
+    masters: list[SimMaster]
+    agents: list[SimAgent]
+    frameworks: list[SimFramework]
+    clients: Clients
+    cloud: SimCloud
+    user_actors: SimActors
+    agent_settings: Mapping[str, Any]
+    when_agent_added: list[Callable[[SimAgent], None]]
+
+    def add_agent(
+        self, resources: str = ..., *, settings: Mapping[str, Any] | None = ..., invited: bool = ...
+    ) -> SimAgent: ...
+
+    def add_framework(
+        self, framework: Callable[[], Framework], *, name: str = ..., principal: str = ...
+    ) -> SimFramework: ...
+
+    def leading(self) -> Master | None: ...
+
+    def add_executor(self, executor_id: str, make: Callable[[], Executor]) -> None: ...

@@ -1,0 +1,309 @@
+"""Draws a busy day: several users fill a small cluster with work that lasts, and the machine room has its mishaps.
+
+People and mishaps act in the first two minutes. Then the cluster is left alone with its services and its queue, for
+long enough that whatever the cluster owes must have happened. At the end the operator cancels what is left.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator
+
+from ...actors.actor import SECOND_US
+from ..cluster import workload
+from ..cluster.workload import AnyStep, OrderJob, RunJob
+from ..runs.trial import Machine, Shape, Trial
+from ..world.faults import Crash, Isolate, RandomFaults, Stop, Timed
+from ..world.schedule import START_US
+from . import job_files
+from .job_files import OWNERS, Dice
+
+BUSY_S = 70
+"""Jobs come within this time."""
+MISHAPS_S = (15, 100)
+DAY_S = 360
+STATUS_S = (180, 260, 350)
+"""When the operator looks at `status`."""
+RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
+"""A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
+PORTABLE_FEATURES = {"time limits", "priorities", "preemptible", "order", "failures", "indexes", "services", "checks"}
+SERVICE_ORDERS = ("restart", "rollback", "retire", "retry", "promote", "pause")
+
+
+def draw_day(seed: int) -> Trial:
+    """Return the busy day of a seed."""
+    dice = Dice(random.Random(f"day {seed}"))
+    shape = _draw_shape(dice)
+    jobs = sorted(draw_jobs(dice, BUSY_S), key=lambda step: step.at_us)
+    work = [*jobs, *_draw_orders(dice, jobs), *_draw_operations(dice, shape)]
+    work += [workload.AskStatus(time_s * SECOND_US) for time_s in STATUS_S]
+
+    faults: list[Timed] = []
+    for _ in range(dice.one_of(0, 0, 1, 1, 1, 2)):
+        (mishap,) = dice.rng.choices(list(MISHAPS), list(MISHAPS.values()))
+        faults += mishap(dice, shape, _time_us(dice, *MISHAPS_S))
+    if dice.features & {"ephemeral hosts", "pools"} and dice.rng.random() < 0.4:
+        faults += cut_off_ephemeral_host(dice, shape, _time_us(dice, 40, MISHAPS_S[1]))
+
+    faults.sort(key=lambda fault: fault.at_us)
+    return Trial(
+        seed=seed,
+        shape=shape,
+        bad_us=DAY_S * SECOND_US,
+        work=tuple(sorted(work, key=lambda step: step.at_us)),
+        faults=tuple(faults),
+        cancels_jobs=True,
+    )
+
+
+def _time_us(dice: Dice, from_s: float, to_s: float) -> int:
+    """A time in between, in whole tenths of a second, so that a story is easy to read."""
+    return dice.rng.randrange(round(from_s * 10), round(to_s * 10)) * SECOND_US // 10
+
+
+def _draw_shape(dice: Dice) -> Shape:
+    machines = tuple(
+        Machine(
+            resources=job_files.resources(
+                dice.one_of(2, 2, 4), int(dice.has("gpus", 0.6)), int(dice.has("other resources", 0.6))
+            ),
+            rack=dice.one_of("a", "a", "b"),
+            isolation=dice.one_of("cgroups", "cgroups", "process"),
+            invited=dice.rng.random() < 0.5,
+        )
+        for _ in range(dice.one_of(1, 2, 2, 3))
+    )
+    return Shape(
+        masters=3 if dice.rng.random() < 0.06 else 1,  # three cost four times as much
+        agents=0,
+        machines=machines,
+        compact_entries=dice.one_of(30, 10_000),
+        preemption_min_age_ms=10_000,
+        boot_s=10,
+    )
+
+
+def draw_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
+    """Draw the jobs that users submit within this time."""
+    drawers = [job_files.service] * sum(dice.has("services", chance) for chance in (1, 0.35))
+    drawers += [job_files.scaling_service] * sum(dice.has("scaling", chance) for chance in (1, 0.2))
+    drawers += [job_files.daemon] * dice.has("every host")
+    for number, draw in enumerate(drawers):
+        user, role = dice.one_of(*OWNERS)
+        at_us = _time_us(dice, 0, dice.one_of(within_s / 10, within_s / 10, within_s))
+        file = draw(dice, f"service{number}", role)
+        if file.get("at_most_one") or file.get("volume"):
+            file["update"].pop("order", None)
+        if number and dice.has("workers", 0.3):
+            file["parent"] = "service0"
+        yield RunJob(at_us, file, user)
+        if "volume" in file:
+            reader = job_files.File(name="t", command=job_files.command(15), mounts=[f"{file['name']}.data.0:data"])
+            yield RunJob(at_us + 20 * SECOND_US, {"name": f"reader{number}", "role": role, "task": [reader]}, user)
+
+    names: list[str] = []
+    for at_us in sorted(_time_us(dice, within_s / 20, within_s) for _ in range(dice.rng.randint(2, 5))):
+        user, role = dice.one_of(*OWNERS)
+        name = f"batch{len(names)}"
+        yield RunJob(at_us, job_files.batch(dice, name, role, names, (START_US + at_us) // SECOND_US), user)
+        names.append(name)
+
+    if dice.has("cron"):
+        user, role = dice.one_of(*OWNERS)
+        yield RunJob(_time_us(dice, 0, within_s), job_files.cron(dice, "cron", role), user)
+
+
+def draw_guests(seed: int, within_s: float) -> list[RunJob]:
+    """Draw jobs that keep an author's cluster busy, a batch first. They need nothing but cpus and memory, and no task
+    needs more than one cpu, so that they end on any such cluster."""
+    dice = Dice(random.Random(f"guests {seed}"))
+    dice.features &= PORTABLE_FEATURES
+    jobs = sorted(draw_jobs(dice, max(1, within_s)), key=lambda step: step.kind != "batch")
+    for step in jobs:
+        for key in ("hold", "after"):  # nobody would release it, or the other job is left out
+            step.file.pop(key, None)
+        for shape in step.file.get("task", [step.file]):
+            shape["cpus"] = 1 if step.kind == "batch" else 0.25
+    return jobs
+
+
+def _draw_orders(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
+    """Draw what owners do to their jobs, and what befalls single processes."""
+    for step in jobs:
+        name = step.file["name"]
+        from_s = step.at_us / SECOND_US + 5
+        for order in _ORDERS[step.kind](dice, step.file):
+            yield OrderJob(_time_us(dice, from_s, from_s + 50), name, order)
+        if step.file.get("hold") and dice.rng.random() < 0.8:
+            yield OrderJob(_time_us(dice, from_s, from_s + 50), name, {"do": "update", "hold": False})
+        if dice.has("orders", 0.12):
+            yield workload.CancelJob(_time_us(dice, from_s, from_s + 50), name)
+        if dice.rng.random() < (0.35 if step.kind == "service" else 0.04):
+            yield workload.CrashTask(_time_us(dice, from_s + 10, from_s + 70), name)
+
+
+def _orders_for_batch(dice: Dice, _file: job_files.File) -> Iterator[job_files.File]:
+    if dice.has("orders", 0.35):
+        changes: tuple[job_files.File, ...] = (
+            {"hold": True},
+            {"priority": 2},
+            {"nice": -9},
+            {"time_limit": dice.one_of(20, 200)},
+        )
+        changes += ({"max_running": 1}, {"start_at": START_US // SECOND_US + 150})
+        yield dice.one_of({"do": "requeue"}, {"do": "cancel"}, *({"do": "update", **change} for change in changes))
+
+
+def _orders_for_service(dice: Dice, file: job_files.File) -> Iterator[job_files.File]:
+    if dice.has("updates", 0.6):
+        command = job_files.command(0.1, 1) if dice.rng.random() < 0.3 else job_files.command(job_files.ENDLESS_S + 10)
+        yield {"do": "apply", "spec": file | {"command": command}}
+    if "instances" in file and dice.has("orders", 0.4):
+        yield {"do": "scale", "instances": dice.one_of(0, 1, 2, 4)}
+    if dice.has("orders", 0.4):
+        verb = dice.one_of(*SERVICE_ORDERS, "remove")
+        yield {"do": verb}
+        if verb == "pause":
+            yield {"do": "resume"}
+
+
+def _orders_for_cron(dice: Dice, file: job_files.File) -> Iterator[job_files.File]:
+    if dice.has("updates", 0.5):
+        yield {"do": "apply", "spec": file | {"task": [file["task"][0] | {"command": job_files.command(5)}]}}
+    yield from ({"do": verb} for verb in ("trigger", "suspend", "resume") if dice.rng.random() < 0.3)
+
+
+_ORDERS = {"batch": _orders_for_batch, "service": _orders_for_service, "cron": _orders_for_cron}
+
+
+def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
+    """Draw what operators and providers do."""
+    hosts = len(shape.machines)
+
+    def when_us() -> int:
+        return _time_us(dice, 5, MISHAPS_S[1])
+
+    for role in ("a", "b"):
+        if dice.has("quotas", 0.7):
+            guarantee = dice.rng.randint(0, hosts + 1)
+            limit = dice.one_of(0, dice.rng.randint(max(2, guarantee), 2 * hosts + 2))
+            yield workload.SetQuota(dice.one_of(0, 0, when_us()), role, guarantee, limit)
+    if dice.has("quotas", 0.15):
+        yield workload.ReserveResources(SECOND_US, dice.rng.randrange(hosts), "b")
+    if dice.has("quotas", 0.2):
+        yield workload.Weigh(0, 3_000, "b")
+    if dice.has("time limits", 0.15):
+        yield workload.SetTimeLimit(0, "a", default_ms=40_000, max_ms=dice.one_of(0, 200_000))
+    if dice.has("orders", 0.4):
+        yield workload.KillTask(when_us(), dice.rng.randrange(10))
+    if dice.has("checks", 0.7):
+        yield workload.FailProbes(when_us(), dice.rng.randrange(hosts), dice.one_of(3, 20) * SECOND_US)
+
+    if dice.features & {"scaling", "workers"}:
+        yield workload.SetLoad(0, dice.one_of(3, 20, 20))
+        yield from (workload.SetLoad(when_us(), dice.one_of(1, 3, 20)) for _ in range(dice.rng.randrange(2)))
+
+    for chance in (0.9, 0.3):
+        if dice.has("drains", chance):
+            lasts_us = dice.one_of(5, 40) * SECOND_US
+            keys = {"evicts": dice.rng.random() < 0.8, "force": dice.rng.random() < 0.3}
+            yield workload.DrainAgent(
+                when_us(), dice.rng.randrange(hosts), lasts_us, deadline_ms=dice.one_of(0, 20_000), **keys
+            )
+    if dice.has("drains", 0.15):
+        yield workload.PlanMaintenance(when_us(), dice.rng.randrange(hosts), 60 * SECOND_US, 30 * SECOND_US)
+    yield from _draw_rented_hosts(dice)
+
+
+def _draw_rented_hosts(dice: Dice) -> Iterator[AnyStep]:
+    for chance in (1, 0.3):
+        if dice.has("ephemeral hosts", chance):
+            yield workload.AddAgent(_time_us(dice, 0, 30), dice.one_of(2, 4), dice.one_of(90, 200, 1_000) * SECOND_US)
+    if dice.has("pools"):
+        yield workload.ApplyPool(0, job_files.pool(dice, "cloud"))
+    if dice.has("pools", 0.08):
+        yield workload.RemovePool(_time_us(dice, *MISHAPS_S))
+    if dice.has("pools", 0.3):
+        bad: tuple[dict[str, float], ...] = (
+            {"life_s": 15},
+            {"life_s": 15},
+            {"refused_share": 0.3},
+            {"unanswered_share": 0.3},
+            {"dead_share": 0.5},
+        )
+        yield workload.SetWeather(0, **dice.one_of(*bad))
+    if dice.features & {"ephemeral hosts", "pools"} and dice.rng.random() < 0.25:
+        yield workload.EndHost(_time_us(dice, 30, MISHAPS_S[1]), dice.one_of(0, 25_000))
+
+
+# -- mishaps: faults that come together -------------------------------------------------------------------------------
+
+
+def _agents(shape: Shape) -> list[str]:
+    return shape.hosts()[shape.masters :]
+
+
+def switch_restarts(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+    """No lasting host reaches a master, for a time just below or well above the 25 s after which one is given up."""
+    lasts_us = dice.one_of(10, 35, 35, 60) * SECOND_US
+    return [Isolate(agent, at_us, lasts_us) for agent in _agents(shape)]
+
+
+def cable_is_pulled(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+    """One host is cut off."""
+    return [Isolate(dice.one_of(*_agents(shape)), at_us, dice.one_of(10, 35, 60) * SECOND_US)]
+
+
+def host_dies(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+    """One host loses power for good, unless it is the only one."""
+    agents = _agents(shape)
+    return [Crash(dice.one_of(*agents), at_us, None if len(agents) > 1 else 40 * SECOND_US, machine=True)]
+
+
+def masters_restart(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+    """All masters are killed, and are back at once."""
+    return [Crash(master, at_us, dice.one_of(1, 3) * SECOND_US) for master in shape.hosts()[: shape.masters]]
+
+
+def host_dies_with_its_master(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+    """A host that also ran the leader loses power. Another leader takes over, and the host's agent stays away."""
+    return [*host_dies(dice, shape, at_us), *masters_restart(dice, shape, at_us)]
+
+
+def rolling_reboot(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+    """One host after another reboots."""
+    down_us = dice.one_of(8, 30) * SECOND_US
+    return [
+        Crash(agent, at_us + number * down_us, down_us, machine=True) for number, agent in enumerate(_agents(shape))
+    ]
+
+
+def agents_restart(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+    """All agents are restarted, as in an upgrade, or killed. Their tasks run on."""
+    kind = dice.one_of(Stop, Crash)
+    return [kind(agent, at_us, dice.one_of(1, 5) * SECOND_US) for agent in _agents(shape)]
+
+
+def bad_minute(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+    """The nemesis strikes masters and lasting hosts at the moments that matter."""
+    kinds = tuple(kind for kind in RANDOM_KINDS if kind == "crash" or dice.rng.random() < 0.4)
+    seed = dice.rng.getrandbits(30)
+    return [RandomFaults(seed, kinds, dice.one_of(2, 6), at_us // 4, 60 * SECOND_US, agents=len(shape.machines))]
+
+
+def cut_off_ephemeral_host(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
+    """The first host that has joined later loses its network, for longer than the cluster keeps it, or for less."""
+    return [Isolate(f"agent{len(shape.machines)}", at_us, dice.one_of(20, 130, 130) * SECOND_US)]
+
+
+MISHAPS: dict[Callable[[Dice, Shape, int], list[Timed]], float] = {
+    switch_restarts: 2,
+    cable_is_pulled: 1.5,
+    host_dies: 1,
+    masters_restart: 3,
+    host_dies_with_its_master: 1.5,
+    rolling_reboot: 1.5,
+    agents_restart: 3,
+    bad_minute: 3,
+}
+"""How often each is drawn."""

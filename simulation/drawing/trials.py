@@ -1,0 +1,28 @@
+"""The trial of a seed."""
+
+from __future__ import annotations
+
+import random
+
+from ..runs.trial import Trial
+from ..world.plan import Plan
+from .days import draw_day
+from .storms import draw_storm
+
+STORM_SHARE = 0.35
+"""The share of the seeds that are storms. The others are busy days."""
+
+
+def draw_trial(seed: int) -> tuple[Trial, Plan]:
+    """Return the trial of a seed, and the plan of its faults, some of which are drawn during the run.
+
+    Example:
+        trial, plan = draw_trial(seed=7)
+
+    Args:
+        seed: Determines every random choice.
+    """
+    if random.Random(f"kind {seed}").random() < STORM_SHARE:
+        return draw_storm(seed)
+    trial = draw_day(seed)
+    return trial, Plan.of(trial.faults)

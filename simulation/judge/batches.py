@@ -1,0 +1,272 @@
+"""What becomes of batches: a success counts once, outcomes are true, and order, gangs and retries hold."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+
+from .demand import has_ended_as_asked, may_have_failed, succeeded
+from .facts import IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, REQUEUE_STATUS, Facts, Instance
+from .files import BatchFile, Group, split_condition
+from .promises import Breach, Exemption, KnownFault, Promise
+from .record import NEVER, EndedBy, Job, Process, TroubleKind
+
+MAX_LIVES = 3
+"""A task that so many hosts have not lasted for will not finish on the next one."""
+QUEUE_S = 2
+"""Short tasks that are queued at a host may start this long after an order to stop starting."""
+
+
+def check_batches(facts: Facts) -> Iterator[Breach]:
+    """Yield the breaches of all batches."""
+    for instance, attempts in facts.attempts.items():
+        group = facts.shape_of(attempts[0])
+        if isinstance(group, Group):
+            yield from _check_attempts(facts, instance, group, attempts)
+            yield from _check_restarts(facts, instance, group, attempts)
+
+    for job, file in facts.batches:
+        yield from _check_outcome(facts, job, file)
+        yield from _check_end(facts, job, file)
+        yield from _check_release(facts, job)
+        for group in file.task:
+            yield from _check_dependencies(facts, job, file, group)
+            yield from _check_max_running(facts, job, group)
+            if group.gang:
+                yield from _check_gang(facts, job, group)
+
+
+# -- one instance -----------------------------------------------------------------------------------------------------
+
+
+def _check_attempts(facts: Facts, instance: Instance, group: Group, attempts: list[Process]) -> Iterator[Breach]:
+    if instance.number not in group.chosen:
+        yield Breach(Promise.SUCCESS_COUNTS_ONCE, attempts[0].start_s, f"{instance} ran, and was not asked for")
+
+    for earlier, later in pairwise(attempts):
+        if not (earlier.has_succeeded or earlier.works_at(later.start_s)):
+            continue
+        how = "had succeeded" if earlier.end_s <= later.start_s else "still ran"
+        text = f"{instance} was started on {later.host}, although it {how} on {earlier.host}"
+        exemption = _excuse_of_repeat(facts, instance, group, earlier, later)
+        if exemption is None:
+            yield Breach(Promise.SUCCESS_COUNTS_ONCE, later.start_s, text)
+        elif exemption is Exemption.END_WAS_NOT_HEARD and _had_returned(facts, earlier, later):
+            text += ", which was back"
+            yield Breach(Promise.SUCCESS_COUNTS_ONCE, later.start_s, text, KnownFault.OUTAGE_RESTARTS_WORK)
+
+
+def _excuse_of_repeat(
+    facts: Facts, instance: Instance, group: Group, earlier: Process, later: Process
+) -> Exemption | None:
+    if group.gang:
+        peers = [process for process in facts.of_group(instance.job, group) if process.start_s < later.start_s - 0.5]
+        is_short = len({peer.index for peer in peers}) < len(group.chosen)
+        is_broken = any(not peer.has_succeeded or facts.may_be_given_up(peer, later.start_s) for peer in peers)
+        if is_short or is_broken or not facts.is_calm(earlier.start_s, later.start_s):
+            return Exemption.GANG_RUNS_AGAIN
+
+    if facts.may_be_given_up(earlier, later.start_s) or facts.may_be_given_up(later, later.start_s):
+        return Exemption.END_WAS_NOT_HEARD
+    if earlier.ordered_s <= later.start_s or instance.job.ordered_s("requeue") <= later.start_s:
+        return Exemption.REQUEUED  # its end has crossed the order
+    if facts.has_failed_helper(earlier, earlier.end_s):
+        return Exemption.HELPERS_FATE
+    return Exemption.HOST_LEAVES if facts.hosts[earlier.host].ends_s <= later.start_s + PATIENCE_S else None
+
+
+def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
+    """Whether the host of a success was there to tell of it when the next attempt was decided on."""
+    troubles = facts.troubles(earlier.host, earlier.start_s, later.start_s)
+    is_only_away = all(trouble.kind is TroubleKind.AWAY and not trouble.is_power_cut for trouble in troubles)
+    is_back = all(trouble.end_s < later.start_s for trouble in troubles)
+    return bool(troubles) and is_only_away and is_back and earlier.end_s <= later.start_s
+
+
+def _check_restarts(facts: Facts, instance: Instance, group: Group, attempts: list[Process]) -> Iterator[Breach]:
+    heard = [
+        attempt for attempt in attempts[:-1] if not facts.may_be_given_up(attempt, NEVER) and attempt.ordered_s == NEVER
+    ]
+    own = [attempt for attempt in heard if attempt.ended_by is EndedBy.ITSELF and attempt.exit_status not in (0, None)]
+    requeued = [attempt for attempt in own if attempt.exit_status == REQUEUE_STATUS]
+    failures = len(own) - min(len(requeued), group.requeues)
+    is_drained = any(
+        facts.cordons(attempt.host, attempt.start_s, attempt.end_s) or facts.hosts[attempt.host].is_ephemeral
+        for attempt in own
+    )
+    if failures > group.retries and not group.gang and not is_drained and instance.job.ordered_s("requeue") == NEVER:
+        text = f"{instance} ran again after {failures} failures, and has {group.retries} retries"
+        yield Breach(Promise.RESTARTS_ARE_BOUNDED, attempts[-1].start_s, text)
+
+    lives = [attempt for attempt in attempts[:-1] if _has_outlived_host(facts, attempt)]
+    is_told = any(
+        problem.framework_id in instance.job.ids and answer.time_s >= lives[-1].end_s
+        for answer in (facts.record.answers if lives else ())
+        for problem in answer.problems
+    )
+    if len(lives) >= MAX_LIVES and not is_told:
+        text = f"{instance} has outlived {len(lives)} hosts of a pool, and was started on yet another"
+        yield Breach(Promise.RESTARTS_ARE_BOUNDED, attempts[-1].start_s, text, KnownFault.TASK_OUTLIVES_EVERY_HOST)
+
+
+def _has_outlived_host(facts: Facts, process: Process) -> bool:
+    host = facts.hosts[process.host]
+    has_had_it_all = process.start_s <= host.since_s + PATIENCE_S and process.end_s >= host.ends_s - PATIENCE_S
+    return "pool" in host.attributes and has_had_it_all and not process.has_succeeded
+
+
+# -- the whole batch --------------------------------------------------------------------------------------------------
+
+
+def _check_outcome(facts: Facts, job: Job, file: BatchFile) -> Iterator[Breach]:
+    if job.outcome == "finished":
+        for group in file.task:
+            is_skippable = _may_be_skipped(file, group)
+            missing = group.chosen - succeeded(facts, job, group, job.ended_s)
+            if missing and not is_skippable:
+                text = f"{job.name} counts as finished, although {group.name}.{min(missing)} has never succeeded"
+                yield Breach(Promise.OUTCOMES_ARE_TRUE, job.ended_s, text)
+            elif group.gang and not is_skippable and not _has_whole_success(facts, job, group):
+                text = f"{job.name} counts as finished, although no attempt of its gang has succeeded as a whole"
+                yield Breach(Promise.GANGS_HOLD, job.ended_s, text)
+    elif job.outcome and not _may_end_unfinished(facts, job, file):
+        text = f"{job.name} has ended with {job.outcome[:120]!r}, although none of its tasks has failed for good"
+        yield Breach(Promise.OUTCOMES_ARE_TRUE, job.ended_s, text)
+
+
+def _may_be_skipped(file: BatchFile, group: Group) -> bool:
+    groups = {other.name: other for other in file.task}
+    dependencies = list(map(split_condition, group.after))
+    if any(condition == "failed" for _, condition in (*dependencies, *map(split_condition, file.after))):
+        return True
+    return any(_may_be_skipped(file, groups[name]) for name, _ in dependencies)
+
+
+def _has_whole_success(facts: Facts, job: Job, group: Group) -> bool:
+    attempts = [facts.attempts[Instance(job, group.name, index)] for index in group.chosen]
+    return all(of_rank[-1].has_succeeded for of_rank in attempts) or not facts.is_calm(job.submitted_s, job.ended_s)
+
+
+def _may_end_unfinished(facts: Facts, job: Job, file: BatchFile) -> bool:
+    if job.ordered_s("cancel", "cancel-task") <= job.ended_s or file.after or file.parent:
+        return True
+    if any(not group.is_foreseeable for group in file.task) or facts.record.time_limits:
+        return True
+    if facts.record.has_teams and " ERROR: " in job.outcome:
+        return True  # its owner lacks a right, and the judge does not know the access table
+    is_troubled = not facts.is_calm(job.submitted_s, job.ended_s)
+    if is_troubled and ("agents in a row" in job.outcome or (job.is_attached and job.ended_s >= MIN_FAILOVER_S)):
+        return True  # an attempt that was lost before its start is in no ledger
+    return may_have_failed(facts, job, job.ended_s)
+
+
+def _check_end(facts: Facts, job: Job, file: BatchFile) -> Iterator[Breach]:
+    """A batch whose instances have all succeeded ends."""
+    processes = facts.of_job[job]
+    if not processes or any(group.chosen - succeeded(facts, job, group, NEVER) or group.gang for group in file.task):
+        return
+    last_s = max(process.end_s for process in processes)
+    due_s = facts.calm_deadline_s(last_s, PATIENCE_S)
+    is_heard = not any(facts.may_be_given_up(process, due_s) or process.ordered_s < NEVER for process in processes)
+    if is_heard and due_s < min(job.ended_s, facts.record.end_s) and job.ordered_s("requeue") == NEVER:
+        yield Breach(Promise.OUTCOMES_ARE_TRUE, due_s, f"all of {job.name} has succeeded, and it does not end")
+
+
+# -- order ------------------------------------------------------------------------------------------------------------
+
+
+def _check_release(facts: Facts, job: Job) -> Iterator[Breach]:
+    for process in facts.of_job[job] if len(job.versions) > 1 else facts.of_job[job][:1]:
+        from_s = facts.decided_after_s(process.start_s) - QUEUE_S
+        files = [file for file in facts.files(job, from_s, process.start_s) if isinstance(file, BatchFile)]
+        now_s = facts.record.epoch_s + process.start_s
+        if all(file.hold or (file.start_at > now_s + 1 and not facts.has_wrong_clock()) for file in files):
+            yield Breach(Promise.ORDER_HOLDS, process.start_s, f"{job.name} started while it was held or not yet due")
+            return
+
+        for text in files[0].after:
+            is_known = split_condition(text)[0] in facts.job_with_id
+            if is_known and not has_ended_as_asked(facts, text, facts.calm_deadline_s(process.start_s, IN_FLIGHT_S)):
+                yield Breach(Promise.ORDER_HOLDS, process.start_s, f"{job.name} started, and runs after {text}")
+                return
+
+
+def _check_dependencies(facts: Facts, job: Job, file: BatchFile, group: Group) -> Iterator[Breach]:
+    processes = facts.of_group(job, group) if group.after else []
+    for name, condition in map(split_condition, group.after if processes else ()):
+        other = next(other for other in file.task if other.name == name)
+        for process in processes if condition == "same-index" else processes[:1]:
+            if not _is_met(facts, job, other, condition, process):
+                text = f"{facts.instance_of[process]} started, although it runs after {name}:{condition}"
+                yield Breach(Promise.ORDER_HOLDS, process.start_s, text)
+                return
+
+
+def _is_met(facts: Facts, job: Job, other: Group, condition: str, process: Process) -> bool:
+    time_s = process.start_s
+    if condition == "same-index":
+        attempts = facts.attempts.get(Instance(job, other.name, process.index), ())
+        return process.index not in other.chosen or any(
+            attempt.has_succeeded and attempt.end_s <= time_s for attempt in attempts
+        )
+
+    is_done = other.chosen <= succeeded(facts, job, other, time_s)
+    if condition == "finished":
+        return is_done
+    if any(
+        neighbour.works_at(time_s) and not facts.may_be_given_up(neighbour, time_s)
+        for neighbour in facts.of_group(job, other)
+    ):
+        return False
+    has_failed = may_have_failed(facts, job, time_s) or job.ordered_s("cancel-task") <= time_s
+    has_failed = has_failed or not facts.is_calm(job.submitted_s, time_s)
+    return has_failed or (condition == "ended" and (is_done or _may_be_skipped_in(job, other)))
+
+
+def _may_be_skipped_in(job: Job, group: Group) -> bool:
+    assert isinstance(job.file, BatchFile)
+    return _may_be_skipped(job.file, group)
+
+
+def _check_max_running(facts: Facts, job: Job, group: Group) -> Iterator[Breach]:
+    if not group.max_running and len(job.versions) == 1:
+        return
+    running: list[Process] = []
+    for process in facts.of_group(job, group):
+        time_s = process.start_s
+        running = [other for other in running if other.works_at(time_s)] + [process]
+        limits = [
+            version.max_running
+            for version in facts.groups(job, group.name, facts.decided_after_s(time_s) - QUEUE_S, time_s)
+        ]
+        if all(0 < limit < len(running) for limit in limits):
+            count = sum(not facts.may_be_given_up(other, time_s) for other in running)
+            if count > max(limits) and not facts.may_be_given_up(process, time_s):
+                text = f"{count} tasks of {job.name}/{group.name} ran at once, and its max_running is {max(limits)}"
+                yield Breach(Promise.LIMITS_HOLD, time_s, text)
+                return
+
+
+def _check_gang(facts: Facts, job: Job, group: Group) -> Iterator[Breach]:
+    processes = facts.of_group(job, group)
+    for process in processes:
+        from_s = process.start_s - IN_FLIGHT_S
+        to_s = process.start_s + IN_FLIGHT_S
+        if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or process.works_until_s < to_s:
+            continue
+        ranks = {other.index for other in processes if from_s <= other.start_s <= to_s}
+        if ranks != group.chosen and not group.init:
+            text = f"only {len(ranks)} of the {len(group.chosen)} ranks of {job.name} started"
+            yield Breach(Promise.GANGS_HOLD, process.start_s, text)
+            return
+
+    for process in processes:
+        due_s = facts.calm_deadline_s(process.end_s, PATIENCE_S)
+        if process.has_succeeded or due_s > facts.record.end_s:
+            continue
+        peers = (other for other in processes if other.start_s < process.end_s and other.works_at(due_s))
+        if peer := next((sibling for sibling in peers if abs(sibling.start_s - process.start_s) < IN_FLIGHT_S), None):
+            text = f"rank {peer.index} of {job.name} runs on, although rank {process.index} has ended without success"
+            lost = facts.was_lost_with_leader(facts.hosts[process.host], due_s)
+            yield Breach(Promise.GANGS_HOLD, due_s, text, KnownFault.HOST_LOST_WITH_LEADER if lost else None)
+            return

@@ -1,0 +1,202 @@
+"""What holds for every process: its host's size, its constraints, its time limit, its role's limit, and its end after
+its job's."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from .facts import IN_FLIGHT_S, PATIENCE_S, RECOVERY_S, Facts, is_within
+from .files import Group, ServiceFile, Shape, seconds
+from .promises import Breach, KnownFault, Promise
+from .record import NEVER, Host, Job, Process
+
+MAX_SHUTDOWN_DELAY_S = 60
+SLOW_CLOCK = 1.1
+
+
+def check_bounds(facts: Facts) -> Iterator[Breach]:
+    """Yield the breaches of all hosts, roles and processes."""
+    for host in facts.record.hosts:
+        yield from _check_host(facts, host)
+    for role in dict.fromkeys(order.quota.role for order in facts.record.quotas if order.quota.limits):
+        yield from _check_limit(facts, role)
+    for job in facts.record.jobs:
+        yield from _check_distances(facts, job)
+        yield from _check_leftovers(facts, job)
+        for process in facts.of_job[job]:
+            yield from _check_placement(facts, job, process)
+            yield from _check_time_limit(facts, job, process)
+
+
+def _beside(processes: list[Process]) -> Iterator[tuple[Process, list[Process]]]:
+    """Yield each process with those that worked when it started."""
+    working: list[Process] = []
+    for process in processes:
+        working = [other for other in working if other.works_at(process.start_s)]
+        yield process, working
+        working = [*working, process]
+
+
+def _check_host(facts: Facts, host: Host) -> Iterator[Breach]:
+    for process, working in _beside(
+        [neighbour for neighbour in facts.on_host[host.name] if facts.job_of(neighbour) is not None]
+    ):
+        time_s = process.start_s
+        others = [neighbour for neighbour in working if _is_counted(facts, neighbour, time_s)]
+        text = ""
+        for name, amount in process.amounts.items():
+            if name == "disk" and facts.record.has_teams:
+                continue  # a team's task is given a bound on its sandbox, which it has not asked for
+            if amount + sum(neighbour.amounts.get(name, 0) for neighbour in others) > host.amounts.get(name, 0):
+                text = f"{host.name} ran tasks with more {name} than it has"
+        for other in (
+            neighbour
+            for neighbour in others
+            if neighbour.task_id.partition(":")[0] != process.task_id.partition(":")[0]
+        ):
+            if set(other.ports) & set(process.ports):
+                text = f"{process.task_id} and {other.task_id} were given the same port of {host.name}"
+            shapes = [facts.shape_of(other), facts.shape_of(process)]
+            is_daemon = any(isinstance(shape, ServiceFile) and shape.every_host for shape in shapes)
+            if any(isinstance(shape, Group) and shape.exclusive for shape in shapes) and not is_daemon:
+                text = f"{process.task_id} and {other.task_id} shared {host.name}, although one is exclusive"
+        if text:
+            yield Breach(Promise.PLACEMENT_HOLDS, time_s, text)
+            return
+
+
+def _is_counted(facts: Facts, process: Process, time_s: float) -> bool:
+    """The room of a job that has ended is free while its tasks are being stopped."""
+    job = facts.job_of(process)
+    return job is not None and facts.is_wanted(job, time_s + IN_FLIGHT_S) and process.ordered_s > time_s
+
+
+def _check_limit(facts: Facts, role: str) -> Iterator[Breach]:
+    jobs = (job for job in facts.record.jobs if is_within(job.file.role, role))
+    processes = sorted(
+        (neighbour for job in jobs for neighbour in facts.of_job[job]), key=lambda neighbour: neighbour.start_s
+    )
+    set_s = min(order.done_s for order in facts.record.quotas if order.quota.role == role)
+    for process, working in _beside(processes):
+        time_s = process.start_s
+        from_s = facts.decided_after_s(time_s)
+        if from_s <= set_s or facts.troubles(process.host, from_s, time_s):
+            continue
+
+        # After a failover, the leader waits only 10 s for a host to say what runs there.
+        known = (
+            neighbour
+            for neighbour in working
+            if not facts.troubles(neighbour.host, neighbour.start_s - RECOVERY_S, time_s)
+        )
+        held = Counter(process.amounts)
+        for other in (neighbour for neighbour in known if _is_counted(facts, neighbour, time_s)):
+            held.update(other.amounts)
+        quotas = [quota for quota in facts.quotas(from_s, time_s) if quota.role == role]
+        for name in process.amounts:
+            if all(held[name] > quota.limits.get(name, NEVER) for quota in quotas):
+                text = f"role {role} ran {held[name] / 1_000:g} {name}, which is above its limit"
+                yield Breach(Promise.LIMITS_HOLD, time_s, text)
+                return
+
+
+def _shapes_of(facts: Facts, job: Job, process: Process) -> list[Shape]:
+    """The versions that the process may be of."""
+    shape = facts.shape_of(process)
+    assert shape is not None
+    return [shape] if isinstance(shape, Group) else list(facts.service_files(job, 0, process.start_s))
+
+
+def _check_placement(facts: Facts, job: Job, process: Process) -> Iterator[Breach]:
+    host = facts.hosts[process.host]
+    shapes = _shapes_of(facts, job, process)
+    name = facts.instance_of[process]
+    if not any(shape.suits(host.attributes) for shape in shapes):
+        yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} ran on {host.name}, against its constraints")
+    elif not any(Counter(process.amounts) >= shape.amounts or getattr(shape, "revocable", False) for shape in shapes):
+        yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} ran with less than it had asked for")
+
+    cordons = facts.cordons(host.name, process.start_s, process.start_s)
+    if cordons and not getattr(shapes[0], "every_host", False) and not getattr(shapes[0], "volume", None):
+        from_s = facts.decided_after_s(process.start_s)
+        if any(cordon.done_s < from_s and cordon.is_binding_at(process.start_s) for cordon in cordons):
+            yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} started on {host.name}, which was cordoned")
+
+
+def _check_distances(facts: Facts, job: Job) -> Iterator[Breach]:
+    file = job.file
+    if not any(shape.distances for shape in ([file] if isinstance(file, ServiceFile) else file.task)):
+        return
+    for process, working in _beside(facts.of_job[job]):
+        time_s = process.start_s
+        instance = facts.instance_of[process]
+        shapes = _shapes_of(facts, job, process)
+        peers = [
+            other
+            for other in working
+            if facts.instance_of[other].group == instance.group
+            and other.index != process.index  # a copy may share a host with its replacement
+            and other.command == process.command
+            and other.ordered_s > time_s
+            and not facts.may_be_given_up(other, time_s)
+            and not facts.cordons(other.host, other.start_s, time_s)
+        ]
+        for distance in set.intersection(*(set(shape.distances) for shape in shapes)):
+            value = facts.hosts[process.host].attributes.get(distance.attribute)
+            near = {peer.index for peer in peers if facts.hosts[peer.host].attributes.get(distance.attribute) == value}
+            if len(near) >= distance.most and not facts.may_be_given_up(process, time_s):
+                text = f"{job.name} ran {len(near) + 1} tasks in {distance.attribute} {value}, against its constraints"
+                yield Breach(Promise.PLACEMENT_HOLDS, time_s, text)
+                return
+
+
+def _check_time_limit(facts: Facts, job: Job, process: Process) -> Iterator[Breach]:
+    group = facts.shape_of(process)
+    if not isinstance(group, Group) or process.works_until_s - process.start_s < IN_FLIGHT_S or facts.has_wrong_clock():
+        return
+    limits_s = [version.time_limit_s for version in facts.groups(job, group.name, process.start_s - PATIENCE_S, NEVER)]
+    if len(limits_s) == 1 and not limits_s[0]:
+        limits_s = [_default_limit_s(facts, job)]
+    if not all(limits_s):
+        return
+
+    due_s = max(process.start_s + max(limits_s) * SLOW_CLOCK, job.versions[-1].done_s) + IN_FLIGHT_S
+    troubles = facts.troubles(process.host, process.start_s, NEVER)
+    if troubles or len(job.versions) > 1:
+        due_s = facts.calm_deadline_s(due_s, IN_FLIGHT_S)
+    if due_s < min(process.works_until_s, facts.record.end_s, facts.hosts[process.host].gone_s):
+        text = f"{facts.instance_of[process]} ran on beyond its time limit of {max(limits_s):g} s"
+        yield Breach(Promise.LIMITS_HOLD, due_s, text)
+
+
+def _default_limit_s(facts: Facts, job: Job) -> float:
+    """The limit that the operator has given the job's role once and for all, before the job came; 0 if none."""
+    orders = facts.record.time_limits
+    if len(orders) != 1 or orders[0].done_s > job.submitted_s:
+        return 0
+    limit = orders[0].limit
+    is_covered = limit.scope == "role" and is_within(job.file.role, limit.name)
+    return (limit.default_ms or limit.max_ms) / 1_000 if is_covered else 0
+
+
+def _check_leftovers(facts: Facts, job: Job) -> Iterator[Breach]:
+    """A job's processes end with the job, with its parent, and when somebody has been told that they are killed."""
+    parent = facts.job_with_id.get(job.file.parent)
+    orders = [order for order in job.orders if order.verb in ("cancel", "remove")]
+    over_s = min(job.ended_s, parent.ended_s if parent else NEVER, *(order.done_s for order in orders))
+    kills = {order.task_id: order.done_s for order in job.orders if order.verb == "kill"}
+    for process in facts.of_job[job] if over_s < NEVER or kills else ():
+        since_s = max(process.start_s, min(over_s, kills.get(process.task_id, NEVER)))
+        if process.end_s <= since_s + PATIENCE_S:
+            continue
+        shape = facts.shape_of(process)
+        assert shape is not None
+        due_s = facts.calm_deadline_s(since_s, PATIENCE_S + MAX_SHUTDOWN_DELAY_S + seconds(shape.kill_grace))
+        if due_s < min(process.end_s, facts.record.end_s, facts.hosts[process.host].gone_s):
+            text = f"{facts.instance_of[process]} runs on at {process.host}, although it was ended at {since_s:.0f} s"
+            is_known = facts.hosts[process.host].is_ephemeral and facts.may_be_given_up(process, due_s)
+            yield Breach(
+                Promise.ALL_COMES_BACK, due_s, text, KnownFault.TWO_COPIES_ON_EPHEMERAL_HOST if is_known else None
+            )
+            return

@@ -1,0 +1,175 @@
+"""What a job waits for at some time, as far as its file and the ledger say."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from .facts import Facts, Instance
+from .files import BatchFile, Group, ServiceFile, split_condition
+from .record import EndedBy, Job, Process
+from .room import Request
+
+
+def sure_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Request]:
+    """What the job certainly waited for all the time in between, and was free to start."""
+    if not (facts.is_wanted(job, from_s) and facts.is_wanted(job, to_s)):
+        return []
+    files = facts.files(job, from_s, to_s)
+    if len(files) > 1:
+        return []
+
+    (file,) = files
+    if isinstance(file, BatchFile):
+        return list(_sure_of_batch(facts, job, file, from_s, to_s))
+    return list(_sure_of_service(facts, job, file, from_s, to_s))
+
+
+def possible_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Request]:
+    """What the job may have waited for at some time in between."""
+    if job.submitted_s > to_s or job.ended_s < from_s:
+        return []
+    requests: list[Request] = []
+    for file in facts.files(job, from_s, to_s):
+        if isinstance(file, ServiceFile):
+            requests += _possible_of_service(facts, job, file, from_s, to_s)
+        elif not file.hold and file.start_at - facts.record.epoch_s <= to_s:
+            groups = (group for group in file.task if _may_wait(facts, job, group, from_s, to_s))
+            requests += (_request_of(job, file, group) for group in groups)
+    return requests
+
+
+def _request_of(job: Job, file: BatchFile, group: Group) -> Request:
+    workers = [service for service in file.service if service.fewest]
+    return Request(job, group, len(group.chosen) if group.gang else 1, workers)
+
+
+def _stays(facts: Facts, process: Process, from_s: float, to_s: float) -> bool:
+    """Whether the process worked all the time in between, and the cluster knew that."""
+    is_throughout = process.start_s <= from_s and to_s < min(process.works_until_s, process.ordered_s)
+    return is_throughout and not facts.may_be_given_up(process, to_s)
+
+
+# -- batches ----------------------------------------------------------------------------------------------------------
+
+
+def succeeded(facts: Facts, job: Job, group: Group, time_s: float) -> set[int]:
+    """The indexes of the group's instances that have succeeded by then."""
+    return {
+        process.index for process in facts.of_group(job, group) if process.has_succeeded and process.end_s <= time_s
+    }
+
+
+def may_have_failed(facts: Facts, job: Job, time_s: float) -> bool:
+    """Whether an instance may have used up its retries, or have been lost too often."""
+    for instance in {facts.instance_of[process] for process in facts.of_job[job] if not process.has_succeeded}:
+        (group, *_) = facts.groups(job, instance.group, 0, 0)
+        peers = facts.of_group(job, group) if group.gang else facts.attempts[instance]
+        attempts = [peer for peer in peers if peer.start_s <= time_s]
+        ended = (attempt for attempt in attempts if attempt.works_until_s <= time_s and facts.has_failed(attempt))
+        failures = sum(not (group.gang and _has_lost_a_peer(attempt, attempts)) for attempt in ended)
+        failures += sum(facts.has_failed_helper(attempt, time_s) for attempt in attempts)
+        losses = sum(facts.may_be_given_up(attempt, min(time_s, attempt.end_s + 1)) for attempt in attempts)
+        if failures > group.retries or 0 < group.max_agent_losses <= losses:
+            return True
+    return facts.has_spoilt_launches(job.submitted_s, time_s)
+
+
+def _has_lost_a_peer(rank: Process, peers: list[Process]) -> bool:
+    """Whether another rank had been taken away when this one ended. Its failure then costs no retry."""
+    taken = (peer for peer in peers if peer.ended_by in (EndedBy.PREEMPTION, EndedBy.DRAIN, EndedBy.OPERATOR))
+    return any(rank.start_s < peer.signalled_s < rank.works_until_s for peer in taken)
+
+
+def _sure_of_batch(facts: Facts, job: Job, file: BatchFile, from_s: float, to_s: float) -> Iterator[Request]:
+    if file.hold or file.start_at - facts.record.epoch_s > from_s or job.ordered_s("cancel-task") <= to_s:
+        return
+    if not all(has_ended_as_asked(facts, text, from_s) for text in file.after) or may_have_failed(facts, job, to_s):
+        return
+
+    for group in file.task:
+        processes = facts.of_group(job, group)
+        running = {process.index for process in processes if process.overlaps(from_s, to_s)}
+        waiting = _free_to_start(facts, job, file, group, from_s) - succeeded(facts, job, group, to_s) - running
+        is_throttled = 0 < group.max_running <= len(running) or (group.gang and bool(running))
+        is_foreseeable = group.is_foreseeable and all(service.is_foreseeable for service in file.service)
+        if waiting and is_foreseeable and not is_throttled:
+            yield _request_of(job, file, group)
+
+
+def has_ended_as_asked(facts: Facts, text: str, time_s: float) -> bool:
+    """Whether one entry of a batch's own `after` holds."""
+    job_id, condition = split_condition(text)
+    other = facts.job_with_id.get(job_id)
+    if other is None or other.ended_s > time_s:
+        return False
+    return condition == "ended" or other.outcome.startswith(condition)
+
+
+def _free_to_start(facts: Facts, job: Job, file: BatchFile, group: Group, time_s: float) -> set[int]:
+    """The indexes whose `after` holds, in a batch in which nothing has failed."""
+    indexes = set(group.chosen)
+    for name, condition in map(split_condition, group.after):
+        other = next(other for other in file.task if other.name == name)
+        missing = other.chosen - succeeded(facts, job, other, time_s)
+        if condition == "same-index":
+            indexes -= missing
+        elif missing or condition == "failed":
+            return set()
+    return indexes
+
+
+def _may_wait(facts: Facts, job: Job, group: Group, from_s: float, to_s: float) -> bool:
+    staying = 0
+    settled = 0
+    for index in group.chosen:
+        attempts = facts.attempts.get(Instance(job, group.name, index), ())
+        done = (attempt for attempt in attempts if attempt.has_succeeded and attempt.end_s < from_s)
+        if any(_stays(facts, attempt, from_s, to_s) for attempt in attempts):
+            staying += 1
+        elif not group.gang and any(not facts.may_be_given_up(process, process.end_s + 1) for process in done):
+            settled += 1
+    return staying + settled < len(group.chosen) and not 0 < group.max_running <= staying
+
+
+# -- services ---------------------------------------------------------------------------------------------------------
+
+
+def _sure_of_service(facts: Facts, job: Job, file: ServiceFile, from_s: float, to_s: float) -> Iterator[Request]:
+    # After a rollback, which version runs is the cluster's choice.
+    shapes = [version.file for version in job.versions if isinstance(version.file, ServiceFile)]
+    is_alike = all(
+        (version.amounts, version.constraints, version.ports) == (file.amounts, file.constraints, file.ports)
+        for version in shapes
+    )
+    if not file.is_foreseeable or not is_alike or job.ordered_s("retire", "pause") <= to_s:
+        return
+
+    running = [process for process in facts.of_job[job] if process.overlaps(from_s, to_s)]
+    if file.every_host:
+        served = {process.host for process in running}
+        yield from (Request(job, file, host=host) for host in facts.hosts if host not in served)
+    elif len(running) < file.fewest and _has_its_driver(facts, file, from_s, to_s):
+        yield Request(job, file)
+
+
+def _has_its_driver(facts: Facts, file: ServiceFile, from_s: float, to_s: float) -> bool:
+    """Workers run only while their driver does."""
+    parent = facts.job_with_id.get(file.parent)
+    if parent is None or not isinstance(parent.file, BatchFile) or not parent.file.service:
+        return True
+    return any(_stays(facts, driver, from_s, to_s) for driver in facts.of_job[parent])
+
+
+def _possible_of_service(facts: Facts, job: Job, file: ServiceFile, from_s: float, to_s: float) -> Iterator[Request]:
+    staying = [process for process in facts.of_job[job] if _stays(facts, process, from_s, to_s)]
+    replaced_s = max((order.sent_s for order in (*job.versions[1:], *job.orders) if order.sent_s <= to_s), default=0)
+    needs_replacement = any(
+        process.start_s < replaced_s or facts.cordons(process.host, from_s, to_s) for process in staying
+    )
+    needs_replacement |= any(process.command != file.command for process in staying)
+    needs_replacement |= any(facts.hosts[process.host].is_ephemeral for process in staying)
+    if file.every_host:
+        served = set() if needs_replacement else {process.host for process in staying}
+        yield from (Request(job, file, host=host) for host in facts.hosts if host not in served)
+    elif len(staying) < file.most or needs_replacement:
+        yield Request(job, file)

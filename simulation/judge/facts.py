@@ -1,0 +1,238 @@
+"""Questions about a record that several promises ask."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from ...protocol.messages.quotas import Quota
+from .files import BatchFile, Group, JobFile, ServiceFile, Shape
+from .record import NEVER, Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
+
+RECOVERY_S = 40
+"""After a trouble, the cluster has this long before promises about time count again. It takes 25 s to give up a
+host."""
+LOST_MESSAGE_S = 1_000
+"""The same after a lost message, which a scheduler may notice only when it reconciles, every 15 minutes."""
+PATIENCE_S = 45
+"""How long the cluster may take, without any trouble, for something that is due."""
+IN_FLIGHT_S = 3
+"""How long before its effect a decision may have been made, without any trouble."""
+STEP_S = 5
+MAX_STEPS = 400
+MAX_VISITS = 1_000_000
+"""A long run, or one with many processes, is looked at in longer steps, so that judging takes a bounded time."""
+MIN_FAILOVER_S = 600
+"""The least time for which the cluster waits for a scheduler that is away."""
+REQUEUE_STATUS = 75
+OF_HOST = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.LAUNCH)
+
+
+class Instance(NamedTuple):
+    """One instance of a batch, or one copy of a service, for which `group` is empty."""
+
+    job: Job
+    group: str
+    number: int
+
+    def __str__(self) -> str:
+        return f"{self.job.name}/{self.group}.{self.number}" if self.group else f"{self.job.name}.{self.number}"
+
+
+class Facts:
+    """A record with indexes."""
+
+    def __init__(self, record: Record) -> None:
+        self.record = record
+        self.hosts = {host.name: host for host in record.hosts}
+        self.job_with_id = {job_id: job for job in record.jobs for job_id in job.ids}
+        self.batches = [(job, job.file) for job in record.jobs if isinstance(job.file, BatchFile)]
+        self.services = [(job, job.file) for job in record.jobs if isinstance(job.file, ServiceFile)]
+        self.on_host: dict[str, list[Process]] = defaultdict(list)
+        self.of_job: dict[Job, list[Process]] = defaultdict(list)
+        """A job's processes without its helpers, in the order of their starts."""
+        self.helpers: dict[tuple[str, str], list[Process]] = defaultdict(list)
+        """(job's id, main task's id) -> its sidecars and init steps."""
+        self.attempts: dict[Instance, list[Process]] = defaultdict(list)
+        self.instance_of: dict[Process, Instance] = {}
+        self._shapes: dict[Process, Shape] = {}
+        for process in record.processes:
+            self._add_process(process)
+
+        self._troubles_of: dict[str, list[Trouble]] = defaultdict(list)
+        for trouble in record.troubles:
+            self._troubles_of[trouble.host].append(trouble)
+
+    def _add_process(self, process: Process) -> None:
+        self.on_host[process.host].append(process)
+        job = self.job_with_id.get(process.job_id)
+        if job is None or process.index < 0:
+            return
+        if process.is_helper:
+            self.helpers[process.job_id, process.task_id.partition(":")[0]].append(process)
+            return
+
+        shape = job.file.group_of(process.task_id) if isinstance(job.file, BatchFile) else job.file
+        if shape is None:
+            return
+        instance = Instance(job, shape.name if isinstance(shape, Group) else "", process.index)
+        self.of_job[job].append(process)
+        self.attempts[instance].append(process)
+        self.instance_of[process] = instance
+        self._shapes[process] = shape
+
+    # -- jobs -------------------------------------------------------------------------------------------------------
+
+    def job_of(self, process: Process) -> Job | None:
+        """None for a process of a framework without a job file."""
+        return self.job_with_id.get(process.job_id)
+
+    def shape_of(self, process: Process) -> Shape | None:
+        """Its group or service, as first submitted."""
+        return self._shapes.get(process)
+
+    def of_group(self, job: Job, group: Shape) -> list[Process]:
+        """The attempts of a group's instances, or of a service's copies."""
+        return [process for process in self.of_job[job] if self._shapes[process].name == group.name]
+
+    def files(self, job: Job, from_s: float, to_s: float) -> list[JobFile]:
+        """The versions of the job's file that may have been in force in between."""
+        if len(job.versions) == 1:
+            return [job.file]
+        return [version.file for version in in_force(job.versions, from_s, to_s)] or [job.file]
+
+    def service_files(self, job: Job, from_s: float, to_s: float) -> list[ServiceFile]:
+        return [file for file in self.files(job, from_s, to_s) if isinstance(file, ServiceFile)]
+
+    def groups(self, job: Job, name: str, from_s: float, to_s: float) -> list[Group]:
+        """The versions of one group that may have been in force in between."""
+        files = (file for file in self.files(job, from_s, to_s) if isinstance(file, BatchFile))
+        return [group for file in files for group in file.task if group.name == name]
+
+    def is_wanted(self, job: Job, time_s: float) -> bool:
+        """Whether the cluster has accepted the job, and neither the job nor its parent has been ended."""
+        if not job.accepted_s <= time_s < min(job.ended_s, job.ordered_s("cancel", "remove")):
+            return False
+        parent = self.job_with_id.get(job.file.parent)
+        return not job.file.parent or (parent is not None and self.is_wanted(parent, time_s))
+
+    def has_failed(self, process: Process) -> bool:
+        """Whether an attempt has ended in a way that may cost a retry."""
+        if process.ended_by is EndedBy.ITSELF:
+            return process.exit_status != 0
+        return process.ended_by in (EndedBy.CRASH, EndedBy.AGENT)
+
+    def has_failed_helper(self, process: Process, time_s: float) -> bool:
+        """Whether a sidecar or init step of the process has ended badly, or was killed, before the process was."""
+        helpers = self.helpers.get((process.job_id, process.task_id), ())
+        until_s = min(time_s, process.works_until_s)
+        return any(helper.works_until_s <= until_s and not helper.has_succeeded for helper in helpers)
+
+    def is_elastic(self, process: Process, time_s: float) -> bool:
+        """Whether the process belongs to work that yields: a preemptible batch, or a service above its minimum."""
+        job = self.job_of(process)
+        if job is None:
+            return False
+        if isinstance(job.file, BatchFile):
+            return job.file.preemptible
+
+        from_s = self.decided_after_s(time_s)
+        present = [other for other in self.of_job[job] if other.overlaps(from_s, time_s)]
+        preempted = (other for other in present if other.ended_by is EndedBy.PREEMPTION and other.end_s > time_s)
+        earlier = sum((other.ordered_s, other.index) < (process.ordered_s, process.index) for other in preempted)
+        copies = len(present) - earlier
+        files = self.service_files(job, from_s, time_s)
+        return any(file.scale is not None and copies > file.firm for file in files)
+
+    # -- operators' orders ------------------------------------------------------------------------------------------
+
+    def quotas(self, from_s: float, to_s: float) -> list[Quota]:
+        """All quotas that may have been in force in between; several of one role while it changes."""
+        orders = self.record.quotas
+        roles = dict.fromkeys(order.quota.role for order in orders)
+        of_roles = ([order for order in orders if order.quota.role == role] for role in roles)
+        return [order.quota for of_role in of_roles for order in in_force(of_role, from_s, to_s)]
+
+    def cordons(self, host: str, from_s: float, to_s: float) -> list[Cordon]:
+        """The cordons and drains of a host that may have been in force in between."""
+        cordons = (cordon for cordon in self.record.cordons if cordon.host == host)
+        return [cordon for cordon in cordons if cordon.sent_s <= to_s and cordon.lifted_s >= from_s]
+
+    def is_pool_shrinking(self, name: str, time_s: float) -> bool:
+        """Whether the pool has been removed or changed by then, after which its hosts may be drained."""
+        return sum(order.name == name and order.sent_s <= time_s for order in self.record.pools) > 1
+
+    # -- troubles ---------------------------------------------------------------------------------------------------
+
+    def troubles(self, host: str, from_s: float, to_s: float, *kinds: TroubleKind) -> list[Trouble]:
+        """The troubles of one host in between, of these kinds or else of any that is the host's own."""
+        own = (trouble for trouble in self._troubles_of[host] if trouble.kind in (kinds or OF_HOST))
+        return [trouble for trouble in own if trouble.start_s <= to_s and trouble.end_s >= from_s]
+
+    def is_calm(self, from_s: float, to_s: float) -> bool:
+        """Whether nothing has gone wrong anywhere in between, and the cluster has had time to recover before."""
+        return not any(trouble.start_s <= to_s and _recovered_s(trouble) >= from_s for trouble in self.record.troubles)
+
+    def calm_deadline_s(self, since_s: float, patience_s: float) -> float:
+        """The time by which the cluster has had `patience_s` in one piece without trouble, from `since_s` on."""
+        for trouble in self.record.troubles:  # in the order of their starts
+            if trouble.start_s <= since_s + patience_s:
+                since_s = max(since_s, _recovered_s(trouble))
+        return since_s + patience_s
+
+    def decided_after_s(self, time_s: float) -> float:
+        """The earliest time at which something that a host did at `time_s` may have been decided."""
+        if self.is_calm(time_s - IN_FLIGHT_S, time_s):
+            return time_s - IN_FLIGHT_S
+        earliest_s = time_s
+        for trouble in sorted(self.record.troubles, key=lambda trouble: -trouble.end_s):
+            if trouble.start_s <= time_s and trouble.end_s + RECOVERY_S >= earliest_s:
+                earliest_s = min(earliest_s, trouble.start_s)
+        return earliest_s - RECOVERY_S
+
+    def may_be_given_up(self, process: Process, time_s: float) -> bool:
+        """Whether the cluster may have taken the process for lost by this time, or missed its end."""
+        # The trouble may have begun before the start, if that was under way.
+        troubles = self.troubles(process.host, process.start_s - RECOVERY_S, time_s)
+        if any(trouble.kind is not TroubleKind.AWAY for trouble in troubles):
+            return True
+        if any(cordon.is_removal for cordon in self.cordons(process.host, process.start_s, time_s)):
+            return True
+        away_s = sum(min(trouble.end_s, time_s) - trouble.start_s for trouble in troubles)
+        return away_s >= self.record.short_outage_s or any(trouble.is_power_cut for trouble in troubles)
+
+    def has_spoilt_launches(self, from_s: float, to_s: float) -> bool:
+        """Whether a host has spoilt a launch in between. Such a launch may have left no line in the ledger."""
+        troubles = (trouble for trouble in self.record.troubles if trouble.kind is TroubleKind.LAUNCH)
+        return any(trouble.start_s <= to_s and trouble.end_s >= from_s for trouble in troubles)
+
+    def has_wrong_clock(self) -> bool:
+        return any(trouble.kind is TroubleKind.CLOCK for trouble in self.record.troubles)
+
+    def was_lost_with_leader(self, host: Host, time_s: float) -> bool:
+        """Whether the leader has changed after the host's loss, before the host could be given up."""
+        if host.gone_s > time_s:
+            return False
+        since_s = min((trouble.start_s for trouble in self.troubles(host.name, host.gone_s, NEVER)), default=0)
+        return bool(self.troubles("", since_s - RECOVERY_S, host.gone_s + RECOVERY_S, TroubleKind.LEADER))
+
+    # -- time -------------------------------------------------------------------------------------------------------
+
+    def steps(self) -> Iterator[tuple[float, float]]:
+        """Divide the run into short stretches, and yield the start and the end of each."""
+        record = self.record
+        most = min(MAX_STEPS, 1 + MAX_VISITS // (1 + len(record.processes) + len(record.jobs) ** 2))
+        step_s = max(STEP_S, record.end_s / most)
+        for number in range(math.floor(record.end_s / step_s)):
+            yield number * step_s, (number + 1) * step_s
+
+
+def _recovered_s(trouble: Trouble) -> float:
+    return trouble.end_s + (LOST_MESSAGE_S if trouble.kind is TroubleKind.MESSAGE else RECOVERY_S)
+
+
+def is_within(role: str, parent: str) -> bool:
+    """Whether a quota of `parent` covers `role`."""
+    return role == parent or role.startswith(f"{parent}/")

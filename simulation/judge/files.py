@@ -1,0 +1,269 @@
+"""Job files as the judge reads them: the keys that bear on a promise, with the defaults of the users' documents.
+
+The cluster's own reading is in features/jobs/specs. This one is separate on purpose, so that a key which the cluster
+forgets or misreads shows as a broken promise. The files are valid, because the cluster has accepted them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from functools import cached_property
+from typing import Any, NamedTuple
+
+import msgspec
+
+from ...protocol.durations import duration_ms
+from ...protocol.resources.text import SIZED_NAMES, milli_of
+
+Quantity = int | float | str
+_COMPARISON = re.compile(r"([\w.-]+)(==|!=)(.*)")
+_DISTANCE = re.compile(r"([\w.-]+):(?:UNIQUE|MAX_PER:([0-9]+))")
+
+
+def seconds(duration: Quantity) -> float:
+    """Read a duration such as `90` or `"5m"`."""
+    return duration_ms(duration, "duration") / 1_000
+
+
+class Comparison(NamedTuple):
+    """A constraint such as `rack==a`."""
+
+    attribute: str
+    value: str
+    is_equal: bool
+
+    def holds(self, attributes: Mapping[str, str]) -> bool:
+        return (attributes.get(self.attribute) == self.value) == self.is_equal
+
+
+class Distance(NamedTuple):
+    """A constraint such as `hostname:UNIQUE`: at most `most` tasks for each value of the attribute."""
+
+    attribute: str
+    most: int
+
+
+class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
+    """What one task needs."""
+
+    name: str = ""
+    command: tuple[str, ...] = ()
+    shell: str = ""
+    env: dict[str, str] = {}
+    template: tuple[Any, ...] = ()
+    cpus: Quantity = 1
+    mem: Quantity = 128
+    disk: Quantity = 0
+    gpus: int = 0
+    custom_resources: dict[str, Quantity] = {}
+    ports: int | list[str | int] | dict[str, int | str] = 0
+    constraints: tuple[str, ...] = ()
+    limits: dict[str, Quantity] = {}
+    kill_grace: Quantity = 3
+    max_agent_losses: int = 3
+    health_check: Any = None
+    readiness_check: Any = None
+    container: Any = None
+    secrets: tuple[str, ...] = ()
+    sidecar: tuple[dict[str, Any], ...] = ()
+    init: tuple[dict[str, Any], ...] = ()
+
+    @cached_property
+    def amounts(self) -> Counter[str]:
+        """Thousandths of each resource, for the main task alone."""
+        asked = {"cpus": self.cpus, "mem": self.mem, "disk": self.disk, "gpus": self.gpus, **self.custom_resources}
+        return +Counter({name: milli_of(name, value, sized=name in SIZED_NAMES) for name, value in asked.items()})
+
+    @cached_property
+    def fixed_ports(self) -> frozenset[int]:
+        if isinstance(self.ports, int):
+            return frozenset()
+        ports = self.ports.values() if isinstance(self.ports, dict) else self.ports
+        return frozenset(port for port in ports if isinstance(port, int))
+
+    @cached_property
+    def comparisons(self) -> list[Comparison]:
+        matches = filter(None, map(_COMPARISON.fullmatch, self.constraints))
+        found = [Comparison(match[1], match[3], match[2] == "==") for match in matches if match[1] != "agent"]
+        if self.limits:
+            found.append(Comparison("isolation", "process", is_equal=False))
+        return found
+
+    @cached_property
+    def distances(self) -> list[Distance]:
+        matches = filter(None, map(_DISTANCE.fullmatch, self.constraints))
+        return [Distance(match[1].replace("agent", "hostname"), int(match[2] or 1)) for match in matches]
+
+    @property
+    def needs_ports(self) -> bool:
+        return bool(self.ports)
+
+    @property
+    def names_services(self) -> bool:
+        """Whether it is given the address of another service, or may be."""
+        texts = (self.shell, *self.command, *self.env.values())
+        return bool(self.template) or any("{{" in text for text in texts)
+
+    @property
+    def has_doubtful_check(self) -> bool:
+        """Whether its health check runs a command that may fail on a healthy host."""
+        check = self.health_check or {}
+        return bool(check.get("shell")) or list(check.get("command") or ["true"]) != ["true"]
+
+    @property
+    def is_foreseeable(self) -> bool:
+        """Whether the judge can tell where it fits. If not, nothing is promised about the time of its start."""
+        read = len(self.comparisons) - bool(self.limits) + len(self.distances)
+        has_more = self.sidecar or self.init or self.container or self.secrets or self.names_services
+        return read == len(self.constraints) and not has_more
+
+    def suits(self, attributes: Mapping[str, str]) -> bool:
+        """Whether its constraints allow a host with these attributes, whatever else runs there."""
+        is_allowed = all(comparison.holds(attributes) for comparison in self.comparisons)
+        return is_allowed and all(distance.attribute in attributes for distance in self.distances)
+
+
+class Group(Shape, kw_only=True, dict=True, eq=False):
+    """A `[[task]]` of a batch."""
+
+    instances: int = 1
+    array: str = ""
+    each: tuple[str, ...] = ()
+    indexes: tuple[int | str, ...] | None = None
+    after: tuple[str, ...] = ()
+    retries: int = 0
+    requeues: int = 0
+    max_running: int = 0
+    max_failures: int = 0
+    time_limit: Quantity = 0
+    warn_before: Quantity = 0
+    exclusive: bool = False
+    gang: bool = False
+    revocable: bool | str = False
+    mounts: tuple[str, ...] = ()
+
+    @cached_property
+    def chosen(self) -> frozenset[int]:
+        """The indexes of the instances that are to run."""
+        if self.indexes is not None:
+            return _read_indexes(self.indexes)
+        if self.array:
+            return _read_indexes(self.array.split(","))
+        return frozenset(range(len(self.each) or self.instances))
+
+    @cached_property
+    def time_limit_s(self) -> float:
+        """0: none."""
+        return seconds(self.time_limit)
+
+    @property
+    def needs_ports(self) -> bool:
+        return bool(self.ports) or self.gang
+
+    @property
+    def is_foreseeable(self) -> bool:
+        return super().is_foreseeable and not self.revocable and not self.mounts
+
+
+class Scale(msgspec.Struct, kw_only=True):
+    """A service's table `scale`."""
+
+    min: int = 1
+    max: int
+
+
+class Update(msgspec.Struct, kw_only=True):
+    """A service's table `update`."""
+
+    order: str = ""
+    start_within: Quantity = "5m"
+    canary: int = 0
+
+
+class ServiceFile(Shape, kw_only=True, dict=True, eq=False):
+    """The file of a service."""
+
+    role: str = "*"
+    priority: int = 0
+    parent: str = ""
+    instances: int = 1
+    min_instances: int | None = None
+    scale: Scale | None = None
+    every_host: bool = False
+    at_most_one: bool = False
+    backoff: Quantity = "1s"
+    backoff_max: Quantity = "1m"
+    kill_grace: Quantity = "10s"
+    update: Update = msgspec.field(default_factory=Update)
+    volume: Any = None
+
+    @property
+    def fewest(self) -> int:
+        """The copies that it wants whatever its load is."""
+        return self.instances if self.scale is None else self.scale.min
+
+    @property
+    def most(self) -> int:
+        return self.instances if self.scale is None else self.scale.max
+
+    @property
+    def firm(self) -> int:
+        """The copies that never yield to another user's fair share."""
+        return self.instances if self.scale is None else max(self.scale.min, self.min_instances or 0)
+
+    @property
+    def stops_first(self) -> bool:
+        """Whether an update stops a copy before it starts the replacement."""
+        if self.update.order:
+            return self.update.order == "stop-first"
+        return bool(self.volume or self.fixed_ports or self.at_most_one or self.container)
+
+    @property
+    def is_foreseeable(self) -> bool:
+        return super().is_foreseeable and not self.volume
+
+
+class BatchFile(msgspec.Struct, kw_only=True, eq=False):
+    """The file of a batch."""
+
+    name: str
+    task: tuple[Group, ...]
+    role: str = "*"
+    priority: int = 0
+    nice: int = 0
+    preemptible: bool = False
+    after: tuple[str, ...] = ()
+    parent: str = ""
+    hold: bool = False
+    start_at: int = 0
+    service: tuple[ServiceFile, ...] = ()
+
+    def group_of(self, task_id: str) -> Group | None:
+        """The group of a task, whose id begins with the group's name."""
+        groups = (group for group in self.task if task_id.startswith(f"{group.name}."))
+        return max(groups, key=lambda group: len(group.name), default=None)
+
+
+JobFile = BatchFile | ServiceFile
+
+
+def read_file(data: Mapping[str, Any]) -> JobFile:
+    """Read the parsed TOML or JSON of a batch or a service."""
+    return msgspec.convert(data, BatchFile) if "task" in data else msgspec.convert(data, ServiceFile)
+
+
+def split_condition(text: str) -> tuple[str, str]:
+    """Split an entry of `after` into the name and the condition."""
+    name, colon, condition = text.rpartition(":")
+    return (name, condition) if colon else (text, "finished")
+
+
+def _read_indexes(parts: Iterable[int | str]) -> frozenset[int]:
+    indexes: set[int] = set()
+    for part in parts:
+        span, _, step = str(part).partition(":")
+        first, _, last = span.partition("-")
+        indexes.update(range(int(first), int(last or first) + 1, int(step or 1)))
+    return frozenset(indexes)

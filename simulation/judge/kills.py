@@ -1,0 +1,323 @@
+"""Every kill has a cause that the documents name, and a preemption is followed by the start that it was for."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from .demand import may_have_failed, possible_requests
+from .facts import IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
+from .files import BatchFile, Group, ServiceFile, seconds
+from .promises import Breach, Exemption, KnownFault, Promise
+from .record import NEVER, EndedBy, Job, Process, TroubleKind
+from .room import LEAVING_S, Request, Room
+
+CLOCK_TOLERANCE = 0.9
+"""The share of a duration that must pass in true time, since a host's clock may run fast."""
+MAX_CHECKED = 200
+"""Kills of one job whose cause is looked for. The search for one cause may read the whole ledger."""
+UPDATING = ("restart", "rollback", "retry", "promote", "resume")
+
+
+def check_kills(facts: Facts) -> Iterator[Breach]:
+    """Yield a breach for each process of a job that was killed without a cause, or preempted in vain."""
+    for job in facts.record.jobs:
+        killed = [process for process in facts.of_job[job] if process.signalled_s < NEVER]
+        for process in killed[:MAX_CHECKED]:
+            if cause_of(facts, job, process) is None:
+                yield _breach_of(facts, process)
+            elif process.ended_by is EndedBy.PREEMPTION:
+                yield from _check_benefit(facts, job, process)
+
+
+def _breach_of(facts: Facts, process: Process) -> Breach:
+    text = f"{facts.instance_of[process]} was killed on {process.host} by {process.ended_by}"
+    if process.ended_by is not EndedBy.PREEMPTION and facts.may_be_given_up(process, process.signalled_s):
+        text += " when that host had returned, although nothing had replaced it"
+        return Breach(Promise.KILLS_HAVE_CAUSES, process.signalled_s, text, KnownFault.OUTAGE_RESTARTS_WORK)
+    return Breach(Promise.KILLS_HAVE_CAUSES, process.signalled_s, f"{text}, without a cause")
+
+
+def cause_of(facts: Facts, job: Job, process: Process) -> Exemption | None:
+    """Return the reason for which the documents allow this kill, if there is one."""
+    if cause := _cause_in_orders(facts, job, process) or _cause_on_host(facts, process):
+        return cause
+    if process.ended_by is EndedBy.PREEMPTION:
+        return _cause_of_preemption(facts, job, process)
+
+    shape = facts.shape_of(process)
+    if isinstance(shape, Group):
+        return _cause_in_batch(facts, job, shape, process)
+    return _cause_in_service(facts, job, process)
+
+
+def _cause_in_orders(facts: Facts, job: Job, process: Process) -> Exemption | None:
+    time_s = process.signalled_s
+    if job.ordered_s("cancel", "remove") <= time_s:
+        return Exemption.CANCELLED
+    for order in job.orders:
+        is_current = order.sent_s <= time_s and order.done_s >= facts.decided_after_s(process.start_s)
+        if is_current and order.verb in ("kill", "cancel-task", "requeue") and order.task_id in ("", process.task_id):
+            return Exemption.REQUEUED if order.verb == "requeue" else Exemption.OPERATOR
+
+    if job.file.parent and _has_lost_parent(facts, job, process):
+        return Exemption.PARENT_HAS_ENDED
+    if job.is_attached and facts.troubles("", 0, time_s, TroubleKind.LEADER) and time_s >= MIN_FAILOVER_S:
+        return Exemption.SCHEDULER_GAVE_UP
+    return None
+
+
+def _has_lost_parent(facts: Facts, job: Job, process: Process) -> bool:
+    parent = facts.job_with_id.get(job.file.parent)
+    if parent is None or not facts.is_wanted(parent, process.signalled_s + IN_FLIGHT_S):
+        return True
+    if not isinstance(parent.file, BatchFile) or not parent.file.service:
+        return False
+    from_s = facts.decided_after_s(process.ordered_s if process.ordered_s < NEVER else process.signalled_s)
+    drivers = (
+        other for other in facts.of_job[parent] if other.start_s <= from_s and other.works_at(process.signalled_s)
+    )
+    return all(facts.may_be_given_up(driver, process.signalled_s) for driver in drivers)
+
+
+def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
+    time_s = process.signalled_s
+    host = facts.hosts[process.host]
+    shape = facts.shape_of(process)
+    assert shape is not None
+    warning_s = seconds(shape.warn_before) if isinstance(shape, Group) else NEVER  # a service moves at once
+    later = [other for other in facts.attempts[facts.instance_of[process]] if other.start_s > process.start_s]
+    is_replaced = any(other.start_s < process.end_s for other in later)
+    for cordon in facts.cordons(host.name, process.start_s, time_s):
+        is_due = cordon.deadline_s < NEVER and (cordon.deadline_s - warning_s <= time_s or facts.has_wrong_clock())
+        if is_due and (is_replaced or not _must_be_replaced_first(facts, process)):
+            return Exemption.DRAIN
+
+    is_shrinking = "pool" in host.attributes and facts.is_pool_shrinking(host.attributes["pool"], time_s)
+    is_daemon = isinstance(shape, ServiceFile) and shape.every_host  # it does not keep an idle host
+    if host.is_ephemeral and (time_s >= host.ends_s - LEAVING_S or is_shrinking or is_daemon):
+        return Exemption.HOST_LEAVES
+    is_refused = facts.troubles("", 0, host.since_s, TroubleKind.PROVIDER) and time_s < host.since_s + PATIENCE_S
+    if "pool" in host.attributes and is_refused and process.ended_by is EndedBy.AGENT:
+        return Exemption.LAUNCH_HAS_FAILED
+    has_check = shape.health_check or shape.readiness_check
+    if has_check and facts.troubles(host.name, process.start_s - IN_FLIGHT_S, time_s, TroubleKind.LAUNCH):
+        return Exemption.UNHEALTHY
+    if shape.has_doubtful_check and process.ended_by is EndedBy.AGENT:
+        return Exemption.UNHEALTHY
+    if facts.has_failed_helper(process, time_s):
+        return Exemption.HELPERS_FATE
+
+    if is_replaced and facts.may_be_given_up(process, time_s):
+        return Exemption.REPLACED
+    return None
+
+
+def _must_be_replaced_first(facts: Facts, process: Process) -> bool:
+    """Whether it is a copy that its service may stop for a drain only after a replacement has started."""
+    job = facts.job_of(process)
+    if job is None or process.ended_by is not EndedBy.SCHEDULER or not isinstance(job.file, ServiceFile):
+        return False
+    files = facts.service_files(job, 0, process.signalled_s)
+    if any(file.readiness_check or file.health_check for file in files):
+        return False  # a drain must leave only ready copies, and the ledger does not say which were
+    return not any(
+        file.scale or file.every_host or file.stops_first or file.min_instances is not None for file in files
+    )
+
+
+def _cause_in_batch(facts: Facts, job: Job, group: Group, process: Process) -> Exemption | None:
+    time_s = process.signalled_s
+    limits_s = [version.time_limit_s for version in facts.groups(job, group.name, process.start_s - PATIENCE_S, time_s)]
+    if not all(limits_s):
+        operators = (order.limit for order in facts.record.time_limits if order.sent_s <= time_s)
+        limits_s += [limit_ms / 1_000 for limit in operators for limit_ms in (limit.default_ms, limit.max_ms)]
+    ran_s = time_s - process.start_s
+    if any(0 < limit_s * CLOCK_TOLERANCE <= ran_s or (limit_s and facts.has_wrong_clock()) for limit_s in limits_s):
+        return Exemption.TIME_LIMIT
+
+    if group.revocable:
+        return Exemption.REVOKED
+    if group.gang and _has_lost_a_rank(facts, job, group, process):
+        return Exemption.GANGS_FATE
+    return Exemption.BATCH_HAS_FAILED if may_have_failed(facts, job, time_s) else None
+
+
+def _has_lost_a_rank(facts: Facts, job: Job, group: Group, process: Process) -> bool:
+    time_s = process.signalled_s
+    peers = [other for other in facts.of_group(job, group) if other.overlaps(process.start_s - IN_FLIGHT_S, time_s)]
+    if len({sibling.index for sibling in peers}) < len(group.chosen):
+        return not facts.is_calm(process.start_s, time_s)
+    for peer in peers:
+        is_taken = peer.ended_by is not EndedBy.SCHEDULER and not peer.has_succeeded
+        if peer is not process and (facts.may_be_given_up(peer, time_s) or (is_taken and peer.works_until_s <= time_s)):
+            return True
+    return job.ordered_s("requeue", "cancel-task") <= time_s
+
+
+def _cause_in_service(facts: Facts, job: Job, process: Process) -> Exemption | None:
+    time_s = process.signalled_s
+    from_s = facts.decided_after_s(min(process.ordered_s, time_s))
+    files = facts.service_files(job, from_s, time_s)
+    copies = {other.index for other in facts.of_job[job] if other.start_s <= time_s and other.end_s > from_s}
+    if job.ordered_s("retire") <= time_s or any(file.scale and len(copies) > file.fewest for file in files):
+        return Exemption.SCALED_DOWN
+    counts = [version.file.most for version in job.versions if isinstance(version.file, ServiceFile)]
+    if not files[0].every_host and min(file.fewest for file in files) < max(counts):
+        return Exemption.SCALED_DOWN
+
+    if any(file.every_host and not file.suits(facts.hosts[process.host].attributes) for file in files):
+        return Exemption.SCALED_DOWN
+    if any(file.names_services for file in files):
+        return Exemption.ADDRESS_HAS_MOVED
+
+    siblings = [attempt for attempt in facts.attempts[facts.instance_of[process]] if attempt is not process]
+    is_moving = any(
+        facts.cordons(peer.host, peer.start_s, time_s) for peer in siblings if peer.overlaps(from_s, time_s)
+    )
+    if is_moving or any(facts.hosts[peer.host].ends_s - LEAVING_S <= time_s for peer in siblings):
+        return Exemption.DRAIN
+    if any(peer.overlaps(from_s, time_s) and facts.may_be_given_up(peer, time_s) for peer in siblings):
+        return Exemption.REPLACED
+    return _cause_in_update(facts, job, process, siblings)
+
+
+def _cause_in_update(facts: Facts, job: Job, process: Process, siblings: list[Process]) -> Exemption | None:
+    time_s = process.signalled_s
+    orders = [*job.versions[1:], *(order for order in job.orders if order.verb in UPDATING)]
+    if not any(order.sent_s <= time_s for order in orders):
+        return None
+
+    files = facts.service_files(job, 0, time_s)
+    if any(file.stops_first for file in files):
+        return Exemption.STOP_FIRST
+    if any(process.start_s < peer.start_s <= time_s for peer in siblings):
+        return Exemption.UPDATE
+    if any(peer.overlaps(process.start_s, process.start_s) for peer in siblings):
+        return Exemption.FAILED_UPDATE  # it was a replacement, and the copy before it has stayed
+    return None
+
+
+# -- preemption -------------------------------------------------------------------------------------------------------
+
+
+def _cause_of_preemption(facts: Facts, job: Job, process: Process) -> Exemption | None:
+    shape = facts.shape_of(process)
+    if isinstance(shape, Group) and shape.revocable:
+        return Exemption.REVOKED
+
+    # The priorities and demands of other frameworks are in no file, so any right that they could have counts.
+    other_roles = facts.record.other_roles
+    guaranteed = [order.quota.role for order in facts.record.quotas if order.quota.guarantees]
+    if job.file.role in other_roles or (other_roles and facts.record.has_teams):
+        return Exemption.FOR_PRIORITY
+    if any(is_within(role, parent) for role in other_roles for parent in guaranteed):
+        return Exemption.FOR_GUARANTEE
+    if other_roles and facts.is_elastic(process, process.signalled_s):
+        return Exemption.FOR_FAIR_SHARE
+    return next((right for _, right in _claimants(facts, job, process)), None)
+
+
+def _claimants(facts: Facts, job: Job, victim: Process) -> Iterator[tuple[Request, Exemption]]:
+    """Yield the waiting requests that have a right to the victim's room."""
+    time_s = min(victim.ordered_s, victim.signalled_s)
+    from_s = facts.decided_after_s(time_s)
+    room = Room.during(facts, from_s, time_s)
+    for other in facts.record.jobs:
+        right = None if other is job else _right_of(room, other, victim, from_s)
+        if right is not None:
+            yield from ((request, right) for request in possible_requests(facts, other, from_s, time_s))
+
+
+def _right_of(room: Room, claimant: Job, victim: Process, from_s: float) -> Exemption | None:
+    facts = room.facts
+    owner = facts.job_of(victim)
+    assert owner is not None
+    role = claimant.file.role
+    if role == owner.file.role and (claimant.user == owner.user or facts.record.has_teams):
+        highest = max(file.priority for file in facts.files(claimant, from_s, room.time_s))
+        if highest > min(file.priority for file in facts.files(owner, from_s, room.time_s)):
+            return Exemption.FOR_PRIORITY
+
+    guarantees = [quota for quota in facts.quotas(from_s, room.time_s) if quota.guarantees]
+    is_owed = any(is_within(role, quota.role) for quota in guarantees)
+    if role != owner.file.role and is_owed and not _is_protected(room, owner, from_s):
+        return Exemption.FOR_GUARANTEE
+
+    is_old = room.time_s - victim.start_s >= facts.record.preemption_min_age_s * CLOCK_TOLERANCE
+    is_other = (role, claimant.user) != (owner.file.role, owner.user)
+    if is_other and (is_old or facts.has_wrong_clock()) and facts.is_elastic(victim, room.time_s):
+        return Exemption.FOR_FAIR_SHARE if _may_hold_less(room, claimant, owner, from_s) else None
+    return None
+
+
+def _is_protected(room: Room, owner: Job, from_s: float) -> bool:
+    """Whether the owner's role was within its guarantee."""
+    orders = [order for order in room.facts.record.quotas if order.quota.role == owner.file.role]
+    if not orders or min(order.done_s for order in orders) > from_s:
+        return False
+    held = room.held_by(owner.file.role)
+    quotas = [quota for quota in room.facts.quotas(from_s, room.time_s) if quota.role == owner.file.role]
+    return all(
+        quota.guarantees and all(held[name] <= most for name, most in quota.guarantees.items()) for quota in quotas
+    )
+
+
+def _may_hold_less(room: Room, claimant: Job, owner: Job, from_s: float) -> bool:
+    facts = room.facts
+    if (
+        facts.record.has_weights
+        or "/" in claimant.file.role + owner.file.role
+        or not facts.is_calm(from_s, room.time_s)
+    ):
+        return True
+
+    def share(job: Job, processes: list[Process]) -> float:
+        held: Counter[str] = Counter()
+        for process in processes:
+            other = facts.job_of(process)
+            is_same_user = other is not None and (other.user == job.user or claimant.file.role != owner.file.role)
+            if other is not None and other.file.role == job.file.role and is_same_user:
+                held.update(process.amounts)
+        return max(held[name] / amount for name, amount in capacity.items())
+
+    hosts = (host for host in facts.record.hosts if host.since_s <= room.time_s < host.gone_s)
+    capacity = sum((Counter(host.amounts) for host in hosts), Counter[str]())
+    lasting = [
+        neighbour for neighbour in room.processes if neighbour.works_at(from_s) and neighbour.works_at(room.time_s)
+    ]
+    return not capacity or share(claimant, lasting) < share(owner, room.processes)
+
+
+def _check_benefit(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
+    from_s = min(victim.ordered_s, victim.signalled_s)
+    to_s = victim.end_s + PATIENCE_S
+    shape = facts.shape_of(victim)
+    if to_s > facts.record.end_s or facts.record.has_other_frameworks or getattr(shape, "revocable", False):
+        return
+    if not facts.is_calm(from_s, to_s) or _has_orders(facts, from_s - IN_FLIGHT_S, to_s):
+        return
+
+    requests = [request for request, _ in _claimants(facts, job, victim)]
+    if not requests or any(_has_gone_on(facts, request, from_s, to_s) for request in requests):
+        return
+    names = " or ".join(dict.fromkeys(request.job.name for request in requests))
+    text = f"{facts.instance_of[victim]} was preempted for {names}, which did not start in the next {PATIENCE_S} s"
+    is_particular = any(request.shape.fixed_ports or request.shape.constraints for request in requests)
+    yield Breach(Promise.PREEMPTION_PAYS, from_s, text, KnownFault.PREEMPTION_IN_VAIN if is_particular else None)
+
+
+def _has_gone_on(facts: Facts, request: Request, from_s: float, to_s: float) -> bool:
+    """Whether the job has started a task, or has stopped wanting one."""
+    if any(from_s <= process.start_s <= to_s for process in facts.of_job[request.job]):
+        return True
+    return not facts.is_wanted(request.job, to_s)
+
+
+def _has_orders(facts: Facts, from_s: float, to_s: float) -> bool:
+    """Whether people have changed the cluster or a job in between, which may have overtaken a preemption."""
+    record = facts.record
+    of_jobs = (order for job in record.jobs for order in (*job.versions[1:], *job.orders))
+    orders = (*record.cordons, *record.quotas, *record.time_limits, *of_jobs)
+    is_leaving = any(from_s <= host.ends_s <= to_s + LEAVING_S for host in record.hosts)
+    return is_leaving or any(order.sent_s <= to_s and order.done_s >= from_s + 2 * IN_FLIGHT_S for order in orders)

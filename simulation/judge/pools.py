@@ -1,0 +1,93 @@
+"""Rented hosts are bounded: in number, in idle time, and in how fast a pool replaces those that die."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+
+from ...protocol.messages.hosts import Pool
+from .demand import possible_requests
+from .facts import PATIENCE_S, Facts
+from .promises import Breach, KnownFault, Promise
+from .record import Rental
+
+YOUNG_S = 60
+"""A host that is lost this soon after its launch has failed."""
+MAX_YOUNG_DEATHS = 4
+"""After so many failures in a row, the pause that doubles from 5 s is longer than `MIN_PAUSE_S`."""
+MIN_PAUSE_S = 35
+MAX_UNUSED = 4
+"""Hosts beyond the pool's `max` that may be rented and ended without having run anything."""
+
+
+def check_pools(facts: Facts) -> Iterator[Breach]:
+    """Yield the breaches of all pools."""
+    for name in dict.fromkeys(order.name for order in facts.record.pools):
+        pools = [order.pool for order in facts.record.pools if order.name == name and order.pool is not None]
+        rentals = [rental for rental in facts.record.rentals if rental.pool == name]
+        if pools:
+            yield from _check_max(name, pools, rentals)
+            yield from _check_idle(facts, pools, rentals)
+            yield from _check_pauses(facts, name, rentals)
+            yield from _check_use(facts, pools, rentals)
+
+
+def _check_max(name: str, pools: list[Pool], rentals: list[Rental]) -> Iterator[Breach]:
+    most = max(pool.max_hosts for pool in pools)
+    for rental in rentals:
+        count = sum(other.start_s <= rental.start_s < other.end_s for other in rentals)
+        if count > most:
+            yield Breach(Promise.RENT_IS_BOUNDED, rental.start_s, f"pool {name} had {count} hosts, and a max of {most}")
+            return
+
+
+def _check_idle(facts: Facts, pools: list[Pool], rentals: list[Rental]) -> Iterator[Breach]:
+    patience_s = 2 * PATIENCE_S + max(pool.idle_ms for pool in pools) / 1_000
+    for rental in rentals:
+        processes = [
+            process
+            for process in facts.on_host[rental.host]
+            if not getattr(facts.shape_of(process), "every_host", False)
+        ]
+        host = facts.hosts.get(rental.host)
+        joined_s = host.since_s if host else rental.start_s + max(pool.boot_timeout_ms for pool in pools) / 1_000
+        due_s = facts.calm_deadline_s(max([joined_s, *(process.end_s for process in processes)]), patience_s)
+        if due_s >= min(rental.end_s, facts.record.end_s) or facts.record.has_other_frameworks:
+            continue
+
+        count = sum(other.start_s <= due_s - patience_s and due_s < other.end_s for other in rentals)
+        is_awaited = any(possible_requests(facts, job, due_s - patience_s, due_s) for job in facts.record.jobs)
+        if count > max(pool.min_hosts for pool in pools) and not is_awaited:
+            text = (
+                f"{rental.host or 'a host'} of pool {rental.pool} is idle for {patience_s:.0f} s, and is still rented"
+            )
+            yield Breach(Promise.RENT_IS_BOUNDED, due_s, text)
+            return
+
+
+def _check_pauses(facts: Facts, name: str, rentals: list[Rental]) -> Iterator[Breach]:
+    deaths = 0
+    for earlier, later in pairwise(rentals):
+        is_young = earlier.is_lost and earlier.end_s - earlier.start_s < YOUNG_S
+        if earlier.end_s > later.start_s:
+            continue  # they were started together
+        deaths = deaths + 1 if is_young else 0
+        answers = (answer for answer in facts.record.answers if answer.time_s > earlier.end_s)
+        is_told = any(problem.kind.startswith("pool-") for answer in answers for problem in answer.problems)
+        if deaths >= MAX_YOUNG_DEATHS and later.start_s - earlier.end_s < MIN_PAUSE_S and not is_told:
+            text = f"{deaths} hosts of pool {name} in a row died young, and the next was rented without a pause"
+            known = KnownFault.POOL_REPLACES_DYING_HOSTS if earlier.host else None
+            yield Breach(Promise.RENT_IS_BOUNDED, later.start_s, text, known)
+            return
+
+
+def _check_use(facts: Facts, pools: list[Pool], rentals: list[Rental]) -> Iterator[Breach]:
+    """A pool does not rent host after host for nothing."""
+    ended = (rental for rental in rentals if rental.host and not rental.is_lost and rental.end_s < facts.record.end_s)
+    unused = [
+        rental for rental in ended if not facts.on_host[rental.host] and facts.is_calm(rental.start_s, rental.end_s)
+    ]
+    most = MAX_UNUSED + max(pool.max_hosts for pool in pools) * max(1, len(facts.record.jobs))
+    if len(unused) > most and not any(pool.min_hosts for pool in pools):
+        text = f"pool {unused[0].pool} has rented {len(unused)} hosts that ran nothing"
+        yield Breach(Promise.RENT_IS_BOUNDED, unused[-1].end_s, text)

@@ -1,0 +1,116 @@
+"""The promises, the exemptions from them, and the ways in which this release is known to break them."""
+
+from __future__ import annotations
+
+import enum
+
+import msgspec
+
+
+class Promise(enum.StrEnum):
+    """What users may rely on. docs/reference/promises.md has the words."""
+
+    WORK_STARTS = "work-starts"
+    TURNS_ARE_KEPT = "turns-are-kept"
+    SUCCESS_COUNTS_ONCE = "success-counts-once"
+    OUTCOMES_ARE_TRUE = "outcomes-are-true"
+    KILLS_HAVE_CAUSES = "kills-have-causes"
+    PREEMPTION_PAYS = "preemption-pays"
+    SERVICES_STAY_UP = "services-stay-up"
+    UPDATES_ARRIVE = "updates-arrive"
+    AT_MOST_ONE = "at-most-one"
+    RESTARTS_ARE_BOUNDED = "restarts-are-bounded"
+    RENT_IS_BOUNDED = "rent-is-bounded"
+    ORDER_HOLDS = "order-holds"
+    LIMITS_HOLD = "limits-hold"
+    GANGS_HOLD = "gangs-hold"
+    PLACEMENT_HOLDS = "placement-holds"
+    ALL_COMES_BACK = "all-comes-back"
+    STATUS_TELLS = "status-tells"
+
+
+class Exemption(enum.Enum):
+    """A reason for which work may wait, be killed or run again: a page of docs/, and the words there that say so.
+
+    A test holds each sentence against its page. If users would not accept a sentence, the behaviour is no exemption
+    but a `KnownFault`.
+    """
+
+    # Why work may wait beside free room.
+    PLANNED_START = "work/queue.md", "Later jobs may pass it only if they end before that time, or fit beside it."
+    GUARANTEE_IS_KEPT = "operate/quotas.md", "An unused guarantee stays idle"
+    QUOTA_LIMIT = "operate/quotas.md", "The role just gets no more until it is below the limit."
+    CORDON = "operate/maintenance.md", "A **cordon** keeps new tasks off a host."
+    RESERVED = "work/volumes.md", "A **reservation** sets resources of one host aside for a role"
+    OUTLASTS_HOST = "operate/ephemeral.md", "no task whose time limit reaches beyond its end"
+    MAXIMUM_TIME = "operate/quotas.md", "A waiting job above a new maximum waits until you `update` it"
+    FAILING_HOST = "operate/monitoring.md", "keeps that job away from it"
+    AWAITS_LOST_COPY = "work/services.md", "With this key it is replaced only when the host is back"
+    LOST_TOO_OFTEN = "work/batches.md", "unless three hosts in a row were lost under it"
+
+    # Why a process may be killed.
+    CANCELLED = "work/batches.md", "mesos-actor cancel count"
+    OPERATOR = "work/batches.md", "an operator's `kill`"
+    REQUEUED = "work/batches.md", "stop the running ones, to run them again"
+    TIME_LIMIT = "reference/job-files.md", "An instance that runs longer fails"
+    BATCH_HAS_FAILED = "work/batches.md", "If it still fails, the rest of the batch is stopped"
+    GANGS_FATE = "work/gangs.md", "If a rank ends in another way, the others are stopped."
+    HELPERS_FATE = "work/services.md", "the main task is stopped and has FAILED"
+    PARENT_HAS_ENDED = "work/elastic.md", "Any job can also be cancelled at another's end"
+    DRAIN = "operate/maintenance.md", "A **drain** also moves the running ones away."
+    HOST_LEAVES = "operate/ephemeral.md", "tasks get their warning signals and are stopped"
+    LAUNCH_HAS_FAILED = "operate/pools.md", "One that fails or does not join is terminated."
+    UNHEALTHY = "work/services.md", "A failing **health check** kills it, and it is replaced."
+    UPDATE = "work/services.md", "an old one stops only when its replacement"
+    STOP_FIRST = "work/services.md", 'if two copies cannot run side by side, set `order = "stop-first"`'
+    FAILED_UPDATE = "work/services.md", "If the new version fails, the service returns to the last good one by itself"
+    ADDRESS_HAS_MOVED = "work/configuration.md", "a service restarts copy by copy"
+    SCALED_DOWN = "work/services.md", "Scaling down stops unready copies first"
+    REPLACED = "operate/recovery.md", "After 25 s its tasks are unreachable, and batches and services replace them."
+    FOR_GUARANTEE = "operate/quotas.md", "The waiting task is within its role's guarantee but fits nowhere."
+    FOR_PRIORITY = "operate/quotas.md", "The victim has a lower priority in the same role"
+    FOR_FAIR_SHARE = "work/elastic.md", "A task yields to another role, or another user of its role"
+    REVOKED = "operate/quotas.md", "When the regular tasks need their share back, the agent kills revocable ones"
+    SCHEDULER_GAVE_UP = "reference/job-files.md", "How long the tasks keep running if its scheduler keeps failing."
+
+    # Why finished work may run again.
+    END_WAS_NOT_HEARD = "work/batches.md", "A host that is only cut off may still be running the first attempt"
+    GANG_RUNS_AGAIN = "work/gangs.md", "All ranks run again, whatever the others exited with."
+
+    def __init__(self, page: str, sentence: str) -> None:
+        self.page = page
+        self.sentence = sentence
+
+
+class KnownFault(enum.StrEnum):
+    """A way in which this release breaks a promise. The search counts such breaches and goes on.
+
+    Each has a scenario in tests/simulation/known_faults that is expected to fail. To mend one, delete it here.
+    """
+
+    OUTAGE_RESTARTS_WORK = "outage-restarts-work"
+    COPY_LOSES_ITS_ROOM = "copy-loses-its-room"
+    HOST_LOST_WITH_LEADER = "host-lost-with-leader"
+    TWO_COPIES_ON_EPHEMERAL_HOST = "two-copies-on-ephemeral-host"
+    UPDATE_STARVES = "update-starves"
+    WAITS_BESIDE_ELASTIC_WORK = "waits-beside-elastic-work"
+    EXCLUSIVE_BESIDE_EVERY_HOST = "exclusive-beside-every-host"
+    TASK_OUTLIVES_EVERY_HOST = "task-outlives-every-host"
+    POOL_REPLACES_DYING_HOSTS = "pool-replaces-dying-hosts"
+    PREEMPTION_IN_VAIN = "preemption-in-vain"
+
+
+class Breach(msgspec.Struct, frozen=True):
+    """One broken promise. `SimCluster.breaches` returns them."""
+
+    promise: Promise
+    """Which one."""
+    time_s: float
+    """When it was broken, in seconds since the start of the run."""
+    text: str
+    """What happened, with the names of the jobs and hosts."""
+    known: KnownFault | None = None
+    """Set if the circumstances are those of a known fault."""
+
+    def __str__(self) -> str:
+        return f"{self.promise}: {self.text} (at {self.time_s:.1f} s)"

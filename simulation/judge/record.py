@@ -1,0 +1,284 @@
+"""The record of a run: all that the judge knows. Times are true seconds since the start of the run."""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Iterable, Mapping
+from typing import TypeVar
+
+import msgspec
+
+from ...protocol.messages.hosts import Pool
+from ...protocol.messages.quotas import Quota, TimeLimit
+from .files import JobFile
+
+NEVER = math.inf
+"""The time of something that has not happened."""
+Amounts = Mapping[str, int]
+"""Thousandths of each resource, such as `cpus` and `mem`."""
+
+
+class EndedBy(enum.StrEnum):
+    """Who ended a process, as its host knows it. The judge checks whether that one had a cause."""
+
+    NOBODY = "nobody"
+    """It still runs."""
+    ITSELF = "itself"
+    CRASH = "a crash"
+    POWER_CUT = "a power cut"
+    SCHEDULER = "its scheduler"
+    AGENT = "its agent"
+    """As at a time limit, after failed health checks, and at the end of its job."""
+    PREEMPTION = "a preemption"
+    DRAIN = "a drain"
+    OPERATOR = "an operator"
+
+
+class Process(msgspec.Struct, kw_only=True, eq=False):
+    """One line of the ledger: a command that a host has really started."""
+
+    job_id: str
+    task_id: str
+    index: int
+    """The number of its instance or copy; -1 if its framework gives none."""
+    host: str
+    command: tuple[str, ...]
+    amounts: Amounts
+    """What it holds of its host, without revocable resources."""
+    ports: tuple[int, ...] = ()
+    start_s: float
+    ordered_s: float = NEVER
+    """When its kill was decided, which may be well before the signal."""
+    signalled_s: float = NEVER
+    end_s: float = NEVER
+    ended_by: EndedBy = EndedBy.NOBODY
+    exit_status: int | None = None
+
+    @property
+    def is_helper(self) -> bool:
+        """Whether it is a sidecar or an init step, which takes room but is no attempt or copy of its own."""
+        return ":" in self.task_id
+
+    @property
+    def has_succeeded(self) -> bool:
+        return self.ended_by is EndedBy.ITSELF and self.exit_status == 0
+
+    @property
+    def works_until_s(self) -> float:
+        """When it ended, or was told to."""
+        return min(self.end_s, self.signalled_s)
+
+    def works_at(self, time_s: float) -> bool:
+        return self.start_s <= time_s < self.works_until_s
+
+    def overlaps(self, from_s: float, to_s: float) -> bool:
+        """Whether it ran at some time in between."""
+        return self.start_s <= to_s and self.end_s > from_s
+
+
+class Host(msgspec.Struct, kw_only=True, eq=False):
+    """A machine with an agent."""
+
+    name: str
+    amounts: Amounts
+    ports: frozenset[int] = frozenset()
+    attributes: Mapping[str, str] = {}
+    """With `hostname` and `isolation`."""
+    is_ephemeral: bool = False
+    since_s: float = 0
+    ends_s: float = NEVER
+    """The end that an ephemeral host was told of."""
+    gone_s: float = NEVER
+    """When it was switched off for good."""
+
+
+class TroubleKind(enum.StrEnum):
+    """What goes wrong around the cluster."""
+
+    AWAY = "away"
+    """A host is off, frozen or cut off, or its agent, launcher or disk does not work."""
+    LOSS = "loss"
+    """A host is switched off for good."""
+    MESSAGE = "message"
+    """A message from or to the host is lost, late or repeated."""
+    LAUNCH = "launch"
+    """The host spoils a launch, or fails its tasks' checks."""
+    LEADER = "leader"
+    """No master leads, or the leader or a user's own scheduler does not work."""
+    CLOCK = "clock"
+    PROVIDER = "provider"
+    """The provider of pools fails."""
+
+
+class Trouble(msgspec.Struct, eq=False):
+    """One stretch of time in which something outside the cluster's control is wrong."""
+
+    kind: TroubleKind
+    host: str
+    """Empty for the leader and the provider."""
+    start_s: float
+    end_s: float = NEVER
+    is_power_cut: bool = False
+
+
+class Order(msgspec.Struct, kw_only=True, eq=False):
+    """What a person has asked of the cluster. It takes effect at some time between `sent_s` and `done_s`."""
+
+    sent_s: float
+    done_s: float = NEVER
+
+
+class Version(Order, kw_only=True, eq=False):
+    """A job's file, as it was submitted or as a later order has changed it."""
+
+    file: JobFile
+
+
+class JobOrder(Order, kw_only=True, eq=False):
+    """`cancel` for the whole job, `kill` for a task, or the verb of an instruction, such as `restart`."""
+
+    verb: str
+    task_id: str = ""
+
+
+class Cordon(Order, kw_only=True, eq=False):
+    """An order that keeps work from a host: a cordon, a drain, a maintenance or its removal."""
+
+    host: str
+    deadline_s: float = NEVER
+    """From when on tasks may be killed; NEVER unless it is a drain."""
+    is_removal: bool = False
+    is_maintenance: bool = False
+    """A maintenance window keeps only those tasks away that could run into it."""
+    lifting_s: float = NEVER
+    """When the order to lift it was sent."""
+    lifted_s: float = NEVER
+
+    def is_binding_at(self, time_s: float) -> bool:
+        """Whether it certainly keeps all new tasks away then."""
+        return self.done_s < time_s < self.lifting_s and not self.is_maintenance
+
+
+class QuotaOrder(Order, kw_only=True, eq=False):
+    """`quota set`."""
+
+    quota: Quota
+
+
+class TimeLimitOrder(Order, kw_only=True, eq=False):
+    """`time-limit set`."""
+
+    limit: TimeLimit
+
+
+class PoolOrder(Order, kw_only=True, eq=False):
+    """`apply` of a pool's file, or `pool remove` if there is no `pool`."""
+
+    name: str
+    pool: Pool | None
+    template: Host | None = None
+    """What each of its hosts has."""
+
+
+class Job(msgspec.Struct, kw_only=True, eq=False):
+    """A batch or a service. Each run of a cron job, and the workers of a driver, are jobs of their own."""
+
+    ids: list[str] = []
+    """The ids that the cluster has given it: one, unless the cluster has taken one submission for two."""
+    user: str
+    versions: list[Version]
+    orders: list[JobOrder] = []
+    is_attached: bool = False
+    """Whether its scheduler is a program of its user, as with `mesos-actor run`."""
+    ended_s: float = NEVER
+    outcome: str = ""
+
+    @property
+    def file(self) -> JobFile:
+        """As it was submitted."""
+        return self.versions[0].file
+
+    @property
+    def name(self) -> str:
+        return self.file.name
+
+    @property
+    def submitted_s(self) -> float:
+        return self.versions[0].sent_s
+
+    @property
+    def accepted_s(self) -> float:
+        return self.versions[0].done_s
+
+    def ordered_s(self, *verbs: str) -> float:
+        """When the first order with one of these verbs was sent."""
+        return min((order.sent_s for order in self.orders if order.verb in verbs), default=NEVER)
+
+
+class Rental(msgspec.Struct, kw_only=True, eq=False):
+    """A machine of a pool, for as long as it costs money."""
+
+    pool: str
+    host: str
+    """Empty if it has not booted."""
+    start_s: float
+    end_s: float = NEVER
+    is_lost: bool = False
+    """Whether it ended although the cluster had not asked for that."""
+
+
+class Problem(msgspec.Struct, frozen=True):
+    """One problem that `status` has shown."""
+
+    kind: str
+    framework_id: str = ""
+
+
+class StatusAnswer(msgspec.Struct, frozen=True):
+    """What `status` has shown at one time."""
+
+    time_s: float
+    problems: tuple[Problem, ...]
+
+
+class Record(msgspec.Struct, kw_only=True):
+    """A whole run, up to `end_s`."""
+
+    end_s: float
+    epoch_s: float = 0
+    """The Unix time at which the run began."""
+    processes: list[Process] = []
+    """The ledger, in the order of the starts."""
+    hosts: list[Host] = []
+    jobs: list[Job] = []
+    troubles: list[Trouble] = []
+    cordons: list[Cordon] = []
+    quotas: list[QuotaOrder] = []
+    time_limits: list[TimeLimitOrder] = []
+    pools: list[PoolOrder] = []
+    rentals: list[Rental] = []
+    answers: list[StatusAnswer] = []
+    reserved_hosts: set[str] = set()
+    """The hosts on which an operator has reserved resources."""
+    has_other_frameworks: bool = False
+    """Whether frameworks without a job file take part. The judge cannot know what those wait for."""
+    other_roles: set[str] = set()
+    """The roles of those frameworks, as far as they are known."""
+    has_weights: bool = False
+    has_teams: bool = False
+    """Whether an access table makes the members of a role a team."""
+    short_outage_s: float = 15
+    """No shorter outage lets the cluster give up a host."""
+    preemption_min_age_s: float = 60
+    overdue_after_s: float = 86_400
+
+
+O = TypeVar("O", bound=Order)  # noqa: E741
+
+
+def in_force(orders: Iterable[O], from_s: float, to_s: float) -> list[O]:
+    """Of orders that replace each other, return those that may have been in force at some time in between."""
+    sent = [order for order in orders if order.sent_s <= to_s]
+    replaced_before_s = max((order.sent_s for order in sent if order.done_s <= from_s), default=-NEVER)
+    return [order for order in sent if order.done_s > replaced_before_s or order.sent_s == replaced_before_s]

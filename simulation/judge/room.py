@@ -1,0 +1,219 @@
+"""What fits where, by the users' documents."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from .facts import Facts, is_within
+from .files import Group, ServiceFile, Shape, seconds
+from .promises import Exemption
+from .record import Host, Job, Process, TroubleKind
+
+JOINING_S = 10
+LEAVING_S = 60
+"""An ephemeral host takes no work in its last half minute, and the judge expects none in twice that time."""
+MAX_TASKS = 1_000
+"""More tasks of one shape on one host make no difference to any promise."""
+
+
+class Request(NamedTuple):
+    """What a job needs in order to go on: `count` tasks of one shape at once."""
+
+    job: Job
+    shape: Shape
+    count: int = 1  # type: ignore[assignment]
+    workers: Sequence[ServiceFile] = ()
+    """The services whose minimum starts together with it."""
+    host: str = ""
+    """The only host that will do, for a service with `every_host`."""
+
+    @property
+    def is_exclusive(self) -> bool:
+        return isinstance(self.shape, Group) and self.shape.exclusive
+
+
+class Room:
+    """The hosts that take work during a stretch of time, less what these processes hold."""
+
+    def __init__(self, facts: Facts, hosts: Sequence[Host], processes: Iterable[Process], time_s: float) -> None:
+        self.facts = facts
+        self.hosts = hosts
+        self.processes = list(processes)
+        self.time_s = time_s
+        self._free = {host.name: Counter(host.amounts) for host in hosts}
+        self._taken_ports: dict[str, set[int]] = {host.name: set() for host in hosts}
+        self._in_use: set[str] = set()
+        for process in self.processes:
+            if process.host in self._free:
+                self._free[process.host].subtract(process.amounts)
+                self._taken_ports[process.host].update(process.ports)
+                self._in_use.add(process.host)
+
+    @classmethod
+    def during(cls, facts: Facts, from_s: float, to_s: float) -> Room:
+        """The room that was free all the time in between."""
+        hosts = [host for host in facts.record.hosts if is_open(facts, host, from_s, to_s)]
+        return cls(
+            facts, hosts, (process for process in facts.record.processes if process.overlaps(from_s, to_s)), to_s
+        )
+
+    def without(self, processes: Iterable[Process]) -> Room:
+        """The room that there would be if these processes had ended."""
+        ended = set(processes)
+        return Room(
+            self.facts, self.hosts, (process for process in self.processes if process not in ended), self.time_s
+        )
+
+    def with_hosts(self, hosts: Sequence[Host]) -> Room:
+        """The same processes, and these hosts in place of the present ones."""
+        return Room(self.facts, hosts, self.processes, self.time_s)
+
+    def fits(self, request: Request) -> bool:
+        """Whether the request has room on the hosts and in the quotas."""
+        return self.has_space(request) and self.quota_obstacle(request) is None
+
+    def has_space(self, request: Request) -> bool:
+        """Whether the request has room on the hosts. A driver's workers must fit wherever the driver goes."""
+        counts = self._count_on_hosts(request)
+        if self._count_within_distances(request, counts) < request.count:
+            return False
+        if not request.workers:
+            return True
+
+        (workers, *more) = request.workers
+        if more or request.count > 1:
+            return False
+        return all(self._fits_beside_driver(request, workers, host) for host in counts)
+
+    def _fits_beside_driver(self, request: Request, workers: ServiceFile, host: Host) -> bool:
+        driver = Process(
+            job_id="", task_id="", index=0, host=host.name, command=(), amounts=request.shape.amounts, start_s=0
+        )
+        rest = Room(self.facts, self.hosts, [*self.processes, driver], self.time_s)
+        return rest.has_space(Request(request.job, workers, workers.fewest))
+
+    def _count_on_hosts(self, request: Request) -> dict[Host, int]:
+        shape = request.shape
+        counts = {}
+        for host in self.hosts:
+            if not self._suits(request, host) or (request.is_exclusive and host.name in self._in_use):
+                continue
+            free = self._free[host.name]
+            count = min((free[name] // amount for name, amount in shape.amounts.items()), default=MAX_TASKS)
+            if shape.fixed_ports or request.is_exclusive:
+                count = min(count, int(shape.fixed_ports <= host.ports - self._taken_ports[host.name]))
+            if count > 0:
+                counts[host] = count
+        return counts
+
+    def _suits(self, request: Request, host: Host) -> bool:
+        shape = request.shape
+        if request.host not in ("", host.name) or not shape.suits(host.attributes):
+            return False
+        if shape.needs_ports and not host.ports:
+            return False
+        return obstacle_on(self.facts, request, host, self.time_s) is None
+
+    def _count_within_distances(self, request: Request, counts: dict[Host, int]) -> int:
+        distances = request.shape.distances
+        if not distances:
+            return sum(counts.values())
+
+        used: Counter[tuple[str, str | None]] = Counter()
+        for process in self.processes:
+            shape = self.facts.shape_of(process)
+            if self.facts.job_of(process) is request.job and shape is not None and shape.name == request.shape.name:
+                attributes = self.facts.hosts[process.host].attributes
+                used.update((distance.attribute, attributes.get(distance.attribute)) for distance in distances)
+
+        total = 0
+        for host, count in counts.items():
+            values = [(distance.attribute, host.attributes[distance.attribute]) for distance in distances]
+            left = (distance.most - used[value] for distance, value in zip(distances, values, strict=True))
+            placed = max(0, min(count, *left))
+            used.update(dict.fromkeys(values, placed))
+            total += placed
+        return total
+
+    def held_by(self, role: str) -> Counter[str]:
+        """What the jobs of a role, and of the roles below it, hold."""
+        held: Counter[str] = Counter()
+        for process in self.processes:
+            job = self.facts.job_of(process)
+            if job is not None and is_within(job.file.role, role):
+                held.update(process.amounts)
+        return held
+
+    def cost_of(self, request: Request) -> Counter[str]:
+        """What the request would hold at most."""
+        each = Counter(request.shape.amounts)
+        for host in self.hosts if request.is_exclusive else ():
+            each |= Counter(host.amounts)
+        cost = Counter({name: amount * request.count for name, amount in each.items()})
+        for workers in request.workers:
+            cost.update({name: amount * workers.fewest for name, amount in workers.amounts.items()})
+        return cost
+
+    def quota_obstacle(self, request: Request) -> Exemption | None:
+        """Why quotas keep the request waiting, if they do."""
+        quotas = self.facts.quotas(self.time_s - JOINING_S, self.time_s)
+        if not quotas:
+            return None
+        if self.facts.record.reserved_hosts:
+            return Exemption.RESERVED  # it counts against a quota, used or not
+
+        role = request.job.file.role
+        cost = self.cost_of(request)
+        kept: Counter[str] = Counter()
+        for quota in quotas:
+            held = self.held_by(quota.role)
+            if not is_within(role, quota.role):
+                kept += Counter(quota.guarantees) - held
+            elif any(held[name] + cost[name] > limit for name, limit in quota.limits.items() if cost[name]):
+                return Exemption.QUOTA_LIMIT
+
+        for name, amount in kept.items():
+            if cost[name] and cost[name] + amount > sum(max(0, free[name]) for free in self._free.values()):
+                return Exemption.GUARANTEE_IS_KEPT
+        return None
+
+
+def is_open(facts: Facts, host: Host, from_s: float, to_s: float) -> bool:
+    """Whether a host was there to take work all the time in between."""
+    is_there = host.since_s + JOINING_S <= from_s and to_s < min(host.gone_s, host.ends_s - LEAVING_S)
+    return is_there and closure_of(facts, host, from_s, to_s) is None
+
+
+def closure_of(facts: Facts, host: Host, from_s: float, to_s: float) -> Exemption | None:
+    """Why a host that is there takes no work."""
+    if facts.cordons(host.name, from_s - JOINING_S, to_s):
+        return Exemption.CORDON
+    if host.name in facts.record.reserved_hosts:
+        return Exemption.RESERVED
+    if facts.troubles(host.name, 0, to_s, TroubleKind.LAUNCH):
+        return Exemption.FAILING_HOST
+    if "pool" in host.attributes and facts.is_pool_shrinking(host.attributes["pool"], to_s):
+        return Exemption.HOST_LEAVES
+    return None
+
+
+def obstacle_on(facts: Facts, request: Request, host: Host, time_s: float) -> Exemption | None:
+    """Why an open host with room does not take this request."""
+    failures = (
+        process for process in facts.of_job[request.job] if process.host == host.name and process.end_s <= time_s
+    )
+    if sum(map(facts.has_failed, failures)) > 1:
+        return Exemption.FAILING_HOST
+
+    shape = request.shape
+    if not isinstance(shape, Group):
+        return None
+    limits = [order.limit for order in facts.record.time_limits if order.sent_s <= time_s]
+    if any(0 < limit.max_ms < 1_000 * shape.time_limit_s for limit in limits):
+        return Exemption.MAXIMUM_TIME
+    limit_s = shape.time_limit_s or max((max(limit.default_ms, limit.max_ms) / 1_000 for limit in limits), default=0)
+    if limit_s and time_s + limit_s + seconds(shape.kill_grace) + LEAVING_S > host.ends_s:
+        return Exemption.OUTLASTS_HOST
+    return None

@@ -1,0 +1,119 @@
+"""What becomes of services: never two copies under `at_most_one`, no copy too many, updates arrive, restarts slow
+down. That a copy comes back is in waiting.py."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations, pairwise
+
+from .facts import IN_FLIGHT_S, PATIENCE_S, Facts, Instance
+from .files import BatchFile, ServiceFile, seconds
+from .promises import Breach, KnownFault, Promise
+from .record import NEVER, EndedBy, Job, Process, Version
+from .room import Request, Room
+
+FAILURES_IN_A_ROW = 5
+"""After so many quick failures of a copy, the delay before its restart has certainly grown."""
+QUICK_S = 1
+
+
+def check_services(facts: Facts) -> Iterator[Breach]:
+    """Yield the breaches of all services."""
+    for instance, copies in facts.attempts.items():
+        if not instance.group:
+            yield from _check_at_most_one(facts, instance, copies)
+            yield from _check_backoff(facts, instance, copies)
+
+    for job, _ in facts.services:
+        yield from _check_count(facts, job)
+        if len(job.versions) > 1:
+            yield from _check_update(facts, job, job.versions[-1])
+
+
+def _check_at_most_one(facts: Facts, instance: Instance, copies: list[Process]) -> Iterator[Breach]:
+    if not all(file.at_most_one for file in facts.service_files(instance.job, 0, NEVER)):
+        return
+    for earlier, later in combinations(copies, 2):
+        # With `gone`, the operator vouches that the host is off.
+        is_vouched = any(cordon.is_removal for cordon in facts.cordons(earlier.host, 0, later.start_s))
+        if earlier.end_s > later.start_s and not is_vouched:
+            text = f"{instance} ran on {earlier.host} and on {later.host} at once"
+            is_known = facts.hosts[earlier.host].is_ephemeral and facts.may_be_given_up(earlier, later.start_s)
+            known = KnownFault.TWO_COPIES_ON_EPHEMERAL_HOST if is_known else None
+            yield Breach(Promise.AT_MOST_ONE, later.start_s, text, known)
+            return
+
+
+def _check_backoff(facts: Facts, instance: Instance, copies: list[Process]) -> Iterator[Breach]:
+    job = instance.job
+    files = facts.service_files(job, 0, NEVER)
+    least_s = min(min(seconds(file.backoff) * 2, seconds(file.backoff_max)) for file in files) / 2
+    failures = 0
+    for earlier, later in pairwise(copies):
+        is_quick = earlier.ended_by is EndedBy.ITSELF and earlier.end_s - earlier.start_s < QUICK_S
+        is_ordered = any(order.done_s >= earlier.start_s - PATIENCE_S for order in (*job.versions[1:], *job.orders))
+        is_undisturbed = not is_ordered and facts.is_calm(earlier.start_s, later.start_s)
+        failures = failures + 1 if is_quick and is_undisturbed else 0
+        if failures >= FAILURES_IN_A_ROW and later.start_s - earlier.end_s < least_s:
+            text = f"{instance} has failed {failures} times in a row, and was restarted without its back-off"
+            yield Breach(Promise.RESTARTS_ARE_BOUNDED, later.start_s, text)
+            return
+
+
+def _check_count(facts: Facts, job: Job) -> Iterator[Breach]:
+    """No copy stays beside its replacement, or above the number that was asked for."""
+    if job.ordered_s("pause", "rollback") < NEVER:
+        return
+    for _, to_s in facts.steps():
+        from_s = to_s - 2 * PATIENCE_S
+        copies = [process for process in facts.of_job[job] if process.start_s <= from_s and process.works_at(to_s)]
+        files = facts.service_files(job, from_s, to_s)
+        if any(file.update.canary for file in files) or len(copies) < 2 or not facts.is_calm(from_s, to_s):
+            continue
+
+        # A failed update keeps the copies that it was to remove.
+        has_rollback = len({file.command for file in facts.service_files(job, 0, to_s)}) > 1
+        most = max(file.most for file in (facts.service_files(job, 0, to_s) if has_rollback else files))
+        if files[0].every_host:
+            most = len({copy.host for copy in copies})
+        if len(copies) > most:
+            yield Breach(Promise.ALL_COMES_BACK, to_s, f"{job.name} has {len(copies)} copies, and wants {most}")
+            return
+
+
+def _check_update(facts: Facts, job: Job, version: Version) -> Iterator[Breach]:
+    """The last `apply` starts its version, if there is room for one copy or room comes free."""
+    file = version.file
+    assert isinstance(file, ServiceFile)
+    from_s = version.done_s
+    to_s = from_s + min(seconds(file.update.start_within), 2 * PATIENCE_S)
+    is_changed = all(file.command != other.command for other in facts.service_files(job, 0, NEVER) if other is not file)
+    is_changed = is_changed and len({process.command for process in facts.service_files(job, 0, NEVER)}) == 2
+    if not is_changed or job.orders or not file.is_foreseeable or file.every_host or file.stops_first:
+        return
+    if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or not facts.is_wanted(job, to_s):
+        return
+    old = [process for process in facts.of_job[job] if process.works_at(from_s) and process.works_at(to_s)]
+    if len(old) < max(1, file.fewest) or facts.record.has_other_frameworks or to_s - from_s < PATIENCE_S:
+        return
+    if any(process.command == file.command and process.start_s <= to_s for process in facts.of_job[job]):
+        return
+
+    request = Request(job, file)
+    text = f"the update of {job.name} at {version.sent_s:.0f} s started no copy"
+    others = (
+        process for process in facts.record.processes if from_s + IN_FLIGHT_S < process.start_s < to_s - IN_FLIGHT_S
+    )
+    for other in others:
+        owner = facts.job_of(other)
+        is_batch = owner is not None and isinstance(owner.file, BatchFile)
+        if is_batch and Room.during(facts, other.start_s, other.start_s).without([other]).fits(request):
+            text += f", although room for one came free on {other.host} at {other.start_s:.0f} s"
+            yield Breach(Promise.UPDATES_ARRIVE, to_s, text, KnownFault.UPDATE_STARVES)
+            return
+
+    room = Room.during(facts, from_s, to_s)
+    has_batches = any(isinstance(getattr(facts.job_of(process), "file", None), BatchFile) for process in room.processes)
+    if room.fits(request):
+        known = KnownFault.UPDATE_STARVES if has_batches else None
+        yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was room for one", known)

@@ -1,0 +1,106 @@
+"""Who goes next: a user's own batches in order, backfill that delays nobody, and overdue jobs first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from .demand import possible_requests, sure_requests
+from .facts import IN_FLIGHT_S, PATIENCE_S, Facts
+from .files import BatchFile, Group, seconds
+from .promises import Breach, Promise
+from .record import NEVER, Job, Process
+from .room import Request, Room
+
+MAX_CHECKED = 20
+"""Starts of one job that are checked. Each check reads the whole ledger."""
+MAX_JOBS = 100
+"""With more jobs than this, only the first ones are checked, for the same reason."""
+AGING_S = 60
+"""The leader looks for overdue jobs about once a minute."""
+
+
+def check_turns(facts: Facts) -> Iterator[Breach]:
+    """Yield a breach for each batch that another has passed without a right to."""
+    if facts.record.has_other_frameworks or facts.record.quotas or facts.record.time_limits:
+        return
+    batches = [(job, file) for job, file in facts.batches[:MAX_JOBS] if len(job.versions) == 1]
+    for job, file in batches:
+        passing = (other for other, _ in batches if _comes_after(other, job, file))
+        starts = (process for other in passing for process in facts.of_job[other][:MAX_CHECKED])
+        breaches = (_check_start(facts, job, process) for process in starts)
+        if breach := next(filter(None, breaches), None) or _check_overdue(facts, job):
+            yield breach
+
+
+def _comes_after(other: Job, job: Job, file: BatchFile) -> bool:
+    """Whether `other` stands behind `job` in one user's queue."""
+    theirs = other.file
+    assert isinstance(theirs, BatchFile)
+    if (other.user, theirs.role) != (job.user, file.role) or other.is_attached or job.is_attached:
+        return False
+    if (theirs.priority, theirs.nice) != (file.priority, file.nice):
+        return (-theirs.priority, theirs.nice) > (-file.priority, file.nice)
+    return other.submitted_s > job.accepted_s
+
+
+def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
+    """Check one start of a batch that stands behind `job`."""
+    time_s = process.start_s
+    from_s = time_s - 2 * IN_FLIGHT_S
+    if not job.accepted_s < from_s < job.ended_s or not facts.is_calm(from_s, time_s):
+        return None
+    requests = sure_requests(facts, job, from_s, time_s + IN_FLIGHT_S)
+    if len(requests) != 1 or any(from_s < other.start_s <= time_s + IN_FLIGHT_S for other in facts.of_job[job]):
+        return None
+    others = (other for other in facts.record.jobs if other not in (job, facts.job_of(process)))
+    rivals = [other for other in others if possible_requests(facts, other, time_s, time_s)]
+    assert isinstance(job.file, BatchFile)
+    if not all(isinstance(other.file, BatchFile) and _comes_after(other, job, job.file) for other in rivals):
+        return None  # the planned start may be another job's
+
+    (request,) = requests
+    hosts = Room.during(facts, from_s, time_s).hosts
+    room = Room.during(facts, time_s, time_s).with_hosts(hosts)
+    start_s = _planned_start_s(room.without([process]), request)
+    is_delayed = start_s < NEVER and _planned_start_s(room, request) > start_s + PATIENCE_S
+    if not is_delayed or facts.record.pools or any(host.is_ephemeral for host in hosts):
+        return None
+    text = f"{facts.instance_of[process]} took room on {process.host} that {job.name}, which is ahead of it, could have"
+    return Breach(Promise.TURNS_ARE_KEPT, time_s, f"{text} had by {start_s:.0f} s")
+
+
+def _planned_start_s(room: Room, request: Request) -> float:
+    """The earliest time at which the running tasks' limits make room for the request."""
+    ends_s = {process: _latest_end_s(room.facts, process) for process in room.processes}
+    for time_s in sorted({room.time_s, *ends_s.values()} - {NEVER}):
+        if room.without(process for process, end_s in ends_s.items() if end_s <= time_s).fits(request):
+            return time_s
+    return NEVER
+
+
+def _latest_end_s(facts: Facts, process: Process) -> float:
+    group = facts.shape_of(process)
+    job = facts.job_of(process)
+    if job is None or len(job.versions) > 1 or not isinstance(group, Group) or not group.time_limit_s:
+        return NEVER
+    return process.start_s + group.time_limit_s + seconds(group.kill_grace)
+
+
+def _check_overdue(facts: Facts, job: Job) -> Breach | None:
+    """An overdue job that has not started is not passed again and again by tasks whose room it could have used."""
+    first_s = min((other.start_s for other in facts.of_job[job]), default=facts.record.end_s)
+    is_next = all(
+        other.ended_s < job.accepted_s or other is job for other in facts.record.jobs if other.user == job.user
+    )
+    from_s = job.accepted_s + facts.record.overdue_after_s + AGING_S
+    if from_s >= first_s or not is_next or not facts.is_calm(job.accepted_s, first_s):
+        return None
+
+    passed = 0
+    for request in sure_requests(facts, job, job.accepted_s, first_s - IN_FLIGHT_S):
+        starts = [other for other in facts.record.processes if from_s < other.start_s < first_s - IN_FLIGHT_S]
+        for process in starts[: 10 * MAX_CHECKED]:
+            passed += Room.during(facts, process.start_s, process.start_s).without([process]).fits(request)
+    if passed <= 2 * len(facts.record.jobs):
+        return None
+    return Breach(Promise.TURNS_ARE_KEPT, first_s, f"{job.name} is overdue, and was passed over {passed} times")

@@ -1,0 +1,34 @@
+"""Judges a record against all promises."""
+
+from __future__ import annotations
+
+from .batches import check_batches
+from .bounds import check_bounds
+from .facts import Facts
+from .kills import check_kills
+from .pools import check_pools
+from .promises import Breach
+from .record import Record
+from .services import check_services
+from .turns import check_turns
+from .waiting import check_status, check_waiting
+
+CHECKS = (
+    check_batches,
+    check_services,
+    check_kills,
+    check_bounds,
+    check_waiting,
+    check_turns,
+    check_pools,
+    check_status,
+)
+
+
+def judge(record: Record) -> list[Breach]:
+    """Return every breach of a promise that the record shows, the earliest first; known faults included."""
+    if not record.jobs and not record.pools:
+        return []
+    facts = Facts(record)
+    breaches = (breach for check in CHECKS for breach in check(facts))
+    return sorted(breaches, key=lambda breach: breach.time_s)

@@ -1,0 +1,294 @@
+"""Work that fits starts, a service that has run comes back, and `status` tells when either cannot be."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from .demand import possible_requests, sure_requests
+from .facts import PATIENCE_S, STEP_S, Facts, is_within
+from .files import BatchFile, Group, ServiceFile, seconds
+from .promises import Breach, Exemption, KnownFault, Promise
+from .record import NEVER, EndedBy, Host, Job, Process, Rental, in_force
+from .room import JOINING_S, Request, Room
+
+MAX_GRACE_S = 30
+"""The longest that a preempted task takes to end."""
+TAKEN_AWAY = (EndedBy.PREEMPTION, EndedBy.DRAIN)
+
+
+class Debt(NamedTuple):
+    """A start that the cluster owes a job."""
+
+    promise: Promise
+    why: str
+    patience_s: float = PATIENCE_S
+    known: KnownFault | None = None
+
+
+def check_waiting(facts: Facts) -> Iterator[Breach]:
+    """Yield a breach for each job that is owed a start for too long, in a time without trouble."""
+    owed_since_s: dict[tuple[Job, str, str, Debt], float] = {}
+    reported: set[tuple[Job, Debt]] = set()
+    for from_s, to_s in facts.steps():
+        earlier, owed_since_s = owed_since_s, {}
+        for request, debt in _debts(facts, from_s, to_s):
+            key = (request.job, request.shape.name, request.host, debt)
+            since_s = owed_since_s[key] = earlier.get(key, from_s)
+            if to_s - since_s >= debt.patience_s and (request.job, debt) not in reported:
+                reported.add((request.job, debt))
+                text = f"{request.job.name} has waited since {since_s:.0f} s, although {debt.why}"
+                yield Breach(debt.promise, to_s, text, debt.known)
+
+
+def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, Debt]]:
+    if facts.record.has_other_frameworks or not facts.is_calm(from_s, to_s):
+        return
+    jobs = (job for job in facts.record.jobs if not _has_started(facts, job, from_s, to_s))
+    requests = [request for job in jobs for request in sure_requests(facts, job, from_s, to_s)]
+    if not requests:
+        return
+
+    room = Room.during(facts, from_s, to_s)
+    planned = list(_jobs_with_planned_starts(room, from_s))
+    for request in requests:
+        is_passed = any(job is not request.job or shape != request.shape.name for job, shape in planned)
+        debt = _debt_of_copy(room, request) or _debt_of_start(room, request, is_passed)
+        if debt is not None and excuse_of(room, request) is None:
+            yield request, _with_lost_hosts(room, request, debt)
+
+
+def _has_started(facts: Facts, job: Job, from_s: float, to_s: float) -> bool:
+    return any(from_s < process.start_s <= to_s for process in facts.of_job[job])
+
+
+def _ends_by_itself(facts: Facts, process: Process) -> bool:
+    job = facts.job_of(process)
+    return job is None or isinstance(job.file, BatchFile) or bool(job.file.parent)
+
+
+def _jobs_with_planned_starts(room: Room, from_s: float) -> Iterator[tuple[Job, str]]:
+    """Yield the job and the group of each request for which room may be kept; see Exemption.PLANNED_START."""
+    facts = room.facts
+    passing = [process for process in room.processes if _ends_by_itself(facts, process)]
+    if not passing:
+        return
+
+    # Room may be kept on any host, also one that is about to open, and in a quota.
+    hosts = [host for host in facts.record.hosts if host.since_s <= room.time_s < host.gone_s]
+    later = room.without(passing).with_hosts(hosts)
+    for job in facts.record.jobs:
+        for request in possible_requests(facts, job, from_s, room.time_s):
+            is_foreseeable = request.shape.is_foreseeable and not request.workers
+            if not is_foreseeable or (not room.fits(request) and later.has_space(request)):
+                yield job, request.shape.name
+
+
+def excuse_of(room: Room, request: Request) -> Exemption | None:
+    """Why a service need not replace a copy, wherever there is room."""
+    file = request.shape
+    if not isinstance(file, ServiceFile):
+        return None
+    facts = room.facts
+    ended = [process for process in facts.of_job[request.job] if process.end_s <= room.time_s]
+    if file.at_most_one and any(host.gone_s <= room.time_s for host in facts.record.hosts):
+        return Exemption.AWAITS_LOST_COPY
+    losses = Counter(process.index for process in ended if facts.may_be_given_up(process, process.end_s + 1))
+    if 0 < file.max_agent_losses <= max(losses.values(), default=0):
+        return Exemption.LOST_TOO_OFTEN
+    return None
+
+
+def _backoff_s(facts: Facts, request: Request, time_s: float) -> float:
+    """The longest that a service may wait by its own wish."""
+    file = request.shape
+    if not isinstance(file, ServiceFile):
+        return 0
+    if facts.has_spoilt_launches(0, time_s):
+        return seconds(file.backoff_max)
+    ends = sum(process.end_s <= time_s for process in facts.of_job[request.job])
+    return min(seconds(file.backoff_max), seconds(file.backoff) * 2.0 ** min(ends, 30))
+
+
+def _debt_of_copy(room: Room, request: Request) -> Debt | None:
+    """A copy that has run is owed its place on its host, as long as that host is there."""
+    facts = room.facts
+    file = request.shape
+    if not isinstance(file, ServiceFile):
+        return None
+    copies = [
+        process
+        for process in facts.of_job[request.job]
+        if process.start_s <= room.time_s and request.host in ("", process.host)
+    ]
+    last = max((copy for copy in copies if copy.end_s <= room.time_s), key=lambda process: process.end_s, default=None)
+    if last is None:
+        return None
+
+    patience_s = PATIENCE_S + _backoff_s(facts, request, room.time_s)
+    had = sum(copy.overlaps(last.end_s - 0.001, last.end_s - 0.001) for copy in copies)
+    has = sum(copy.end_s > room.time_s for copy in copies)
+    is_own_loss = last.ended_by not in TAKEN_AWAY and not facts.cordons(last.host, last.start_s, room.time_s)
+    heirs = [process for process in room.processes if process.host == last.host and process.start_s >= last.end_s]
+    at_home = request._replace(host=last.host)
+    if has >= had or not is_own_loss or room.has_space(request) or not room.without(heirs).fits(at_home):
+        return None
+    why = f"its copy has run on {last.host}, whose room has gone to others"
+    return Debt(Promise.SERVICES_STAY_UP, why, patience_s, KnownFault.COPY_LOSES_ITS_ROOM)
+
+
+def _debt_of_start(room: Room, request: Request, is_passed: bool) -> Debt | None:
+    facts = room.facts
+    has_run = isinstance(request.shape, ServiceFile) and bool(facts.of_job[request.job])
+    promise = Promise.SERVICES_STAY_UP if has_run else Promise.WORK_STARTS
+    patience_s = PATIENCE_S + _backoff_s(facts, request, room.time_s)
+    if room.fits(request):
+        return None if is_passed else Debt(promise, "there is room for it", patience_s)
+    if _fits_on_new_hosts(room, request):
+        return Debt(promise, "a pool could start a host for it", patience_s + PATIENCE_S)
+    if is_passed:
+        return None
+
+    daemons = [process for process in room.processes if getattr(facts.shape_of(process), "every_host", False)]
+    if request.is_exclusive and room.without(daemons).fits(request):
+        why = "a host has nothing but copies of services with every_host"
+        return Debt(promise, why, patience_s, KnownFault.EXCLUSIVE_BESIDE_EVERY_HOST)
+    return _debt_beside_elastic_work(room, request, Debt(promise, "", patience_s))
+
+
+def _debt_beside_elastic_work(room: Room, request: Request, debt: Debt) -> Debt | None:
+    """Nothing waits for ever for room that services hold above their minimum."""
+    facts = room.facts
+    spare = list(_spare_copies(room, request))
+    is_running = any(facts.job_of(process) is request.job for process in room.processes)
+    if not spare or is_running or any(_ends_by_itself(facts, process) for process in room.processes):
+        return None
+    if not room.without(spare).fits(request):
+        return None
+
+    patience_s = debt.patience_s + facts.record.preemption_min_age_s + MAX_GRACE_S
+    known = None if _stays_poorer(room, request, spare) else KnownFault.WAITS_BESIDE_ELASTIC_WORK
+    return Debt(debt.promise, "services hold its room with copies above their minimum", patience_s, known)
+
+
+def _spare_copies(room: Room, request: Request) -> Iterator[Process]:
+    facts = room.facts
+    guaranteed = [quota.role for quota in facts.quotas(room.time_s, room.time_s) if quota.guarantees]
+    priority = min(file.priority for file in facts.files(request.job, room.time_s, room.time_s))
+    for job, file in facts.services:
+        is_protected = any(is_within(file.role, role) for role in guaranteed)
+        outranks = file.role == request.job.file.role and file.priority > priority
+        if file.scale is not None and job is not request.job and not is_protected and not outranks:
+            copies = [process for process in facts.of_job[job] if process.works_at(room.time_s)]
+            yield from copies[file.firm :]
+
+
+def _stays_poorer(room: Room, request: Request, spare: list[Process]) -> bool:
+    """Whether one other user has all spare copies, and would clearly still hold more after yielding."""
+    facts = room.facts
+    owners = {(job.user, job.file.role) for job in map(facts.job_of, spare) if job is not None}
+    if len(owners) > 1 or (request.job.user, request.job.file.role) in owners or facts.record.has_weights:
+        return False
+    if request.is_exclusive or request.count > 1 or request.workers:
+        return False
+
+    ((user, role),) = owners
+    own_role = request.job.file.role
+    capacity = sum((Counter(host.amounts) for host in room.hosts), Counter[str]())
+    theirs: Counter[str] = Counter()
+    ours = room.cost_of(request)
+    for process in room.processes:
+        job = facts.job_of(process)
+        if job is not None and job.file.role == role and (role != own_role or job.user == user):
+            theirs.update(process.amounts)
+        elif job is not None and job.file.role == own_role and (role != own_role or job.user == request.job.user):
+            ours.update(process.amounts)
+
+    left_cpus = theirs["cpus"] - room.cost_of(request)["cpus"] - spare[0].amounts.get("cpus", 0)
+    return max(ours[name] / amount for name, amount in capacity.items()) < left_cpus / capacity["cpus"]
+
+
+def _fits_on_new_hosts(room: Room, request: Request) -> bool:
+    facts = room.facts
+    record = facts.record
+    quotas = facts.quotas(0, room.time_s)
+    if request.host or room.quota_obstacle(request) or any(quota.guarantees for quota in quotas):
+        return False
+
+    for order in in_force(record.pools, room.time_s, room.time_s):
+        pool = order.pool
+        if pool is None or order.done_s > room.time_s or facts.is_pool_shrinking(order.name, room.time_s):
+            continue
+        rentals = [rental for rental in record.rentals if rental.pool == pool.name]
+        if any(rental.is_lost or _is_starting(facts, rental, room.time_s) for rental in rentals):
+            continue
+        amounts = Counter(pool.resources.scalars())
+        if amounts["gpus"] and not request.shape.gpus:
+            continue
+
+        for job, file in facts.services:
+            if file.every_host and job.submitted_s <= room.time_s < job.ended_s:
+                amounts.subtract(file.amounts)
+        left = pool.max_hosts - sum(rental.start_s <= room.time_s < rental.end_s for rental in rentals)
+        ends_s = room.time_s + pool.lifetime_ms / 1_000 if pool.lifetime_ms else NEVER
+        hosts = [_host_of_pool(order.template, f"new{number}", amounts, ends_s) for number in range(left)]
+        if hosts and not request.is_exclusive and room.with_hosts(hosts).has_space(request):
+            return True
+    return False
+
+
+def _is_starting(facts: Facts, rental: Rental, time_s: float) -> bool:
+    joined_s = facts.hosts[rental.host].since_s if rental.host else NEVER
+    return rental.start_s <= time_s < min(rental.end_s, joined_s + JOINING_S + STEP_S)
+
+
+def _host_of_pool(template: Host | None, name: str, amounts: Counter[str], ends_s: float) -> Host:
+    assert template is not None
+    attributes = {**template.attributes, "hostname": name}
+    return Host(name=name, amounts=amounts, ports=template.ports, attributes=attributes, ends_s=ends_s)
+
+
+def _with_lost_hosts(room: Room, request: Request, debt: Debt) -> Debt:
+    """A new leader waits ten minutes for a host, and meanwhile takes the host's tasks for running."""
+    facts = room.facts
+    if debt.known is None and any(facts.was_lost_with_leader(host, room.time_s) for host in facts.record.hosts):
+        return debt._replace(known=KnownFault.HOST_LOST_WITH_LEADER)
+    return debt
+
+
+# -- what `status` says -----------------------------------------------------------------------------------------------
+
+
+def check_status(facts: Facts) -> Iterator[Breach]:
+    """Yield a breach if `status` has no problem although a host is lost, a service is down, or a batch cannot run."""
+    for answer in facts.record.answers:
+        from_s = answer.time_s - 2 * PATIENCE_S
+        if not facts.is_calm(from_s, answer.time_s):
+            continue
+
+        named = {problem.framework_id for problem in answer.problems}
+        for job in facts.record.jobs:
+            is_idle = not any(process.overlaps(from_s, answer.time_s) for process in facts.of_job[job])
+            requests = sure_requests(facts, job, from_s, answer.time_s) if is_idle else []
+            if named.isdisjoint(job.ids) and any(_is_news(facts, request, answer.time_s) for request in requests):
+                lost = any(facts.was_lost_with_leader(host, answer.time_s) for host in facts.record.hosts)
+                text = f"nothing of {job.name} has run since {from_s:.0f} s, and `status` does not say so"
+                yield Breach(
+                    Promise.STATUS_TELLS, answer.time_s, text, KnownFault.HOST_LOST_WITH_LEADER if lost else None
+                )
+                return
+
+        for host in facts.record.hosts:
+            is_missed = host.gone_s < from_s and not host.is_ephemeral and not facts.cordons(host.name, 0, NEVER)
+            if is_missed and not answer.problems:
+                yield Breach(Promise.STATUS_TELLS, answer.time_s, f"{host.name} is lost, and `status` has no problem")
+                return
+
+
+def _is_news(facts: Facts, request: Request, time_s: float) -> bool:
+    """A service that lacks all its copies is a problem. A batch is one if no host could ever take it."""
+    if not isinstance(request.shape, Group):
+        return not request.host and not request.job.file.parent
+    idle = Room(facts, [host for host in facts.record.hosts if host.since_s <= time_s], (), -NEVER)
+    return not facts.record.pools and not request.workers and not idle.has_space(request)

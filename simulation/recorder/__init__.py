@@ -1,0 +1,9 @@
+"""Writes the record of a simulated run, which is all that the judge gets to see.
+
+    ledger.py     the processes that the hosts have really run
+    orders.py     the files and orders that people have sent, read from the wire
+    troubles.py   what has gone wrong meanwhile
+    recorder.py   puts the three together
+
+May import: `simulation/judge`, `simulation/checks`, and what these may.
+"""

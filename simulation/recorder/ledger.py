@@ -1,0 +1,106 @@
+"""The ledger: every process of a task that a simulated host has really started."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ...actors.actor import SECOND_US
+from ...protocol import environment
+from ...protocol.messages.agents import KillTask
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.ownership import DRAIN, PREEMPTION
+from ...protocol.resources.bundle import Resources
+from ..cluster.agents import SimAgent
+from ..cluster.cluster import SimCluster
+from ..judge.record import NEVER, EndedBy, Process
+from ..world.containers import FakeContainer
+from ..world.schedule import START_US
+
+_KILLERS = {"": EndedBy.SCHEDULER, DRAIN: EndedBy.DRAIN, PREEMPTION: EndedBy.PREEMPTION}
+
+
+class _Kill(NamedTuple):
+    """The first order to kill a task that a master has sent."""
+
+    time_us: int
+    by: EndedBy
+
+
+def seconds_of(time_us: int | None) -> float:
+    """Convert a true time to seconds since the start; None is NEVER."""
+    return NEVER if time_us is None else (time_us - START_US) / SECOND_US
+
+
+def ports_of(resources: Resources) -> list[int]:
+    """The numbers of the ports among the resources."""
+    return [port for first, last in resources.ranges("ports") for port in range(first, last + 1)]
+
+
+class Ledger:
+    """Has each host keep its containers, and notes who orders which task killed."""
+
+    def __init__(self, sim: SimCluster) -> None:
+        self._sim = sim
+        self._kills: dict[tuple[str, str], _Kill] = {}
+        sim.when_agent_added.append(_keep_history)
+        sim.world.listen(KillTask, self._note_kill)
+
+    def _note_kill(self, host: str, message: Message) -> None:
+        assert isinstance(message, KillTask)
+        if self._sim.is_master(host):
+            kill = _Kill(self._sim.world.now_us, _KILLERS.get(message.killed_by, EndedBy.OPERATOR))
+            self._kills.setdefault((message.framework_id, message.task_id), kill)
+
+    def read(self) -> list[Process]:
+        """Return the processes up to now, in the order of their starts."""
+        processes = [
+            self._process_of(agent.name, container)
+            for agent in self._sim.agents
+            for container in agent.survivors.history or ()
+            if not container.launch.executor
+        ]
+        return sorted(processes, key=lambda process: process.start_s)
+
+    def _process_of(self, host: str, container: FakeContainer) -> Process:
+        launch = container.launch
+        task_id = launch.env.get(environment.TASK_ID, "")
+        process = Process(
+            job_id=launch.framework_id,
+            task_id=task_id,
+            index=_index_of(launch),
+            host=host,
+            command=launch.command.argv,
+            amounts=(launch.resources - launch.resources.revocable()).scalars(),
+            ports=tuple(ports_of(launch.resources)),
+            start_s=seconds_of(container.born_us),
+            signalled_s=seconds_of(container.signalled_us),
+        )
+        kill = self._kills.get((launch.framework_id, task_id))
+        if kill is not None:
+            process.ordered_s = seconds_of(kill.time_us)
+
+        is_cut_short = container.power_lost_us is not None and container.power_lost_us < container.ends_us
+        has_ended = container.ends_us <= self._sim.world.now_us
+        if is_cut_short:
+            process.end_s = seconds_of(container.power_lost_us)
+        elif has_ended:
+            process.end_s = seconds_of(container.ends_us)
+            process.exit_status = container.exited.exit_status
+
+        if container.signalled_us is not None:
+            process.ended_by = kill.by if kill and kill.time_us <= container.signalled_us else EndedBy.AGENT
+        elif is_cut_short:
+            process.ended_by = EndedBy.POWER_CUT
+        elif has_ended:
+            process.ended_by = EndedBy.CRASH if container.exited.signal else EndedBy.ITSELF
+        return process
+
+
+def _keep_history(agent: SimAgent) -> None:
+    agent.survivors.history = []
+
+
+def _index_of(launch: LaunchContainer) -> int:
+    text = launch.env.get(environment.INDEX) or launch.command.env.get(environment.INDEX, "")
+    return int(text) if text.isdecimal() else -1

@@ -1,0 +1,377 @@
+"""Reads from the wire what people have submitted and ordered, and when the cluster has confirmed it.
+
+So the judge sees a job however it has come: by a step of a workload, from a test's own client, or from a cron job.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import msgspec
+
+from ...features.jobs.batch.scheduler import Batch
+from ...features.jobs.hosting.log import JobLog
+from ...features.jobs.hosting.submission import read_state
+from ...features.jobs.service.scheduler import Service
+from ...features.jobs.summary import CRON_LABEL
+from ...features.pools.survey import describe_host
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import Instruct, KillByOperator, MarkAgentGone, OnBehalf, SetRoleWeight
+from ...protocol.messages.hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
+from ...protocol.messages.jobs import SubmitJob
+from ...protocol.messages.operations import ChangeResources
+from ...protocol.messages.questions import OperationResult, Query, QueryResult, Refused
+from ...protocol.messages.quotas import UpdateQuotas, UpdateTimeLimit
+from ...protocol.messages.scheduler import Subscribe, Teardown
+from ...protocol.validation.hosts import pool_error
+from ..cluster.clients import FINAL_REFUSALS
+from ..cluster.cluster import SimCluster
+from ..cluster.frameworks import SimFramework
+from ..cluster.intruder import INTRUDER
+from ..judge.files import read_file
+from ..judge.record import (
+    NEVER,
+    Cordon,
+    Host,
+    Job,
+    JobOrder,
+    Order,
+    PoolOrder,
+    Problem,
+    QuotaOrder,
+    Record,
+    StatusAnswer,
+    TimeLimitOrder,
+    Version,
+)
+from .ledger import ports_of
+
+SCHEDULERS = "schedulers"
+"""How the names of the hosts begin on which the masters run the jobs' schedulers."""
+OF_GROUPS = ("time_limit", "max_running")
+"""The keys of `update JOB` that apply to every group of the batch."""
+UNCERTAIN = ("unavailable", "unknown-framework")
+"""The reasons of a failed operation after which its sender tries again."""
+ORDERS = (
+    *(SubmitJob, Instruct, Teardown, KillByOperator, OnBehalf, CordonAgent, UncordonAgent, ChangeMaintenance),
+    *(MarkAgentGone, UpdateQuotas, UpdateTimeLimit, SetRoleWeight, ApplyPool, RemovePool, ChangeResources),
+)
+
+
+class _Request(NamedTuple):
+    """A request, what it has added to the record, and what its confirmation adds."""
+
+    message: Message
+    orders: list[Order]
+    when_done: list[Callable[[OperationResult], None]]
+
+
+class Orders:
+    """Fills a record with jobs and orders."""
+
+    def __init__(self, sim: SimCluster, record: Record) -> None:
+        self._sim = sim
+        self._record = record
+        self._requests: dict[str, _Request] = {}
+        self._refused: set[Order] = set()
+        self._jobs: dict[str, Job] = {}
+        self._open_jobs: list[Job] = []
+        self._attached: dict[SimFramework, Job] = {}
+        self._cron_runs: set[Job] = set()
+        self._cron_users: dict[str, str] = {}
+        #: The latest file of each job as its owner would write it, with all orders applied.
+        self._data: dict[Job, dict[str, Any]] = {}
+        self._hosts: dict[str, str] = {}
+        self._questions: set[str] = set()
+        for kind in ORDERS:
+            sim.world.listen(kind, self._on_request)
+        sim.world.listen(OperationResult, self._on_result)
+        sim.world.listen(Refused, self._on_refusal)
+        sim.world.listen(Subscribe, self._on_subscribe)
+        sim.world.listen(Query, self._on_query)
+        sim.world.listen(QueryResult, self._on_rows)
+
+    def look(self) -> None:
+        """Note the ids of agents and programs, and the ends of jobs, as `mesos-actor jobs` would show them."""
+        sim = self._sim
+        for mine, job in self._attached.items():
+            if mine.framework_id and mine.framework_id not in job.ids:
+                self._add_id(job, mine.framework_id)
+                job.versions[0].done_s = min(job.accepted_s, sim.now_s)
+        if len(self._hosts) < len(sim.agents):
+            self._hosts.update((agent.agent_id, agent.name) for agent in sim.agents if agent.agent_id)
+
+        leader = sim.leading()
+        if leader is None:
+            return
+        self._record.has_teams |= leader.cluster.access.enforced
+        for job in self._open_jobs:
+            if job.ids and (removed := leader.cluster.removed.get(job.ids[-1])):  # type: ignore[call-overload]
+                job.ended_s = sim.now_s
+                job.outcome = removed.outcome
+        self._open_jobs = [job for job in self._open_jobs if job.ended_s == NEVER]
+
+    def read(self) -> Record:
+        """Return the record without what the cluster has refused."""
+        self.look()
+        record = self._record
+        for job in record.jobs:
+            job.orders = self._accepted(job.orders)
+            job.versions = [job.versions[0], *self._accepted(job.versions[1:])]
+        return msgspec.structs.replace(
+            record,
+            jobs=[job for job in record.jobs if job.ids or job.versions[0] not in self._refused],
+            cordons=self._accepted(record.cordons),
+            quotas=self._accepted(record.quotas),
+            time_limits=self._accepted(record.time_limits),
+            pools=self._accepted(record.pools),
+        )
+
+    def _accepted(self, orders: list[Any]) -> list[Any]:
+        return [order for order in orders if order not in self._refused]
+
+    # -- requests and answers ---------------------------------------------------------------------------------------
+
+    def _on_request(self, host: str, message: Message) -> None:
+        if host.startswith(INTRUDER):
+            return  # it has no right to anybody's work, so its orders excuse nothing
+        if isinstance(message, OnBehalf):
+            message = message.order
+        operation_id = str(getattr(message, "operation_id", ""))
+        known = self._requests.get(operation_id)
+        if known is not None and known.message == message:
+            self._refused.difference_update(known.orders if known.when_done else ())
+            return
+
+        request = self._requests[operation_id] = _Request(message, [], [lambda _: None])
+        if isinstance(message, SubmitJob):
+            self._note_submission(host, message, request)
+        elif isinstance(message, Instruct | Teardown | KillByOperator):
+            self._note_job_order(host, message, request)
+        elif isinstance(message, CordonAgent | UncordonAgent | ChangeMaintenance | MarkAgentGone):
+            self._note_host_order(message, request)
+        else:
+            self._note_cluster_order(message, request)
+
+    def _on_result(self, host: str, message: Message) -> None:
+        assert isinstance(message, OperationResult)
+        request = self._requests.get(message.operation_id)
+        if request is None or not self._sim.is_master(host) or message.reason in UNCERTAIN:
+            return
+        if not message.ok or message.reason == "exists":
+            self._refused.update(order for order in request.orders if order.done_s == NEVER)
+            return
+
+        for order in request.orders:
+            # An answer may be lost, and the order is then carried out again.
+            order.done_s = self._sim.now_s
+        for call in request.when_done:
+            call(message)
+
+    def _on_refusal(self, host: str, message: Message) -> None:
+        assert isinstance(message, Refused)
+        if message.reason in FINAL_REFUSALS:
+            self._on_result(host, OperationResult(message.operation_id, ok=False, reason=message.reason))
+
+    def _on_query(self, _host: str, message: Message) -> None:
+        assert isinstance(message, Query)
+        if message.what == "problems" and not message.after and not message.match:
+            self._questions.add(message.operation_id)
+
+    def _on_rows(self, _host: str, message: Message) -> None:
+        assert isinstance(message, QueryResult)
+        if message.operation_id in self._questions and not message.next and not self._record.has_teams:
+            problems = tuple(msgspec.json.decode(row, type=Problem) for row in message.rows)
+            self._record.answers.append(StatusAnswer(self._sim.now_s, problems))
+        self._questions.discard(message.operation_id)
+
+    # -- jobs -------------------------------------------------------------------------------------------------------
+
+    def _add_job(self, host: str, data: dict[str, Any], is_attached: bool) -> Job:
+        version = Version(sent_s=self._sim.now_s, file=read_file(data))
+        parent = self._jobs.get(version.file.parent)
+        user = parent.user if parent and host.startswith(SCHEDULERS) else self._sim.world.hosts[host].principal
+        job = Job(user=user, versions=[version], is_attached=is_attached)
+        self._data[job] = data
+        self._record.jobs.append(job)
+        self._open_jobs.append(job)
+        return job
+
+    def _add_id(self, job: Job, job_id: str) -> None:
+        if job_id not in self._jobs:
+            job.ids.append(job_id)
+            self._jobs[job_id] = job
+
+    def _note_submission(self, host: str, message: SubmitJob, request: _Request) -> None:
+        try:
+            log = JobLog()
+            log.replay(message.chunks)
+            submission, _ = read_state(log.state)
+            if submission.kind == "cron":
+                user = self._sim.world.hosts[host].principal
+                request.when_done.append(lambda result: self._cron_users.update({result.data.decode(): user}))
+                return  # each of its runs is submitted as a batch
+            if submission.scheduler or submission.kind not in ("batch", "service"):
+                raise InvalidInput("it has no job file")
+            job = self._add_job(host, submission.spec, is_attached=False)
+        except (InvalidInput, msgspec.MsgspecError, TypeError):
+            self._record.has_other_frameworks = True
+            self._record.other_roles.update(message.info.roles)
+            return
+
+        if CRON_LABEL in submission.labels:
+            self._cron_runs.add(job)
+            job.user = self._cron_users.get(submission.labels[CRON_LABEL], job.user)
+        request.orders.append(job.versions[0])
+        request.when_done.append(lambda result: self._add_id(job, result.data.decode()))
+
+    def _on_subscribe(self, host: str, message: Message) -> None:
+        assert isinstance(message, Subscribe)
+        if host.startswith(SCHEDULERS):
+            # Its leader may have died before it confirmed the submission.
+            unconfirmed = (job for job in self._open_jobs if not job.ids and not job.is_attached)
+            namesakes = [job for job in unconfirmed if job.name == message.info.name]
+            if len(namesakes) == 1 and namesakes[0].versions[0] not in self._refused:
+                self._add_id(namesakes[0], message.framework_id)
+            return
+
+        mine = next((mine for mine in self._sim.frameworks if mine.name == host), None)
+        if mine is None or type(mine.framework) not in (Batch, Service):
+            self._record.has_other_frameworks = True
+            self._record.other_roles.update(message.info.roles)
+        elif mine not in self._attached:
+            spec = mine.framework.spec if isinstance(mine.framework, Batch) else mine.framework.state.spec
+            self._attached[mine] = self._add_job(host, msgspec.to_builtins(spec), is_attached=True)
+
+    def _note_job_order(self, host: str, message: Instruct | Teardown | KillByOperator, request: _Request) -> None:
+        self.look()
+        jobs = [self._jobs.get(message.framework_id)] if message.framework_id else list(self._open_jobs)
+        for job in filter(None, jobs):
+            if isinstance(message, KillByOperator):
+                self._add_order(job, request, "kill", message.task_id)
+            elif isinstance(message, Instruct):
+                self._note_instruction(job, message.data, request)
+            elif self._is_cancellation(host, job, message):
+                self._add_order(job, request, "cancel")
+
+    def _is_cancellation(self, host: str, job: Job, message: Teardown) -> bool:
+        """A scheduler also tears its own job down, which is no order unless a person or a cron job has caused it."""
+        is_program = any(mine.name == host and own is job for mine, own in self._attached.items())
+        if not is_program and not host.startswith(SCHEDULERS):
+            return True
+        return (is_program or job in self._cron_runs) and not message.outcome.startswith(("finished", "failed"))
+
+    def _add_order(self, job: Job, request: _Request, verb: str, task_id: str = "") -> None:
+        order = JobOrder(sent_s=self._sim.now_s, verb=verb, task_id=task_id)
+        job.orders.append(order)
+        request.orders.append(order)
+
+    def _note_instruction(self, job: Job, text: bytes, request: _Request) -> None:
+        data = self._data[job]
+        try:
+            match json.loads(text):
+                case {"do": "apply", "spec": dict(spec)}:
+                    kept: dict[str, Any] = {"instances": data["instances"]} if "instances" in data else {}
+                    self._add_version(job, request, kept | spec)
+                case {"do": "scale", "instances": instances}:
+                    self._add_version(job, request, data | {"instances": instances})
+                case {"do": "update", **changes} if "task" in data:
+                    of_groups = {key: changes.pop(key) for key in OF_GROUPS if key in changes}
+                    groups = [group | of_groups for group in data["task"]]
+                    of_batch = {str(key): value for key, value in changes.items()}
+                    self._add_version(job, request, data | of_batch | {"task": groups})
+                case {"do": "cancel"}:
+                    self._add_order(job, request, "cancel-task")
+                case {"do": str(verb)} if verb not in ("show", "plan", "history"):
+                    self._add_order(job, request, verb)
+        except (ValueError, msgspec.MsgspecError):
+            return  # the job's scheduler refuses it too
+
+    def _add_version(self, job: Job, request: _Request, data: dict[str, Any]) -> None:
+        version = Version(sent_s=self._sim.now_s, file=read_file(data))
+        if type(version.file) is type(job.file):
+            job.versions.append(version)
+            request.orders.append(version)
+            request.when_done.append(lambda _: self._data.update({job: data}))
+
+    # -- the cluster ------------------------------------------------------------------------------------------------
+
+    def _note_host_order(
+        self, message: CordonAgent | UncordonAgent | ChangeMaintenance | MarkAgentGone, request: _Request
+    ) -> None:
+        now_s = self._sim.now_s
+        self._hosts.update((agent.agent_id, agent.name) for agent in self._sim.agents if agent.agent_id)
+        if isinstance(message, ChangeMaintenance):
+            cordons = self._cordons_of_maintenance(message)
+        elif isinstance(message, UncordonAgent):
+            self._lift(self._hosts.get(message.agent_id, ""), request)
+            return
+        else:
+            cordon = Cordon(sent_s=now_s, host=self._hosts.get(message.agent_id, ""))
+            if isinstance(message, MarkAgentGone):
+                cordon.deadline_s = now_s
+                cordon.is_removal = True
+            elif message.drain is not None:
+                cordon.deadline_s = now_s + message.drain.deadline_ms / 1_000
+                cordon.is_removal = message.drain.mark_gone
+            cordons = [cordon]
+        self._record.cordons += cordons
+        request.orders.extend(cordons)
+
+    def _cordons_of_maintenance(self, message: ChangeMaintenance) -> list[Cordon]:
+        now_s = self._sim.now_s
+        machines = [*message.machines, *(machine for window in message.windows for machine in window.machines)]
+        names = {machine.hostname.lower() for machine in machines}
+        agents = (agent for agent in self._sim.agents if "" in names or agent.settings.hostname in names)
+        is_down = message.action == "down"
+        deadline_s = now_s if is_down else NEVER
+        return [
+            Cordon(sent_s=now_s, host=agent.name, deadline_s=deadline_s, is_removal=is_down, is_maintenance=True)
+            for agent in agents
+        ]
+
+    def _lift(self, host: str, request: _Request) -> None:
+        on_host = (cordon for cordon in self._record.cordons if cordon.host == host and not cordon.is_maintenance)
+        cordons = [cordon for cordon in on_host if cordon.lifted_s == NEVER]
+        confirmed = [cordon for cordon in cordons if cordon.done_s < NEVER and not cordon.is_removal]
+        for cordon in cordons:
+            cordon.lifting_s = min(cordon.lifting_s, self._sim.now_s)
+
+        def lifted(_result: OperationResult) -> None:
+            for cordon in confirmed:
+                cordon.lifted_s = self._sim.now_s
+            for cordon in self._record.cordons:  # one that came meanwhile may have been lifted too
+                if cordon.host == host:
+                    cordon.lifting_s = min(cordon.lifting_s, self._sim.now_s)
+
+        request.when_done.append(lifted)
+
+    def _note_cluster_order(self, message: Message, request: _Request) -> None:
+        record = self._record
+        now_s = self._sim.now_s
+        self.look()
+        if isinstance(message, UpdateQuotas):
+            quotas = [QuotaOrder(sent_s=now_s, quota=quota) for quota in message.quotas]
+            record.quotas += quotas
+            request.orders.extend(quotas)
+        elif isinstance(message, UpdateTimeLimit):
+            record.time_limits.append(TimeLimitOrder(sent_s=now_s, limit=message.limit))
+            request.orders.append(record.time_limits[-1])
+        elif isinstance(message, ApplyPool) and not pool_error(message.pool):
+            info = describe_host(message.pool)
+            attributes = {attribute.name: attribute.value for attribute in info.attributes} | {
+                "isolation": message.pool.isolation
+            }
+            host = Host(name="", amounts={}, ports=frozenset(ports_of(info.resources)), attributes=attributes)
+            record.pools.append(PoolOrder(sent_s=now_s, name=message.pool.name, pool=message.pool, template=host))
+            request.orders.append(record.pools[-1])
+        elif isinstance(message, RemovePool):
+            record.pools.append(PoolOrder(sent_s=now_s, name=message.name, pool=None))
+            request.orders.append(record.pools[-1])
+        elif isinstance(message, ChangeResources):
+            record.reserved_hosts.add(self._hosts.get(message.agent_id, ""))
+        elif isinstance(message, SetRoleWeight):
+            record.has_weights = True

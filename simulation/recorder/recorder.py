@@ -1,0 +1,118 @@
+"""Keeps the record of one simulated cluster."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US
+from ...protocol.messages.base import Message
+from ...protocol.messages.hosts import HostEnding
+from ..checks.base import ClusterInvariant
+from ..cluster.agents import SimAgent
+from ..cluster.cloud import Instance
+from ..cluster.cluster import SimCluster
+from ..judge.record import NEVER, Host, Record, Rental
+from ..world.schedule import START_US
+from ..world.trace import Event
+from .ledger import Ledger, ports_of, seconds_of
+from .orders import Orders
+from .troubles import Troubles
+
+
+class Recorder:
+    """Make it before the cluster has an agent."""
+
+    def __init__(self, sim: SimCluster) -> None:
+        self._sim = sim
+        settings = sim.master_settings
+        silence_ms = (settings.max_missed_pings - 2) * settings.ping_interval_ms
+        record = Record(
+            end_s=0,
+            epoch_s=START_US / SECOND_US,
+            short_outage_s=min(silence_ms, settings.reregister_window_ms / 2) / 1_000,
+            preemption_min_age_s=settings.preemption_min_age_ms / 1_000,
+            overdue_after_s=settings.overdue_after_ms / 1_000,
+        )
+        self.ledger = Ledger(sim)
+        self.orders = Orders(sim, record)
+        self.troubles = Troubles(sim)
+        self._since_s: dict[str, float] = {}
+        self._notices_s: dict[str, float] = {}
+        sim.when_agent_added.append(lambda agent: self._since_s.update({agent.name: sim.now_s}))
+        sim.world.listen(HostEnding, self._note_notice)
+
+    def _note_notice(self, host: str, message: Message) -> None:
+        assert isinstance(message, HostEnding)
+        ends_s = self._sim.now_s + message.left_ms / 1_000
+        self._notices_s[host] = min(ends_s, self._notices_s.get(host, NEVER))
+
+    def read(self) -> Record:
+        """Return the record up to now."""
+        sim = self._sim
+        troubles = self.troubles.read()
+        return replace(
+            self.orders.read(),
+            end_s=sim.now_s,
+            processes=self.ledger.read(),
+            hosts=[self._host_of(agent) for agent in sim.agents],
+            troubles=troubles,
+            rentals=[_rental_of(instance) for instance in sim.cloud.instances],
+        )
+
+    def _host_of(self, agent: SimAgent) -> Host:
+        settings = agent.settings
+        attributes = {attribute.name: attribute.value for attribute in settings.attributes}
+        return Host(
+            name=agent.name,
+            amounts=settings.resources.scalars(),
+            ports=frozenset(ports_of(settings.resources)),
+            attributes=attributes | {"hostname": settings.hostname, "isolation": settings.isolation},
+            is_ephemeral=settings.ephemeral,
+            since_s=self._since_s[agent.name],
+            ends_s=min(seconds_of(settings.ends_us or None), self._notices_s.get(agent.name, NEVER)),
+            gone_s=self.troubles.gone_s.get(agent.name, NEVER),
+        )
+
+
+def _rental_of(instance: Instance) -> Rental:
+    return Rental(
+        pool=instance.pool.name,
+        host="" if instance.agent is None else instance.agent.name,
+        start_s=seconds_of(instance.since_us),
+        end_s=seconds_of(instance.ended_us),
+        is_lost=instance.ended_us is not None and not instance.is_terminated,
+    )
+
+
+class TroubleWatch(ClusterInvariant):
+    """Lets the recorder look at the cluster once a second, and whenever a process or a link has changed. It has no
+    name, because it finds no fault itself."""
+
+    looks_at = (
+        "timer batch",
+        "start",
+        "exit",
+        "failed",
+        "crash",
+        "waits",
+        "pause",
+        "cut",
+        "heal",
+        "stall",
+        "break",
+        "fault",
+    )
+
+    def __init__(self, sim: SimCluster, recorder: Recorder) -> None:
+        super().__init__(sim)
+        self._recorder = recorder
+
+    def look(self, event: Event) -> None:
+        troubles = self._recorder.troubles
+        if event.kind == "timer":
+            self._recorder.orders.look()
+        elif event.kind == "break":
+            troubles.note_moment(event.host)
+        elif event.kind == "exit" and (agent := self.agent_on(event.host)):
+            troubles.note_exit(agent)
+        troubles.look()

@@ -1,0 +1,122 @@
+"""Notes what goes wrong around a simulated cluster, whether a plan has caused it or a test by hand."""
+
+from __future__ import annotations
+
+from ..cluster.agents import SimAgent
+from ..cluster.cloud import Weather
+from ..cluster.cluster import SimCluster
+from ..judge.record import NEVER, Trouble, TroubleKind
+from ..world.agent_ports import passes_by_default
+from ..world.host import Host
+from .ledger import seconds_of
+
+MERGED_S = 5
+"""Troubled messages of one host that follow each other within this time are one trouble."""
+
+
+class Troubles:
+    """The troubles of one cluster. Call `look` whenever one may have begun or ended."""
+
+    def __init__(self, sim: SimCluster) -> None:
+        self.gone_s: dict[str, float] = {}
+        """Agent's host -> when it was switched off for good."""
+        self._sim = sim
+        self._all: list[Trouble] = []
+        self._open: dict[tuple[TroubleKind, str], Trouble] = {}
+        self._last_message: dict[str, Trouble] = {}
+        self._boots: dict[str, str] = {}
+        self._term = 0
+        self._looked_s = 0.0
+
+        network = sim.world.network
+        tell_kernel = network.on_fault
+
+        def on_fault(source: str, destination: str, frame: bytes) -> None:
+            tell_kernel(source, destination, frame)
+            self._note_message(source)
+            self._note_message(destination)
+
+        network.on_fault = on_fault
+
+    def _note_message(self, host: str) -> None:
+        now_s = self._sim.now_s
+        last = self._last_message.get(host)
+        if last is None or last.end_s < now_s - MERGED_S:
+            last = self._last_message[host] = Trouble(TroubleKind.MESSAGE, host, now_s)
+            self._all.append(last)
+        last.end_s = now_s
+
+    def note_exit(self, agent: SimAgent) -> None:
+        """An ephemeral agent that has left in order is no trouble."""
+        if agent.settings.ephemeral:
+            self.gone_s.setdefault(agent.name, self._sim.now_s)
+
+    def note_moment(self, host: str) -> None:
+        """Note a trouble that is over at once, such as a connection that was reset."""
+        is_agent = any(agent.name == host for agent in self._sim.agents)
+        kind, host = (TroubleKind.AWAY, host) if is_agent else (TroubleKind.LEADER, "")
+        self._all.append(Trouble(kind, host, self._sim.now_s, self._sim.now_s))
+
+    def look(self) -> None:
+        """Open and close troubles by the present state of the world."""
+        sim = self._sim
+        leader = sim.leading_host()
+        masters = [leader.name] if leader else [master.name for master in sim.masters if master.up]
+        for agent in sim.agents:
+            if agent.name not in self.gone_s:
+                self._look_at_agent(agent, masters)
+
+        term = leader.newest_term if leader else self._term
+        if self._term not in (0, term):
+            self._all.append(Trouble(TroubleKind.LEADER, "", self._looked_s, sim.now_s))
+        self._term = term
+        self._looked_s = sim.now_s
+
+        programs = [mine.host for mine in sim.frameworks if not mine.ended and mine.host.incarnation]
+        programs += leader.schedulers.running.values() if leader else ()
+        is_led = leader is not None and self._works(leader.host, []) and self._has_majority(leader.name)
+        self._set(TroubleKind.LEADER, "", not is_led or not all(self._works(host, masters) for host in programs))
+        weather = sim.cloud.weather
+        self._set(TroubleKind.PROVIDER, "", weather != Weather(boot_s=weather.boot_s, life_s=weather.life_s))
+
+    def _has_majority(self, leader: str) -> bool:
+        masters = self._sim.masters
+        return 2 * sum(self._works(master.host, [leader]) for master in masters) > len(masters)
+
+    def _look_at_agent(self, agent: SimAgent, masters: list[str]) -> None:
+        name = agent.name
+        now_s = self._sim.now_s
+        is_lost = not agent.host.up and (agent.host.gone or agent.settings.ephemeral)
+        is_away = not self._works(agent.host, masters) or not agent.up or agent.is_launcher_stuck
+        self._set(TroubleKind.AWAY, name, is_away and not is_lost)
+        self._set(TroubleKind.LAUNCH, name, agent.probes is not passes_by_default and not is_lost)
+        if is_lost:
+            self.gone_s[name] = now_s
+            self._all.append(Trouble(TroubleKind.LOSS, name, now_s, now_s))
+        elif self._boots.get(name, "") != agent.survivors.boot_id:
+            self._boots[name] = agent.survivors.boot_id
+            self._all.append(Trouble(TroubleKind.AWAY, name, self._looked_s, now_s, is_power_cut=True))
+
+    def _works(self, host: Host, peers: list[str]) -> bool:
+        world = self._sim.world
+        is_frozen = host.paused_until_us > world.now_us + world.kernel.settings.sync_us * 10
+        is_cut = world.network.has_cuts and any(world.network.is_cut(host.name, peer) for peer in peers)
+        return host.up and not (is_frozen or is_cut or host.disk_full)
+
+    def _set(self, kind: TroubleKind, host: str, is_there: bool) -> None:
+        if is_there and (kind, host) not in self._open:
+            self._open[kind, host] = Trouble(kind, host, self._sim.now_s)
+            self._all.append(self._open[kind, host])
+        elif not is_there and (kind, host) in self._open:
+            self._open.pop((kind, host)).end_s = self._sim.now_s
+
+    def read(self) -> list[Trouble]:
+        """Return all troubles up to now, in the order of their starts."""
+        self.look()
+        troubles = list(self._all)
+        for agent in self._sim.agents:
+            times_s = map(seconds_of, agent.survivors.spoilt_us)
+            troubles += (Trouble(TroubleKind.LAUNCH, agent.name, time_s, time_s) for time_s in times_s)
+        if any(host.clock_was_set for host in self._sim.world.hosts.values()):
+            troubles.append(Trouble(TroubleKind.CLOCK, "", 0, NEVER))
+        return sorted(troubles, key=lambda trouble: trouble.start_s)

@@ -1,0 +1,130 @@
+"""The search keeps up with the product: each key and each order is drawn, or is said to have no effect on scheduling.
+
+If a test here fails for something that you have added, draw it in simulation/drawing and teach simulation/judge what it
+promises. List it below only if it cannot change when, where or how often a task runs.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import cache
+from typing import Any, get_args
+
+import msgspec
+import pytest
+
+from mesos_actor.features.jobs.batch.scheduler import Changes
+from mesos_actor.features.jobs.specs.cron import CronSpec
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
+from mesos_actor.features.jobs.specs.scale import ScaleTable
+from mesos_actor.features.jobs.specs.services import ServiceSpec, UpdateSpec
+from mesos_actor.features.pools.spec import PoolFile
+from mesos_actor.protocol.messages.clients import Order
+from mesos_actor.simulation.cluster.play_jobs import check_job
+from mesos_actor.simulation.cluster.workload import AnyStep
+from mesos_actor.testing import draw_trial, workload
+from tests.structure.sources import ROOT
+
+SEEDS = 600
+OF_THE_PROCESS = {
+    *("shell", "env", "env_file", "secret_env", "secrets", "credential", "template", "uris", "files", "packages"),
+    *("cwd", "terminal", "user", "umask", "rlimits", "output", "stop_signal", "group_volumes", "reuse_container"),
+    "container",
+}
+"""What a host does to start a process once the task is there. The simulated hosts run no real process."""
+NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
+    BatchSpec: set(),
+    TaskSpec: OF_THE_PROCESS | {"item_files", "stdout", "stderr", "warn_signal"},
+    # `after` is carried out by `apply`, which sends one service at a time.
+    ServiceSpec: OF_THE_PROCESS | {"labels", "after"},
+    UpdateSpec: set(),
+    # These say where the number is read. What follows from the number is drawn.
+    ScaleTable: {"https", "command", "shell", "json", "metric", "job", "port", "headers", "timeout"},
+    CronSpec: {"history"},
+    # These say how a provider is called, and how a machine joins.
+    PoolFile: {"setup", "program", "masters", "slurm", "ec2"},
+    Changes: set(),
+}
+ORDERS: dict[str, type[AnyStep] | None] = {
+    "Teardown": workload.CancelJob,
+    "KillByOperator": workload.KillTask,
+    "MarkAgentGone": workload.MarkGone,
+    "SetRoleWeight": workload.Weigh,
+    "UpdateQuotas": workload.SetQuota,
+    "UpdateTimeLimit": workload.SetTimeLimit,
+    "Instruct": workload.OrderJob,
+    "CordonAgent": workload.DrainAgent,
+    "UncordonAgent": workload.DrainAgent,
+    "ChangeMaintenance": workload.PlanMaintenance,
+    "ChangeResources": workload.ReserveResources,
+    "ApplyPool": workload.ApplyPool,
+    "RemovePool": workload.RemovePool,
+    # These decide who may do what. The invariants of access check them.
+    **dict.fromkeys(("TakeOverJob", "ChangeAccess", "PutSecret", "RemoveSecret", "Invite", "RevokeKeys")),
+}
+"""Each order that an operator can give -> the step that sends it, or None if it has no effect on scheduling."""
+QUESTIONS = {"show", "plan", "history"}
+SCHEDULERS = {
+    "batch": ("batch/engine.py", "batch/scheduler.py"),
+    "service": ("service/scheduler.py",),
+    "cron": ("cron.py",),
+}
+
+
+@cache
+def drawn() -> list[tuple[AnyStep, ...]]:
+    return [draw_trial(seed)[0].work for seed in range(SEEDS)]
+
+
+def tables() -> Iterator[tuple[type, dict[str, Any]]]:
+    """Yield each table that is drawn, with its schema."""
+    for step in (step for work in drawn() for step in work):
+        if isinstance(step, workload.ApplyPool):
+            yield PoolFile, step.file
+        elif isinstance(step, workload.OrderJob) and step.order["do"] == "update":
+            yield Changes, {key: value for key, value in step.order.items() if key != "do"}
+        elif isinstance(step, workload.RunJob):
+            yield {"batch": BatchSpec, "service": ServiceSpec, "cron": CronSpec}[step.kind], step.file
+            yield from ((TaskSpec, group) for group in step.file.get("task", ()))
+            yield UpdateSpec, step.file.get("update", {})
+            yield ScaleTable, step.file.get("scale", {})
+
+
+@pytest.mark.parametrize("schema", NO_EFFECT, ids=lambda schema: schema.__name__)
+def test_each_key_is_drawn_or_has_no_effect_on_scheduling(schema: type[msgspec.Struct]) -> None:
+    keys = {key for kind, table in tables() if kind is schema for key in table}
+
+    assert set(schema.__struct_fields__) - keys == NO_EFFECT[schema]
+
+
+def test_each_operators_order_is_drawn_or_has_no_effect_on_scheduling() -> None:
+    steps = {type(step) for work in drawn() for step in work}
+
+    assert {order.__name__ for order in get_args(Order)} == set(ORDERS)
+    assert set(ORDERS.values()) - steps == {None}
+
+
+def test_each_kind_of_step_is_drawn() -> None:
+    assert {type(step) for work in drawn() for step in work} == set(get_args(AnyStep))
+
+
+@pytest.mark.parametrize("kind", SCHEDULERS)
+def test_each_order_that_a_job_takes_is_drawn(kind: str) -> None:
+    source = "".join((ROOT / "features/jobs" / path).read_text() for path in SCHEDULERS[kind])
+    patterns = re.findall(r'case \{"do": ((?:"\w+"(?: \| )?)+)', source)
+    taken = {verb for pattern in patterns for verb in re.findall(r"\w+", pattern)}
+
+    given = set()
+    for work in drawn():
+        names = {step.file["name"] for step in work if isinstance(step, workload.RunJob) and step.kind == kind}
+        given |= {step.order["do"] for step in work if isinstance(step, workload.OrderJob) and step.job in names}
+
+    assert taken - QUESTIONS == given
+
+
+@pytest.mark.slow
+def test_each_drawn_file_is_one_that_apply_accepts() -> None:
+    for step in (step for work in drawn() for step in work):
+        if isinstance(step, workload.RunJob):
+            check_job(step)

@@ -1,0 +1,52 @@
+"""Small clusters and job files for the tests of the judge."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from typing import Any
+
+from mesos_actor.simulation import recording
+from mesos_actor.testing import SECOND_US, SimCluster, cluster, workload
+
+BATCH_KEYS = ("role", "priority", "preemptible", "hold", "nice")
+POOL = {
+    "name": "cloud",
+    "resources": "cpus:2;mem:1024",
+    "max": 1,
+    "idle_time": "20s",
+    "commands": {"launch": "up", "terminate": "down"},
+}
+
+
+def hosts(*resources: str) -> SimCluster:
+    """A cluster with one agent for each text, all in one rack."""
+    sim = cluster(agents=0, master={"preemption_min_age_ms": 10_000})
+    sim.cloud.weather.boot_s = 10
+    for text in resources:
+        sim.add_agent(f"{text};mem:1024;ports:[1000-1099]", {"rack": "a"})
+    return sim
+
+
+def batch(at_s: float, name: str, seconds: float, user: str = "ann", **keys: Any) -> workload.RunJob:
+    """A batch of one group, `t`, whose tasks sleep."""
+    file = {key: keys.pop(key) for key in BATCH_KEYS if key in keys}
+    task = {"name": "t", "command": ["sleep", str(seconds)], "mem": 32, **keys}
+    return workload.RunJob(round(at_s * SECOND_US), {"name": name, "task": [task], **file}, user)
+
+
+def service(at_s: float, name: str, user: str = "ann", **keys: Any) -> workload.RunJob:
+    """A service whose copies sleep for longer than any test."""
+    file = {"name": name, "command": ["sleep", "100000"], "mem": 32, **keys}
+    return workload.RunJob(round(at_s * SECOND_US), file, user)
+
+
+def promises_broken_in(scenario: Callable[[], object], for_s: float = 100) -> set[str]:
+    """Play a test's scenario until it ends or its own assertion fails, and run on. Return the promises that the judge
+    finds broken, other than by known faults."""
+    with contextlib.suppress(AssertionError):
+        scenario()
+    assert recording.current is not None
+    sim = recording.current.sims.pop()
+    sim.run(for_s)
+    return {breach.promise for breach in sim.breaches() if breach.known is None}

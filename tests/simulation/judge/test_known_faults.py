@@ -1,0 +1,136 @@
+"""Small scenarios in which the cluster has broken a promise. One whose name is a `KnownFault` is expected to fail.
+
+To mend a fault, delete its member of `KnownFault`. Its scenario then stays as an ordinary test, and the search stops at
+every other run that shows the fault.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from mesos_actor.simulation.judge.promises import KnownFault
+from mesos_actor.testing import SECOND_US, BrokenPromise, SimCluster, workload
+from tests.simulation.judge.scenes import POOL, batch, hosts, service
+
+
+def outage_restarts_work() -> SimCluster:
+    """The only host is cut off for 35 s. Nothing can replace its task, which is killed when the host returns."""
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "long", 200)])
+    sim.faults.isolate("agent-0", at_s=10, for_s=35)
+    return sim
+
+
+def copy_loses_its_room() -> SimCluster:
+    """A database crashes once, and a waiting batch takes its cpu during the back-off."""
+    sim = hosts("cpus:1")
+    sim.play([service(0, "db"), batch(5, "long", 1_000, user="bo"), workload.CrashTask(10 * SECOND_US, "db")])
+    return sim
+
+
+def host_lost_with_leader() -> SimCluster:
+    """A copy's host dies together with the leader. The other host has room."""
+    sim = hosts("cpus:1")
+    sim.play([service(0, "web"), workload.AddAgent(5 * SECOND_US)])
+    sim.faults.crash("agent-0", at_s=10, machine=True)
+    sim.faults.crash("master-0", at_s=10, restart_after_s=1)
+    return sim
+
+
+def two_copies_on_ephemeral_host() -> SimCluster:
+    """An ephemeral host is cut off and removed, while its copy of an `at_most_one` service runs on."""
+    sim = hosts()
+    spot = workload.AddAgent(0, lasts_us=1_000 * SECOND_US)
+    sim.play([spot, service(1, "db", at_most_one=True), workload.AddAgent(5 * SECOND_US)])
+    sim.run(6)
+    sim.faults.isolate("agent-0", at_s=10, for_s=200)
+    return sim
+
+
+def update_starves() -> SimCluster:
+    """A cpu comes free every 20 s, and each time goes to the user with less use."""
+    sim = hosts("cpus:2")
+    web = service(0, "web")
+    update = workload.OrderJob(
+        10 * SECOND_US, "web", {"do": "apply", "spec": web.file | {"command": ["sleep", "9999"]}}
+    )
+    sim.play([web, batch(2, "stream", 20, instances=20, user="bo"), update])
+    return sim
+
+
+def waits_beside_elastic_work() -> SimCluster:
+    """A scaled service holds every cpu, and another user wants one of them with the only GPU."""
+    sim = hosts("cpus:3;gpus:1")
+    web = service(0, "web", ports=1, scale={"min": 1, "max": 9, "http": "/", "combine": "max"})
+    sim.play([workload.SetLoad(0, 9), web, batch(30, "train", 10, gpus=1, user="bo")])
+    return sim
+
+
+def exclusive_beside_every_host() -> SimCluster:
+    """A small exporter runs on every host, and a job wants a host to itself."""
+    sim = hosts("cpus:2")
+    sim.play([service(0, "exporter", every_host=True, cpus=0.1), batch(5, "alone", 10, exclusive=True)])
+    return sim
+
+
+def task_outlives_every_host() -> SimCluster:
+    """A task without a time limit needs longer than a pool's hosts last."""
+    sim = hosts()
+    sim.play([workload.ApplyPool(0, POOL | {"lifetime": "60s"}), batch(1, "long", 1_000)])
+    return sim
+
+
+def pool_replaces_dying_hosts() -> SimCluster:
+    """Each host of a pool dies soon after it has joined."""
+    sim = hosts()
+    sim.play([workload.SetWeather(0, life_s=5), workload.ApplyPool(0, POOL | {"min": 1})])
+    return sim
+
+
+def preemption_in_vain() -> SimCluster:
+    """A service wants two copies in different racks, and there is one rack."""
+    sim = hosts("cpus:1", "cpus:1")
+    sim.play([service(0, "db", priority=10, instances=2, constraints=["rack:UNIQUE"]), batch(5, "low", 1_000)])
+    return sim
+
+
+SCENARIOS: dict[str, Callable[[], SimCluster]] = {
+    scenario.__name__.replace("_", "-"): scenario
+    for scenario in (
+        outage_restarts_work,
+        copy_loses_its_room,
+        host_lost_with_leader,
+        two_copies_on_ephemeral_host,
+        update_starves,
+        waits_beside_elastic_work,
+        exclusive_beside_every_host,
+        task_outlives_every_host,
+        pool_replaces_dying_hosts,
+        preemption_in_vain,
+    )
+}
+KNOWN = [str(fault) for fault in KnownFault]
+
+
+def case(name: str) -> Any:
+    expected = pytest.mark.xfail(name in KNOWN, reason="a known fault", raises=BrokenPromise, strict=True)
+    return pytest.param(name, marks=expected)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", list(map(case, SCENARIOS)))
+def test_every_promise_is_kept(name: str) -> None:
+    sim = SCENARIOS[name]()
+    sim.known_faults.clear()
+    sim.run(300)
+
+    # Another breach than the expected one is no expected failure.
+    assert {str(breach.known) for breach in sim.breaches()} <= {name}
+    sim.check()
+
+
+def test_every_known_fault_has_a_scenario() -> None:
+    assert set(KNOWN) <= set(SCENARIOS)

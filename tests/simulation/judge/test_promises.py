@@ -1,0 +1,210 @@
+"""Each promise is kept in a small run, and is seen to break when the record of that run is falsified."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Callable
+from functools import cache
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.simulation.judge.promises import Exemption, KnownFault, Promise
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record, Trouble, TroubleKind
+from mesos_actor.simulation.judge.verdict import judge
+from mesos_actor.testing import SECOND_US, workload
+from tests.simulation.judge.scenes import POOL, batch, hosts, service
+from tests.structure.sources import ROOT
+
+PAGE = ROOT / "docs/reference/promises.md"
+END_S = 300
+
+
+@cache
+def good_day() -> Record:
+    """Ten cpus, on which all of this work has its place."""
+    sim = hosts("cpus:5", "cpus:5")
+    web = service(0, "web", instances=2, constraints=["hostname:UNIQUE"])
+    steps = batch(1, "steps", 10, instances=2, max_running=1, time_limit=30)
+    steps.file["task"].append({"name": "then", "command": ["sleep", "5"], "after": ["t"]})
+    api = service(0, "api", cpus=0.5)
+    update = {"do": "apply", "spec": api.file | {"command": ["sleep", "99999"]}}
+    sim.play(
+        [
+            *(web, api, steps, service(0, "db", at_most_one=True), batch(2, "gang", 20, gang=True, instances=2)),
+            batch(3, "flaky", 0, command=["exit", "1"], retries=1),
+            *(batch(4, "dropped", 1_000), workload.CancelJob(20 * SECOND_US, "dropped")),
+            *(workload.OrderJob(50 * SECOND_US, "api", update), workload.AskStatus(250 * SECOND_US)),
+        ]
+    )
+    sim.run(END_S)
+    return sim.read_record()
+
+
+@cache
+def full_day() -> Record:
+    """One cpu, which a batch loses to a higher priority, and for which two more wait in turn."""
+    sim = hosts("cpus:1")
+    later = [batch(20, "first", 60, time_limit=70), batch(30, "second", 60, time_limit=70)]
+    sim.play([batch(0, "low", 30), batch(10, "urgent", 5, priority=1), *later])
+    sim.run(END_S)
+    return sim.read_record()
+
+
+@cache
+def rented_day() -> Record:
+    sim = hosts()
+    sim.play([workload.ApplyPool(0, POOL), batch(1, "guest", 10)])
+    sim.run(END_S)
+    return sim.read_record()
+
+
+def of(record: Record, job: str) -> list[Process]:
+    (ids,) = (one.ids for one in record.jobs if one.name == job)
+    return [process for process in record.processes if process.job_id in ids]
+
+
+def edited(record: Record, removed: list[Process], *added: Process) -> Record:
+    processes = [*(process for process in record.processes if process not in removed), *added]
+    return replace(record, processes=sorted(processes, key=lambda process: process.start_s))
+
+
+def changed(record: Record, job: str, nth: int, **fields: object) -> Record:
+    process = of(record, job)[nth]
+    return edited(record, [process], replace(process, **fields))
+
+
+def repeated(record: Record, job: str, nth: int, **fields: object) -> Record:
+    return edited(record, [], replace(of(record, job)[nth], **fields))
+
+
+def unended(record: Record, name: str) -> Record:
+    return replace(
+        record, jobs=[replace(job, ended_s=NEVER, outcome="") if job.name == name else job for job in record.jobs]
+    )
+
+
+def never_started(record: Record, job: str) -> Record:
+    return unended(edited(record, of(record, job)), job)
+
+
+def never_updated() -> Record:
+    record = good_day()
+    old = of(record, "api")[:1]
+    running = [replace(one, ordered_s=NEVER, signalled_s=NEVER, end_s=NEVER, ended_by=EndedBy.NOBODY) for one in old]
+    return edited(record, of(record, "api"), *running)
+
+
+def swapped() -> Record:
+    record = full_day()
+    (first,), (second,) = of(record, "first"), of(record, "second")
+    return edited(record, [first, second], replace(first, job_id=second.job_id), replace(second, job_id=first.job_id))
+
+
+KILLED = {"signalled_s": 100, "end_s": 100, "ended_by": EndedBy.SCHEDULER}
+LIES: list[tuple[Promise, Callable[[], Record]]] = [
+    (Promise.WORK_STARTS, lambda: never_started(good_day(), "gang")),
+    (Promise.TURNS_ARE_KEPT, swapped),
+    (Promise.SUCCESS_COUNTS_ONCE, lambda: repeated(good_day(), "steps", 0, start_s=15, end_s=16)),
+    (Promise.OUTCOMES_ARE_TRUE, lambda: changed(good_day(), "steps", -1, exit_status=1)),
+    (Promise.OUTCOMES_ARE_TRUE, lambda: edited(good_day(), of(good_day(), "flaky")[1:])),
+    (Promise.OUTCOMES_ARE_TRUE, lambda: unended(good_day(), "steps")),
+    (Promise.KILLS_HAVE_CAUSES, lambda: changed(good_day(), "db", 0, **KILLED)),
+    (Promise.KILLS_HAVE_CAUSES, lambda: changed(good_day(), "db", 0, **KILLED | {"ended_by": EndedBy.PREEMPTION})),
+    (Promise.PREEMPTION_PAYS, lambda: never_started(full_day(), "urgent")),
+    (Promise.SERVICES_STAY_UP, lambda: changed(good_day(), "db", 0, end_s=100, ended_by=EndedBy.CRASH)),
+    (Promise.UPDATES_ARRIVE, never_updated),
+    (Promise.AT_MOST_ONE, lambda: repeated(good_day(), "db", 0, start_s=100, end_s=101)),
+    (Promise.RESTARTS_ARE_BOUNDED, lambda: repeated(good_day(), "flaky", 1, start_s=9, end_s=9.1)),
+    (Promise.RENT_IS_BOUNDED, lambda: replace(rented_day(), rentals=rented_day().rentals * 2)),
+    (Promise.RENT_IS_BOUNDED, lambda: replace(rented_day(), rentals=[replace(rented_day().rentals[0], end_s=NEVER)])),
+    (Promise.ORDER_HOLDS, lambda: changed(good_day(), "steps", -1, start_s=5)),
+    (Promise.LIMITS_HOLD, lambda: changed(good_day(), "steps", 1, start_s=5)),
+    (Promise.LIMITS_HOLD, lambda: changed(good_day(), "steps", 1, end_s=100)),
+    (Promise.GANGS_HOLD, lambda: edited(good_day(), of(good_day(), "gang")[:1])),
+    (Promise.PLACEMENT_HOLDS, lambda: changed(good_day(), "web", 1, host=of(good_day(), "web")[0].host)),
+    (Promise.PLACEMENT_HOLDS, lambda: changed(full_day(), "second", 0, start_s=of(full_day(), "first")[0].end_s - 10)),
+    (Promise.ALL_COMES_BACK, lambda: changed(good_day(), "dropped", 0, end_s=NEVER)),
+    (Promise.STATUS_TELLS, lambda: never_started(good_day(), "db")),
+]
+
+
+@pytest.mark.parametrize("day", [good_day, full_day, rented_day])
+def test_a_true_record_keeps_every_promise(day: Callable[[], Record]) -> None:
+    assert day().processes
+    assert judge(day()) == []
+
+
+@pytest.mark.parametrize(("promise", "lie"), LIES, ids=[promise for promise, _ in LIES])
+def test_a_falsified_record_breaks_its_promise(promise: Promise, lie: Callable[[], Record]) -> None:
+    assert promise in {breach.promise for breach in judge(lie()) if breach.known is None}
+
+
+def test_every_promise_is_seen_to_break() -> None:
+    assert {promise for promise, _ in LIES} == set(Promise)
+
+
+def test_a_trouble_puts_off_a_promise_and_does_not_end_it() -> None:
+    record = never_started(good_day(), "gang")
+    outage = Trouble(TroubleKind.LEADER, "", 10, 100)
+
+    (undisturbed, *_) = judge(record)
+    (disturbed, *_) = judge(replace(record, troubles=[outage]))
+
+    assert undisturbed.time_s < outage.end_s < disturbed.time_s
+
+
+def test_a_short_outage_excuses_no_second_run() -> None:
+    record = repeated(good_day(), "steps", 0, start_s=15, end_s=16)
+    host = of(record, "steps")[0].host
+
+    breaches = judge(replace(record, troubles=[Trouble(TroubleKind.AWAY, host, 5, 10)]))
+
+    assert Promise.SUCCESS_COUNTS_ONCE in {breach.promise for breach in breaches if breach.known is None}
+
+
+def test_the_ledger_says_who_ended_each_process() -> None:
+    sim = hosts("cpus:1")
+    sim.play([batch(0, "job", 30, retries=1), workload.CrashTask(40 * SECOND_US, "job")])
+    sim.faults.kill_task("agent-0", at_s=5)
+    sim.faults.drain("agent-0", at_s=10, for_s=2)
+    sim.faults.preempt("agent-0", at_s=20, for_s=5)
+    sim.faults.crash("agent-0", at_s=30, restart_after_s=1, machine=True)
+    sim.run(100)
+
+    ends = [(process.ended_by, int(process.end_s)) for process in sim.ledger() if process.task_id.startswith("t.")]
+
+    by = [EndedBy.OPERATOR, EndedBy.DRAIN, EndedBy.PREEMPTION, EndedBy.POWER_CUT, EndedBy.CRASH, EndedBy.ITSELF]
+    assert [ended_by for ended_by, _ in ends] == by
+    assert [ends[3][1], ends[4][1]] == [30, 40]
+
+
+# -- the judge's independence, and its page
+
+
+def test_the_judge_imports_nothing_of_the_scheduler_or_the_simulator() -> None:
+    paths = sorted((ROOT / "simulation/judge").glob("*.py"))
+    imports = [node for path in paths for node in ast.walk(ast.parse(path.read_text()))]
+    relative = {
+        (node.level, (node.module or "").partition(".")[0]) for node in imports if isinstance(node, ast.ImportFrom)
+    }
+
+    assert {package for level, package in relative if level > 1} == {"protocol"}
+    assert not any("mesos_actor" in path.read_text() for path in paths)
+
+
+def words(text: str) -> str:
+    return " ".join(text.split())
+
+
+@pytest.mark.parametrize("exemption", list(Exemption), ids=lambda exemption: exemption.name)
+def test_an_exemption_is_granted_by_the_users_documents(exemption: Exemption) -> None:
+    assert exemption.sentence in words((ROOT / "docs" / exemption.page).read_text())
+    assert exemption.page.removeprefix("reference/") in PAGE.read_text()
+
+
+def test_the_page_lists_every_promise_and_every_known_fault() -> None:
+    listed = re.findall(r"^\| `([a-z-]+)` \|", PAGE.read_text(), re.MULTILINE)
+
+    assert listed == [*Promise, *KnownFault]

@@ -1,0 +1,250 @@
+"""Bugs to plant in the product, as the measure of the search: see search.py.
+
+Each replaces one piece of a module's source. When a change of the product moves that piece, write the bug anew so that
+users would suffer the same.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Bug(NamedTuple):
+    """A small mistake that a maintainer could make."""
+
+    name: str
+    area: str
+    harm: str
+    module: str
+    """Its name below `mesos_actor`."""
+    old: str
+    new: str
+
+
+BLIND = (
+    Bug(
+        "compaction-drops-submission",
+        "registry",
+        "Compacting a job's log (after some 8 KiB of changes) drops its spec, so the job is lost at the next failover.",
+        "raft.command_rules",
+        old=(
+            "    start = max(job.submitted_chunks, command.first_index - job.first_index)\n"
+            "    chunks = (*job.chunks[: job.submitted_chunks], *job.chunks[start:], command.chunk)\n"
+        ),
+        new=(
+            "    start = max(0, command.first_index - job.first_index)\n"
+            "    chunks = (*job.chunks[start:], command.chunk)\n"
+        ),
+    ),
+    Bug(
+        "removed-quota-stays-stored",
+        "registry",
+        "A quota that was removed is back after a failover, and the role's work no longer starts.",
+        "raft.registry_state",
+        old="(*map(state.drop, cleared), *state.make_room())",
+        new="(*map(key_of, cleared), *state.make_room())",
+    ),
+    Bug(
+        "time-limit-not-resumed",
+        "recovery",
+        "A task that survives a restart of its agent runs beyond its time limit.",
+        "actors.agent_parts.recovery",
+        old="        if run.stream.running_since_us:\n",
+        new="        if not run.stream.running_since_us:\n",
+    ),
+    Bug(
+        "split-range-tail-not-logged",
+        "recovery",
+        "A batch's scheduler that is restored from its log has forgotten some launched instances, and runs them again.",
+        "features.jobs.batch.records",
+        old="                self._changed.setdefault(position, False)\n",
+        new="",
+    ),
+    Bug(
+        "update-numbers-restart",
+        "update streams",
+        "After an agent's restart a task's end reuses an acknowledged update id and is swallowed, so its batch hangs.",
+        "actors.agent_parts.update_streams",
+        old="stream.next_number = record.next_number",
+        new="stream.next_number = len(record.pending)",
+    ),
+    Bug(
+        "any-ack-closes-ended-stream",
+        "update streams",
+        "The acknowledgement of RUNNING discards a task's pending end; if that was lost, the result never arrives.",
+        "actors.agent_parts.status_updates",
+        old="        if stream.closed:\n",
+        new="        if stream.terminal:\n",
+    ),
+    Bug(
+        "unlimited-tasks-backfill",
+        "planner",
+        "Later tasks without a time limit take the room kept for a large job, which starves.",
+        "actors.allocator.plans",
+        old="return wanted is None or not wanted.time_limit_us or now_us + wanted.time_limit_us > self.start_us",
+        new="return wanted is None or now_us + wanted.time_limit_us > self.start_us",
+    ),
+    Bug(
+        "quota-admits-partial-room",
+        "planner",
+        "A role with any room left below its limit gets a whole offer, and runs more than its limit.",
+        "actors.allocator.quota_book",
+        old="if not room or room < amount:",
+        new="if not room:",
+    ),
+    Bug(
+        "equal-priority-is-victim",
+        "preemption",
+        "A job that outranks one running job also kills tasks of equal priority, and other users' tasks.",
+        "actors.sharing.victims",
+        old="        if self._state.outranks(self._client, holder):\n",
+        new="        if self._state.priority_of(self._client) >= self._state.priority_of(holder):\n",
+    ),
+    Bug(
+        "preempts-for-partial-gang",
+        "preemption",
+        "Tasks are killed for a gang that cannot start even without them.",
+        "actors.sharing.preemption",
+        old="if not needed or (is_gang and placed < count):",
+        new="if not needed or (is_gang and not placed):",
+    ),
+    Bug(
+        "quick-reboot-counts-as-failure",
+        "jobs",
+        "A host's quick reboot is charged to its tasks as their own failure, and fails a batch without retries.",
+        "features.jobs.batch.attempts",
+        old="if state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN:",
+        new="if state is TaskState.UNREACHABLE:",
+    ),
+    Bug(
+        "returned-attempt-not-killed",
+        "jobs",
+        "When a host returns from a partition, its replaced task is not killed, so the instance runs twice to its end.",
+        "features.jobs.batch.state",
+        old="            self._forgive_agent_loss(status)\n            return False\n",
+        new=(
+            "            was_away = status.task_id in self.away\n"
+            "            self._forgive_agent_loss(status)\n"
+            "            return was_away\n"
+        ),
+    ),
+    Bug(
+        "short-outage-ends-host",
+        "pools",
+        "A rented host whose agent is away for some 15 seconds is terminated with its running tasks.",
+        "features.pools.lifecycle",
+        old="if self.has_vanished(host) and self._listed_us >= away_us + RECONNECT_US:",
+        new="if self.has_vanished(host) or self._listed_us >= away_us + RECONNECT_US:",
+    ),
+    Bug(
+        "boot-timeout-needs-launch-answer",
+        "pools",
+        "After a failover, a host that never joins is paid for for ever, and the work that waits for it never starts.",
+        "features.pools.lifecycle",
+        old="        if now_us >= host.since_us + self.pool.boot_timeout_ms * 1_000:\n",
+        new="        if launch is not None and now_us >= launch.asked_us + self.pool.boot_timeout_ms * 1_000:\n",
+    ),
+)
+"""Written from the product's code alone, by somebody who had not seen what the search draws."""
+
+SIGHTED = (
+    Bug(
+        "no-log-matching",
+        "registry",
+        "A follower keeps entries of a deposed leader, so masters disagree on what was accepted.",
+        "raft.replica",
+        old="elif journal.term_at(previous) != message.prev_term:",
+        new="elif False:",
+    ),
+    Bug(
+        "submitted-twice",
+        "registry",
+        "A submission that is repeated after a lost answer makes a second job.",
+        "raft.command_rules",
+        old="    if known:\n        return state.frameworks.get(known)\n    scope",
+        new="    scope",
+    ),
+    Bug(
+        "limit-forgotten",
+        "recovery",
+        "A task that an agent has recovered has no time limit.",
+        "actors.agent_parts.recovery",
+        old="        if run.stream.running_since_us:\n            self._tasks.start_time_limit(ctx, run)\n",
+        new="",
+    ),
+    Bug(
+        "numbers-restart",
+        "update streams",
+        "The numbers of a task's updates begin anew after an agent's restart.",
+        "actors.agent_parts.update_streams",
+        old="        stream.next_number = record.next_number\n",
+        new="",
+    ),
+    Bug(
+        "never-idle",
+        "pools",
+        "A rented host that has had a task is never given back.",
+        "features.pools.autoscaler",
+        old="idle[name] = max(self._idle_since_us.get(name, now_us), agent.launched_us)",
+        new="idle[name] = now_us if agent.launched_us else self._idle_since_us.get(name, now_us)",
+    ),
+    Bug(
+        "plan-recedes",
+        "planner",
+        "A running task's limit counts from now, so a planned start recedes and later jobs pass.",
+        "actors.allocator.planning",
+        old="end_us = occupant.since_us + occupant.time_limit_us",
+        new="end_us = self._now_us + occupant.time_limit_us",
+    ),
+    Bug(
+        "pool-above-max",
+        "pools",
+        "A pool rents one host more than its max.",
+        "features.pools.lifecycle",
+        old="return max(0, self.pool.max_hosts - len(state.hosts))",
+        new="return max(0, self.pool.max_hosts + 1 - len(state.hosts))",
+    ),
+    Bug(
+        "guarantee-is-no-shield",
+        "preemption",
+        "A task within its own guarantee is preempted for another guarantee.",
+        "actors.sharing.victims",
+        old="return all(any(self._is_above(meter, by_use) for meter in account.guaranteed) for account in separate)",
+        new="return bool(list(separate)) or True",
+    ),
+    Bug(
+        "cut-off-copy-is-replaced",
+        "jobs",
+        "A copy with at_most_one is replaced while its host is only cut off.",
+        "features.jobs.service.state",
+        old="if self.spec.at_most_one and status.state is TaskState.UNREACHABLE:",
+        new="if False:",
+    ),
+    Bug(
+        "one-retry-too-many",
+        "jobs",
+        "A failing instance runs once more than its retries allow.",
+        "features.jobs.batch.attempts",
+        old="runs_again = record.failures <= spec.retries and",
+        new="runs_again = record.failures <= spec.retries + 1 and",
+    ),
+    Bug(
+        "eviction-costs-a-retry",
+        "jobs",
+        "A preemption or a drain fails a batch that has no retries.",
+        "features.jobs.batch.attempts",
+        old="elif end in (End.UNFINISHED, End.FAILED, End.INVALID):",
+        new="elif end in (End.UNFINISHED, End.FAILED, End.INVALID, End.EVICTED):",
+    ),
+    Bug(
+        "max-running-off-by-one",
+        "jobs",
+        "A group runs one instance more than its max_running.",
+        "features.jobs.batch.group",
+        old="max(0, self.spec.max_running - busy_slots)",
+        new="max(0, self.spec.max_running + 1 - busy_slots)",
+    ),
+)
+"""Written by people who knew the search."""
+
+BUGS = {bug.name: bug for bug in (*BLIND, *SIGHTED)}

@@ -1,0 +1,37 @@
+"""The planted bugs still fit the product, and the search finds one of them."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.simulation.planted.bugs import BLIND, BUGS, Bug
+from tests.structure.sources import ROOT
+
+AREAS = {"registry", "recovery", "update streams", "planner", "preemption", "jobs", "pools"}
+
+
+@pytest.mark.parametrize("bug", BUGS.values(), ids=list(BUGS))
+def test_a_bug_can_be_planted(bug: Bug) -> None:
+    source = (ROOT / f"{bug.module.replace('.', '/')}.py").read_text()
+
+    assert source.count(bug.old) == 1, "write the bug anew, so that users would suffer the same"
+    compile(source.replace(bug.old, bug.new), bug.module, "exec")
+
+
+def test_there_are_enough_of_every_area_and_half_are_blind() -> None:
+    assert len(BUGS) >= 24
+    assert {bug.area for bug in BLIND} == AREAS
+    assert 2 * len(BLIND) >= len(BUGS)
+
+
+@pytest.mark.slow
+def test_the_search_plants_a_bug_and_finds_it() -> None:
+    command = [sys.executable, "-m", "tests.simulation.planted.search", "eviction-costs-a-retry"]
+
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+
+    assert "outcomes-are-true" in done.stdout
+    assert done.stdout.endswith("1 of 1 planted bugs were found within 200 seeds\n")

@@ -7,15 +7,21 @@ which proves that it can fail (tests/simulation/checks/test_base.py).
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import ClassVar, NoReturn
+from functools import partial
+from typing import ClassVar, NamedTuple, NoReturn
+from weakref import WeakSet
 
+import msgspec
 from msgspec.structs import replace
 
 from ...actors.agent_parts.arrays import with_stand_ins
 from ...actors.agent_parts.workload import TaskRun as AgentRun
 from ...actors.agent_parts.workload import acknowledged_streams
+from ...actors.framework import Framework
+from ...actors.framework_parts.driver import FrameworkActor
 from ...actors.master import Master
 from ...actors.tables.entries import AgentEntry
+from ...features.jobs.hosting.hosted import HostedScheduler
 from ...protocol import arrays
 from ...protocol.errors import DiskFull, InternalError
 from ...protocol.ids import Address, AgentId, FrameworkId, TaskId
@@ -23,7 +29,7 @@ from ...protocol.messages.agents import AcknowledgeUpdate, RegisterAgent, RunTas
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainersRecovered, LaunchContainer
 from ...protocol.messages.records import StreamRecord
-from ...protocol.messages.scheduler import Accept, AcceptGang, Update
+from ...protocol.messages.scheduler import Accept, AcceptGang, Subscribe, Update
 from ...protocol.messages.values import Launch, Status, Task
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.resources.operations import as_declared
@@ -31,7 +37,6 @@ from ...protocol.task_state import TERMINAL, TaskState
 from ...protocol.validation.task_queue import array_error
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
-from ..cluster.frameworks import SimFramework
 from ..world.trace import ABBREVIATIONS, Event, abbreviated
 from ..world.world import InvariantViolation, World
 
@@ -46,6 +51,15 @@ _COMPOUND = frozenset({"timer", AcceptGang, *ABBREVIATIONS})
 """The events that also count as others: as the timer of one name, or as the messages that they hold."""
 
 TaskKey = tuple[FrameworkId, TaskId]
+
+
+class RunningScheduler(NamedTuple):
+    """A scheduler that runs: a user's program, or that of a submitted job."""
+
+    host: str
+    actor: str
+    """The name under which it gets its messages there."""
+    driver: FrameworkActor
 
 
 class ClusterInvariant:
@@ -86,13 +100,25 @@ class ClusterInvariant:
         """
         self.sim.world.invariants.append(lambda _world, _event: self.fail(text))
 
-    def framework_on(self, host: str) -> SimFramework | None:
-        """The framework on the host of this name, if any.
+    def schedulers(self) -> Iterator[RunningScheduler]:
+        """Yield the schedulers that run now: first the users' programs, then those that masters run for jobs."""
+        for framework in self.sim.frameworks:
+            if framework.up and not framework.ended:
+                yield RunningScheduler(framework.name, "framework", framework.driver)
+
+        for host in (host for master in self.sim.masters for host in master.schedulers.running.values()):
+            for name, cell in host.process.cells.items() if host.process else ():
+                if isinstance(cell.actor, HostedScheduler) and cell.actor.driver is not None:
+                    yield RunningScheduler(host.name, name, cell.actor.driver)
+
+    def author_of(self, framework_id: FrameworkId) -> Framework | None:
+        """The framework that schedules for this id now, if any.
 
         Args:
-            host: A host's name.
+            framework_id: The id that the master has given it.
         """
-        return next((framework for framework in self.sim.frameworks if framework.name == host), None)
+        authors = (scheduler.driver.author for scheduler in self.schedulers())
+        return next((author for author in authors if author.framework_id == framework_id), None)
 
     def leader_on(self, host: str) -> Master | None:
         """The leading master, if it runs on `host`."""
@@ -252,49 +278,47 @@ def _runs(run: AgentRun, alive: set[str]) -> bool:
     return run.container_id in alive and not run.stream.terminal
 
 
+class _Told(msgspec.Struct):
+    """What one process of a framework was told of one launch."""
+
+    number: int = -1
+    end: TaskState | None = None
+
+
 class NoStepBack(ClusterInvariant):
     """A framework process receives the updates of one task launch in order: no duplicate, no older update after a newer
     one, and no non-terminal state after a terminal one."""
 
     name = "no-step-back"
-    looks_at = (Update,)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
-        #: framework's host -> how many of its statuses were checked
-        self._judged: dict[str, int] = {}
-        #: (framework's host, its incarnation, container, task) -> number of the newest update
-        self._newest: dict[tuple[str, int, str, str], int] = {}
-        self._over: dict[tuple[str, int, str, str], TaskState] = {}
+        self._watched: WeakSet[FrameworkActor] = WeakSet()
+        sim.world.listen(Subscribe, self._watch_new_schedulers)
 
-    def look(self, event: Event) -> None:
-        if (framework := self.framework_on(event.host)) is not None:
-            self._judge(framework)
+    def _watch_new_schedulers(self, _host: str, _message: Message) -> None:
+        for host, _, driver in self.schedulers():
+            if driver not in self._watched:
+                self._watched.add(driver)
+                author = driver.author
+                author.on_update = partial(self._on_update, host, {}, author.on_update)  # type: ignore[method-assign]
 
-    def finish(self) -> None:
-        for framework in self.sim.frameworks:
-            self._judge(framework)
+    def _on_update(
+        self, host: str, told: dict[tuple[str, TaskId], _Told], on_update: Callable[[Status], None], status: Status
+    ) -> None:
+        """Check the update against what this process was told of the same launch, and pass the update on."""
+        launch, _, number = status.update_id.rpartition(":")
+        before = told.setdefault((status.container_id or launch, status.task_id), _Told())  # a drop has no container
+        if before.end is not None and status.container_id and status.state not in TERMINAL:
+            self.fail_later(f"{host} was told that {status.task_id} is {status.state} after it was {before.end}")
+        if status.state in TERMINAL:
+            before.end = status.state
 
-    def _judge(self, framework: SimFramework) -> None:
-        statuses = framework.statuses
-        for status in statuses[self._judged.get(framework.name, 0) :]:
-            launch = status.container_id or status.update_id.rpartition(":")[0]  # a dropped task has no container
-            key = (framework.name, framework.host.incarnation, launch, status.task_id)
-            ended = self._over.get(key)
-            if ended is not None and status.container_id and status.state not in TERMINAL:
-                self.fail(f"{framework.name} was told that {status.task_id} is {status.state} after it was {ended}")
-            if status.state in TERMINAL:
-                self._over[key] = status.state
-            self._judge_number(framework, status, key)
-        self._judged[framework.name] = len(statuses)
-
-    def _judge_number(self, framework: SimFramework, status: Status, key: tuple[str, int, str, str]) -> None:
-        number = status.update_id.rpartition(":")[2]
-        if not number.isdigit():
-            return
-        if int(number) <= self._newest.get(key, -1):
-            self.fail(f"{framework.name} was told {status.update_id} ({status.state}) again, or too late")
-        self._newest[key] = int(number)
+        if number.isdigit():
+            if int(number) <= before.number:
+                self.fail_later(f"{host} was told {status.update_id} ({status.state}) again, or too late")
+            before.number = int(number)
+        on_update(status)
 
 
 class NothingKeptIsForgotten(ClusterInvariant):

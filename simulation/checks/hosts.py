@@ -165,12 +165,8 @@ class CordonsAreRespected(ClusterInvariant):
                 self.fail_later(f"{host} launches {task.task_id} on {agent.agent_id}, which is cordoned")
         elif message.killed_by == DRAIN and (task.framework_id, task.task_id) not in self._evicted:
             self._evicted.add((task.framework_id, task.task_id))
-            owners = [
-                framework.framework
-                for framework in self.sim.frameworks
-                if framework.up and framework.framework_id == task.framework_id
-            ]
-            if agent.drain is None or (not agent.drain.force and any(isinstance(owner, Service) for owner in owners)):
+            is_service = isinstance(self.author_of(task.framework_id), Service)
+            if agent.drain is None or (is_service and not agent.drain.force):
                 self.fail_later(f"{host} evicts {task.task_id}, which the drain {agent.drain} does not allow")
 
 

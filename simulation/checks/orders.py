@@ -120,11 +120,12 @@ class NobodyIsLeftWaiting(ClusterInvariant):
         self._next_us = 0
         #: framework -> since when resources have been available to it without an offer
         self._since_us: dict[FrameworkId, int] = {}
-        self._heard: set[str] = set()
+        #: the host and the actor of each scheduler that has had an offer since the last look
+        self._heard: set[tuple[str, str]] = set()
 
     def look(self, event: Event) -> None:
         if type(event.message) is Offers:
-            self._heard.add(event.host)
+            self._heard.add((event.host, event.actor))
         elif event.time_us >= self._next_us and self.sim.is_master(event.host):
             self._next_us = event.time_us + LOOK_EVERY_US
             self._look(event.time_us)
@@ -132,9 +133,9 @@ class NobodyIsLeftWaiting(ClusterInvariant):
     def _look(self, now_us: int) -> None:
         master = self.sim.leading()
         waiting: dict[FrameworkId, int] = {}
-        for framework in self.sim.frameworks if master is not None else ():
-            framework_id = framework.framework_id
-            if framework_id and framework.name not in self._heard and self._is_open(framework_id, now_us):
+        for host, actor, driver in self.schedulers() if master is not None else ():
+            framework_id = driver.author.framework_id
+            if framework_id and (host, actor) not in self._heard and self._is_open(framework_id, now_us):
                 waiting[framework_id] = self._since_us.get(framework_id, now_us)
         self._heard.clear()
         self._since_us = waiting
@@ -225,11 +226,11 @@ class NobodyWaitsInVain(ClusterInvariant):
 
     def _in_vain(self, master: Master) -> Iterator[TaskKey]:
         streams = {agent.agent_id: agent.actor.streams.streams for agent in self.sim.agents if agent.up}
-        for mine in self.sim.frameworks:
-            known = master.cluster.frameworks.get(mine.framework_id) if mine.up and not mine.ended else None
+        for _, _, driver in self.schedulers():
+            known = master.cluster.frameworks.get(driver.author.framework_id)
             if known is None or not known.connected:
                 continue
-            for task_id, task in mine.driver.known.tasks.items():
+            for task_id, task in driver.known.tasks.items():
                 key = (known.framework_id, task_id)
                 agent = master.cluster.agents.get(task.agent_id)
                 is_back = task.state is TaskState.UNREACHABLE and agent is not None and agent.connected

@@ -254,17 +254,15 @@ class NoTaskLost(ClusterInvariant):
     def finish(self) -> None:
         for agent_id in list(self._taken):
             self._judge_taken(agent_id)
-        mine = {
-            framework.framework.framework_id: framework
-            for framework in self.sim.frameworks
-            if framework.host.incarnation
-        }
+        # The code of a user's program may have forgotten the task in a restart.
+        restarted = {framework.name for framework in self.sim.frameworks if framework.host.incarnation > 1}
+        schedulers = {scheduler.driver.author.framework_id: scheduler for scheduler in self.schedulers()}
         for framework_id, task_id in self._accepted:
-            framework = mine.get(framework_id)
-            if framework is None or framework.ended or not framework.up or framework.host.incarnation > 1:
-                continue  # the framework's own code may have forgotten the task
-            if task_id not in framework.driver.known.tasks and not self._is_somewhere(framework_id, task_id):
-                self.fail(f"task {task_id} of {framework.name} was launched, did not end, and nobody knows it")
+            scheduler = schedulers.get(framework_id)
+            if scheduler is None or scheduler.host in restarted:
+                continue
+            if task_id not in scheduler.driver.known.tasks and not self._is_somewhere(framework_id, task_id):
+                self.fail(f"task {task_id} of {scheduler.host} was launched, did not end, and nobody knows it")
 
     def _is_somewhere(self, framework_id: FrameworkId, task_id: TaskId) -> bool:
         master = self.sim.leading()

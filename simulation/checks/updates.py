@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from ...features.jobs.hosting.hosted import HostedScheduler
 from ...features.jobs.service.copies import Copy
 from ...features.jobs.service.scheduler import Service
 from ...features.jobs.service.state import ServiceState, part_of
@@ -72,13 +71,9 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
         return (False, None) in self._parts.get(key, {}).values()
 
     def _state_of(self, host: str, framework_id: FrameworkId) -> ServiceState | None:
-        if (mine := self.framework_on(host)) is not None:
-            return mine.framework.state if isinstance(mine.framework, Service) else None
-        process = self.sim.world.hosts[host].process
-        for actor in (cell.actor for cell in process.cells.values()) if process else ():
-            if isinstance(actor, HostedScheduler) and actor.framework_id == framework_id and actor.driver is not None:
-                return actor.driver.author.state if isinstance(actor.driver.author, Service) else None
-        return None
+        authors = (scheduler.driver.author for scheduler in self.schedulers() if scheduler.host == host)
+        services = (author for author in authors if isinstance(author, Service))
+        return next((service.state for service in services if service.framework_id in ("", framework_id)), None)
 
     def _judge(self, state: ServiceState, framework_id: FrameworkId, task_id: TaskId) -> None:
         own = next((place for place in state.slots() if task_id.startswith(f"{state.spec.name}.{place.index}.")), None)

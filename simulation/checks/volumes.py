@@ -102,12 +102,8 @@ class VolumesHaveOneOwner(ClusterInvariant):
                 held = [bound.directory for bound in other.volumes if not bound.borrowed]
                 if other.container_id != launch.container_id and directory in held:
                     self.fail(f"{launch.container_id} gets {directory}, which {other.container_id} still has")
-            if isinstance(owner, TaskRun) and self._is_service(launch):
+            if isinstance(owner, TaskRun) and isinstance(self.author_of(launch.framework_id), Service):
                 self._judge_return(machine, directory)
-
-    def _is_service(self, launch: LaunchContainer) -> bool:
-        mine = (framework for framework in self.sim.frameworks if framework.framework_id == launch.framework_id)
-        return any(isinstance(framework.framework, Service) for framework in mine)
 
     def _judge_return(self, machine: SimAgent, directory: VolumeDirectory) -> None:
         key = (directory.role, directory.volume_id)

@@ -24,6 +24,7 @@ MISHAPS_S = (15, 100)
 DAY_S = 360
 STATUS_S = (180, 260, 350)
 """When the operator looks at `status`."""
+FAILOVER_SHARE = 0.25
 RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
 """A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
 PORTABLE_FEATURES = {"time limits", "priorities", "preemptible", "order", "failures", "indexes", "services", "checks"}
@@ -36,14 +37,17 @@ def draw_day(seed: int) -> Trial:
     shape = _draw_shape(dice)
     jobs = sorted(draw_jobs(dice, BUSY_S), key=lambda step: step.at_us)
     work = [*jobs, *_draw_orders(dice, jobs), *_draw_operations(dice, shape)]
+    steps = list(work)
     work += [workload.AskStatus(time_s * SECOND_US) for time_s in STATUS_S]
 
     faults: list[Timed] = []
-    for _ in range(dice.one_of(0, 0, 1, 1, 1, 2)):
+    for _ in range(dice.one_of(*dice.theme.mishaps)):
         (mishap,) = dice.rng.choices(list(MISHAPS), list(MISHAPS.values()))
         faults += mishap(dice, shape, _time_us(dice, *MISHAPS_S))
-    if dice.features & {"ephemeral hosts", "pools"} and dice.rng.random() < 0.4:
+    if dice.has("ephemeral hosts", 0.6) or dice.has("pools", 0.25):
         faults += cut_off_ephemeral_host(dice, shape, _time_us(dice, 40, MISHAPS_S[1]))
+    if dice.rng.random() < FAILOVER_SHARE:
+        faults += _draw_failovers(dice, shape, steps)
 
     faults.sort(key=lambda fault: fault.at_us)
     return Trial(
@@ -54,6 +58,14 @@ def draw_day(seed: int) -> Trial:
         faults=tuple(faults),
         cancels_jobs=True,
     )
+
+
+def _draw_failovers(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[Timed]:
+    """Let the masters restart soon after one step, while its effects are under way, and again after the last step.
+    So whatever was not stored, or is not resumed, shows during the quiet part of the day."""
+    times_us = [step.at_us for step in steps if step.at_us]
+    yield from masters_restart(dice, shape, dice.one_of(*times_us) + _time_us(dice, 2, 12))
+    yield from masters_restart(dice, shape, max(times_us) + 20 * SECOND_US)
 
 
 def _time_us(dice: Dice, from_s: float, to_s: float) -> int:
@@ -71,7 +83,7 @@ def _draw_shape(dice: Dice) -> Shape:
             isolation=dice.one_of("cgroups", "cgroups", "process"),
             invited=dice.rng.random() < 0.5,
         )
-        for _ in range(dice.one_of(1, 2, 2, 3))
+        for _ in range(dice.one_of(*dice.theme.lasting_hosts))
     )
     return Shape(
         masters=3 if dice.rng.random() < 0.06 else 1,  # three cost four times as much
@@ -85,11 +97,12 @@ def _draw_shape(dice: Dice) -> Shape:
 
 def draw_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
     """Draw the jobs that users submit within this time."""
+    owners = OWNERS[:1] if dice.rng.random() < dice.theme.one_user_share else OWNERS
     drawers = [job_files.service] * sum(dice.has("services", chance) for chance in (1, 0.35))
     drawers += [job_files.scaling_service] * sum(dice.has("scaling", chance) for chance in (1, 0.2))
     drawers += [job_files.daemon] * dice.has("every host")
     for number, draw in enumerate(drawers):
-        user, role = dice.one_of(*OWNERS)
+        user, role = dice.one_of(*owners)
         at_us = _time_us(dice, 0, dice.one_of(within_s / 10, within_s / 10, within_s))
         file = draw(dice, f"service{number}", role)
         if file.get("at_most_one") or file.get("volume"):
@@ -102,14 +115,15 @@ def draw_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
             yield RunJob(at_us + 20 * SECOND_US, {"name": f"reader{number}", "role": role, "task": [reader]}, user)
 
     names: list[str] = []
-    for at_us in sorted(_time_us(dice, within_s / 20, within_s) for _ in range(dice.rng.randint(2, 5))):
-        user, role = dice.one_of(*OWNERS)
+    count = dice.one_of(*dice.theme.batches)
+    for at_us in sorted(_time_us(dice, within_s / 20, within_s) for _ in range(count)):
+        user, role = dice.one_of(*owners)
         name = f"batch{len(names)}"
         yield RunJob(at_us, job_files.batch(dice, name, role, names, (START_US + at_us) // SECOND_US), user)
         names.append(name)
 
     if dice.has("cron"):
-        user, role = dice.one_of(*OWNERS)
+        user, role = dice.one_of(*owners)
         yield RunJob(_time_us(dice, 0, within_s), job_files.cron(dice, "cron", role), user)
 
 
@@ -133,7 +147,7 @@ def _draw_orders(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
         name = step.file["name"]
         from_s = step.at_us / SECOND_US + 5
         for order in _ORDERS[step.kind](dice, step.file):
-            yield OrderJob(_time_us(dice, from_s, from_s + 50), name, order)
+            yield OrderJob(_time_us(dice, from_s, from_s + BUSY_S + 30), name, order)
         if step.file.get("hold") and dice.rng.random() < 0.8:
             yield OrderJob(_time_us(dice, from_s, from_s + 50), name, {"do": "update", "hold": False})
         if dice.has("orders", 0.12):
@@ -178,7 +192,7 @@ _ORDERS = {"batch": _orders_for_batch, "service": _orders_for_service, "cron": _
 
 def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
     """Draw what operators and providers do."""
-    hosts = len(shape.machines)
+    hosts = max(1, len(shape.machines))
 
     def when_us() -> int:
         return _time_us(dice, 5, MISHAPS_S[1])
@@ -187,7 +201,10 @@ def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
         if dice.has("quotas", 0.7):
             guarantee = dice.rng.randint(0, hosts + 1)
             limit = dice.one_of(0, dice.rng.randint(max(2, guarantee), 2 * hosts + 2))
-            yield workload.SetQuota(dice.one_of(0, 0, when_us()), role, guarantee, limit)
+            set_us = dice.one_of(0, 0, when_us())
+            yield workload.SetQuota(set_us, role, guarantee, limit)
+            if dice.has("quotas", 0.15):
+                yield workload.SetQuota(set_us + when_us(), role)  # removes it
     if dice.has("quotas", 0.15):
         yield workload.ReserveResources(SECOND_US, dice.rng.randrange(hosts), "b")
     if dice.has("quotas", 0.2):
@@ -218,20 +235,18 @@ def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
 def _draw_rented_hosts(dice: Dice) -> Iterator[AnyStep]:
     for chance in (1, 0.3):
         if dice.has("ephemeral hosts", chance):
-            yield workload.AddAgent(_time_us(dice, 0, 30), dice.one_of(2, 4), dice.one_of(90, 200, 1_000) * SECOND_US)
+            at_us = dice.one_of(0, _time_us(dice, 0, 30))
+            yield workload.AddAgent(at_us, dice.one_of(2, 4), dice.one_of(90, 200, 1_000, 1_000) * SECOND_US)
+    if dice.has("ephemeral hosts", 0.4):
+        yield workload.AddAgent(_time_us(dice, 10, MISHAPS_S[1]))  # a lasting one
     if dice.has("pools"):
         yield workload.ApplyPool(0, job_files.pool(dice, "cloud"))
     if dice.has("pools", 0.08):
         yield workload.RemovePool(_time_us(dice, *MISHAPS_S))
-    if dice.has("pools", 0.3):
-        bad: tuple[dict[str, float], ...] = (
-            {"life_s": 15},
-            {"life_s": 15},
-            {"refused_share": 0.3},
-            {"unanswered_share": 0.3},
-            {"dead_share": 0.5},
-        )
-        yield workload.SetWeather(0, **dice.one_of(*bad))
+    weather = dice.some("pools", 0.1, dead_share=[0.5], life_s=[15])
+    weather |= dice.some("pools", 0.02, refused_share=[0.3], unanswered_share=[0.3])
+    if weather:
+        yield workload.SetWeather(0, **weather)
     if dice.features & {"ephemeral hosts", "pools"} and dice.rng.random() < 0.25:
         yield workload.EndHost(_time_us(dice, 30, MISHAPS_S[1]), dice.one_of(0, 25_000))
 
@@ -240,7 +255,8 @@ def _draw_rented_hosts(dice: Dice) -> Iterator[AnyStep]:
 
 
 def _agents(shape: Shape) -> list[str]:
-    return shape.hosts()[shape.masters :]
+    """The lasting hosts, or else the first host that will be rented."""
+    return shape.hosts()[shape.masters :] or ["agent0"]
 
 
 def switch_restarts(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:

@@ -1,11 +1,13 @@
 """Draws the files of batches, services, cron jobs and pools, as users would write them.
 
 Each key belongs to a *feature*, and each day enables only some features (swarm testing). So the few keys that a fault
-needs come together far more often than if every file could have every key.
+needs come together far more often than if every file could have every key. Most days also have a *theme*: a few
+features that real clusters use together, which that day uses heavily, and beside which it has few others.
 """
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeVar
@@ -24,6 +26,9 @@ FEATURES = {
     "order": 0.3,
     "failures": 0.25,
     "short tasks": 0.12,
+    "long tasks": 0.15,
+    "single tasks": 0.15,
+    "backlog": 0.15,
     "indexes": 0.15,
     "ports": 0.3,
     "relations": 0.35,
@@ -42,10 +47,40 @@ FEATURES = {
     "ephemeral hosts": 0.15,
     "pools": 0.25,
 }
-"""The share of the days that have each feature."""
+"""The share of the days without a theme that have each feature."""
+
+
+class Theme(NamedTuple):
+    """A kind of cluster, and what its users do."""
+
+    features: set[str]
+    lasting_hosts: tuple[int, ...] = (1, 2, 2, 3)
+    batches: tuple[int, ...] = (2, 3, 4, 5)
+    mishaps: tuple[int, ...] = (0, 0, 0, 1, 1, 2)
+    one_user_share: float = 0.15
+    """The share of its days on which all jobs are one user's, so that her own order decides."""
+
+
+THEMES = {
+    "queue": Theme({"time limits", "single tasks"}, (1, 1, 2), batches=(6, 10), mishaps=(0, 0, 1), one_user_share=0.8),
+    "teams": Theme({"quotas", "backlog"}),
+    "urgent work": Theme({"priorities", "ports", "relations", "services"}, (2, 2, 3), one_user_share=0.8),
+    "releases": Theme({"services", "updates", "backlog"}, (1, 2, 2), mishaps=(0, 0, 1)),
+    "elastic work": Theme({"scaling", "gpus", "every host", "exclusive"}),
+    "outages": Theme({"long tasks", "time limits"}, (2, 3), batches=(1, 2), mishaps=(1, 1, 2)),
+    "spot hosts": Theme({"services", "ephemeral hosts"}, (0, 1), batches=(1, 2), mishaps=(0, 0, 1)),
+    "cloud": Theme({"pools", "long tasks"}, (0, 0, 1), batches=(1, 2, 3), mishaps=(0, 0, 1)),
+}
+NO_THEME = Theme(set(), mishaps=(0, 0, 1, 1, 1, 2))
+THEME_SHARE = 0.8
+BESIDE_THEME = (0, 0.2, 0.6)
+"""A day with a theme multiplies the share of each other feature by one of these."""
 FIXED_PORT = 1_050
 LICENCE = "licences"
 ENDLESS_S = 1_000_000
+LONG_S = 300
+BACKLOG_S = 400
+"""The seconds of one cpu that a long array needs."""
 
 
 class Owner(NamedTuple):
@@ -63,11 +98,16 @@ class Dice:
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
-        self.features = {name for name, share in FEATURES.items() if rng.random() < share}
+        self.theme = rng.choice(list(THEMES.values())) if rng.random() < THEME_SHARE else NO_THEME
+        rarity = 1 if self.theme is NO_THEME else rng.choice(BESIDE_THEME)
+        by_chance = {name for name, share in FEATURES.items() if rng.random() < share * rarity}
+        self.features = self.theme.features | by_chance
 
     def has(self, feature: str, chance: float = 1) -> bool:
         """Whether the day has the feature, and it is used this time."""
         assert feature in FEATURES
+        if feature in self.theme.features:
+            chance = math.sqrt(chance)
         return feature in self.features and self.rng.random() < chance
 
     def one_of(self, *choices: T) -> T:
@@ -109,15 +149,35 @@ def _shape(dice: Dice, name: str, seconds: float, status: int = 0) -> File:
     return shape
 
 
-def _group(dice: Dice, name: str) -> File:
+class _Size(NamedTuple):
+    """How much work a group is."""
+
+    seconds: int
+    instances: int
+    cpus: int
+
+
+def _size(dice: Dice) -> _Size:
+    if dice.has("backlog", 0.25):
+        seconds = dice.one_of(15, 30)
+        return _Size(seconds, BACKLOG_S // seconds, cpus=1)
+    if dice.has("long tasks", 0.3):
+        return _Size(LONG_S, dice.one_of(1, 1, 2), dice.one_of(1, 1, 2))
+    if dice.has("single tasks", 0.8):
+        return _Size(dice.one_of(15, 30, 60, 150), 1, dice.one_of(1, 1, 1, 2, 2))
+
     seconds = dice.one_of(3, 15, 30, 60, 150)
+    return _Size(seconds, dice.one_of(1, 1, 3, 6, 12 if seconds < 60 else 2), dice.one_of(1, 1, 1, 2, 4))
+
+
+def _group(dice: Dice, name: str) -> File:
+    seconds, instances, cpus = _size(dice)
     status = dice.one_of(1, 1, 75) if dice.has("failures", 0.35) else 0
-    group = _shape(dice, name, seconds, status)
-    group |= {"cpus": dice.one_of(1, 1, 1, 2, 4), "instances": dice.one_of(1, 1, 3, 6, 12 if seconds < 60 else 2)}
+    group = _shape(dice, name, seconds, status) | {"cpus": cpus, "instances": instances}
     group |= dice.some("failures", 0.4, retries=[1, 2], requeues=[1])
     group |= dice.some("exclusive", 0.4, exclusive=[True])
     group |= dice.some("drains", 0.15, output_files=[[f"result={name}-%j-%a"]])
-    if dice.has("time limits", 0.75):
+    if dice.has("time limits", 0.55):
         group["time_limit"] = dice.one_of(seconds + 10, seconds + 10, 3 * seconds + 10, max(2, seconds // 2))
         group |= dice.some("time limits", 0.1, warn_before=[1])
 
@@ -180,8 +240,8 @@ def cron(dice: Dice, name: str, role: str) -> File:
 
 def _update(dice: Dice) -> File:
     table = {"start_within": "100s"}
-    table |= dice.some("updates", 0.15, parallel=[2], order=["stop-first"], healthy_after=["10s"], max_failures=[1])
-    return table | dice.some("updates", 0.08, canary=[1], auto_rollback=[False])
+    table |= dice.some("updates", 0.08, parallel=[2], order=["stop-first"], healthy_after=["10s"], max_failures=[1])
+    return table | dice.some("updates", 0.04, canary=[1], auto_rollback=[False])
 
 
 def service(dice: Dice, name: str, role: str) -> File:
@@ -225,7 +285,7 @@ def pool(dice: Dice, name: str) -> File:
     """Draw a pool, with times that are short enough for one day."""
     file: File = {"name": name, "resources": resources(dice.one_of(2, 4)), "max": dice.one_of(1, 1, 2, 3)}
     file |= {"idle_time": "20s", "boot_timeout": "40s", "call_timeout": "5s"}
-    file |= dice.some("pools", 0.35, lifetime=["70s", "70s", "200s"])
+    file |= dice.some("pools", 0.25, lifetime=["70s", "70s", "200s"])
     file |= dice.some("pools", 0.15, min=[1], attributes=["rack:c"], isolation=["process"], priority=[1])
     file |= dice.some("pools", 0.15, start_after=["10s"], list_delay=["3s"])
     return file | {"commands": {"launch": "up", "terminate": "down"}}

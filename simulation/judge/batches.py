@@ -23,7 +23,13 @@ def check_batches(facts: Facts) -> Iterator[Breach]:
         group = facts.shape_of(attempts[0])
         if isinstance(group, Group):
             yield from _check_attempts(facts, instance, group, attempts)
+            yield from _check_replaced(facts, instance, attempts)
             yield from _check_restarts(facts, instance, group, attempts)
+
+    for job in facts.record.jobs:
+        if len(job.ids) > 1 and not job.is_attached:
+            text = f"{job.name} was submitted once, and has become {len(job.ids)} jobs"
+            yield Breach(Promise.SUCCESS_COUNTS_ONCE, job.accepted_s, text)
 
     for job, file in facts.batches:
         yield from _check_outcome(facts, job, file)
@@ -54,6 +60,18 @@ def _check_attempts(facts: Facts, instance: Instance, group: Group, attempts: li
         elif exemption is Exemption.END_WAS_NOT_HEARD and _had_returned(facts, earlier, later):
             text += ", which was back"
             yield Breach(Promise.SUCCESS_COUNTS_ONCE, later.start_s, text, KnownFault.OUTAGE_RESTARTS_WORK)
+
+
+def _check_replaced(facts: Facts, instance: Instance, attempts: list[Process]) -> Iterator[Breach]:
+    """An attempt that was replaced during an outage runs beside its replacement only until the outage is over."""
+    for earlier, later in pairwise(attempts):
+        if not earlier.works_at(later.start_s):
+            continue
+        due_s = facts.calm_deadline_s(later.start_s, IN_FLIGHT_S)
+        is_there = all(due_s < facts.hosts[attempt.host].gone_s for attempt in (earlier, later))
+        if is_there and due_s < facts.record.end_s and earlier.works_at(due_s) and later.works_at(due_s):
+            text = f"{instance} runs on {earlier.host} and on {later.host}, although both hosts are back"
+            yield Breach(Promise.SUCCESS_COUNTS_ONCE, due_s, text)
 
 
 def _excuse_of_repeat(
@@ -267,6 +285,5 @@ def _check_gang(facts: Facts, job: Job, group: Group) -> Iterator[Breach]:
         peers = (other for other in processes if other.start_s < process.end_s and other.works_at(due_s))
         if peer := next((sibling for sibling in peers if abs(sibling.start_s - process.start_s) < IN_FLIGHT_S), None):
             text = f"rank {peer.index} of {job.name} runs on, although rank {process.index} has ended without success"
-            lost = facts.was_lost_with_leader(facts.hosts[process.host], due_s)
-            yield Breach(Promise.GANGS_HOLD, due_s, text, KnownFault.HOST_LOST_WITH_LEADER if lost else None)
+            yield Breach(Promise.GANGS_HOLD, due_s, text, facts.known_after_loss([facts.hosts[process.host]], due_s))
             return

@@ -58,7 +58,7 @@ def _check_host(facts: Facts, host: Host) -> Iterator[Breach]:
             if set(other.ports) & set(process.ports):
                 text = f"{process.task_id} and {other.task_id} were given the same port of {host.name}"
             shapes = [facts.shape_of(other), facts.shape_of(process)]
-            is_daemon = any(isinstance(shape, ServiceFile) and shape.every_host for shape in shapes)
+            is_daemon = facts.is_daemon(other) or facts.is_daemon(process)
             if any(isinstance(shape, Group) and shape.exclusive for shape in shapes) and not is_daemon:
                 text = f"{process.task_id} and {other.task_id} shared {host.name}, although one is exclusive"
         if text:
@@ -118,7 +118,7 @@ def _check_placement(facts: Facts, job: Job, process: Process) -> Iterator[Breac
         yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} ran with less than it had asked for")
 
     cordons = facts.cordons(host.name, process.start_s, process.start_s)
-    if cordons and not getattr(shapes[0], "every_host", False) and not getattr(shapes[0], "volume", None):
+    if cordons and not facts.is_daemon(process) and not getattr(shapes[0], "volume", None):
         from_s = facts.decided_after_s(process.start_s)
         if any(cordon.done_s < from_s and cordon.is_binding_at(process.start_s) for cordon in cordons):
             yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} started on {host.name}, which was cordoned")

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from ...protocol.messages.quotas import Quota
 from .files import BatchFile, Group, JobFile, ServiceFile, Shape
+from .promises import KnownFault
 from .record import NEVER, Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
 
 RECOVERY_S = 40
@@ -16,10 +17,14 @@ RECOVERY_S = 40
 host."""
 LOST_MESSAGE_S = 1_000
 """The same after a lost message, which a scheduler may notice only when it reconciles, every 15 minutes."""
+RECONNECT_S = 10
+"""How long an agent takes to find the leader after a short outage."""
 PATIENCE_S = 45
 """How long the cluster may take, without any trouble, for something that is due."""
 IN_FLIGHT_S = 3
 """How long before its effect a decision may have been made, without any trouble."""
+CLOCK_TOLERANCE = 0.9
+"""The share of a duration that must pass in true time, since a host's clock may run fast."""
 STEP_S = 5
 MAX_STEPS = 400
 MAX_VISITS = 1_000_000
@@ -130,6 +135,11 @@ class Facts:
         until_s = min(time_s, process.works_until_s)
         return any(helper.works_until_s <= until_s and not helper.has_succeeded for helper in helpers)
 
+    def is_daemon(self, process: Process) -> bool:
+        """Whether it is a copy of a service with `every_host`."""
+        shape = self.shape_of(process)
+        return isinstance(shape, ServiceFile) and shape.every_host
+
     def is_elastic(self, process: Process, time_s: float) -> bool:
         """Whether the process belongs to work that yields: a preemptible batch, or a service above its minimum."""
         job = self.job_of(process)
@@ -203,6 +213,17 @@ class Facts:
         away_s = sum(min(trouble.end_s, time_s) - trouble.start_s for trouble in troubles)
         return away_s >= self.record.short_outage_s or any(trouble.is_power_cut for trouble in troubles)
 
+    def away_s(self, host: str, from_s: float, to_s: float) -> float:
+        """For how long in between the leader may have heard nothing of the host. That includes times without a leader,
+        and the time that the host takes to find the leader again."""
+        troubles = (*self.troubles(host, from_s, to_s), *self.troubles("", from_s, to_s, TroubleKind.LEADER))
+        return sum(min(trouble.end_s + RECONNECT_S, to_s) - trouble.start_s for trouble in troubles)
+
+    def has_launch_failed(self, host: Host, time_s: float) -> bool:
+        """Whether the host has only just joined, and its provider may have reported its launch as failed."""
+        is_new = "pool" in host.attributes and time_s < host.since_s + PATIENCE_S
+        return is_new and bool(self.troubles("", 0, host.since_s, TroubleKind.PROVIDER))
+
     def has_spoilt_launches(self, from_s: float, to_s: float) -> bool:
         """Whether a host has spoilt a launch in between. Such a launch may have left no line in the ledger."""
         troubles = (trouble for trouble in self.record.troubles if trouble.kind is TroubleKind.LAUNCH)
@@ -211,12 +232,14 @@ class Facts:
     def has_wrong_clock(self) -> bool:
         return any(trouble.kind is TroubleKind.CLOCK for trouble in self.record.troubles)
 
-    def was_lost_with_leader(self, host: Host, time_s: float) -> bool:
-        """Whether the leader has changed after the host's loss, before the host could be given up."""
-        if host.gone_s > time_s:
-            return False
-        since_s = min((trouble.start_s for trouble in self.troubles(host.name, host.gone_s, NEVER)), default=0)
-        return bool(self.troubles("", since_s - RECOVERY_S, host.gone_s + RECOVERY_S, TroubleKind.LEADER))
+    def known_after_loss(self, hosts: Iterable[Host], time_s: float) -> KnownFault | None:
+        """The known fault that follows if one of these hosts was lost by then, and the leader changed before the host
+        could be given up. The next leader takes the host's tasks for running for ten minutes."""
+        for host in (host for host in hosts if host.gone_s <= time_s):
+            since_s = min((trouble.start_s for trouble in self.troubles(host.name, host.gone_s, NEVER)), default=0)
+            if self.troubles("", since_s - RECOVERY_S, host.gone_s + RECOVERY_S, TroubleKind.LEADER):
+                return KnownFault.HOST_LOST_WITH_LEADER
+        return None
 
     # -- time -------------------------------------------------------------------------------------------------------
 

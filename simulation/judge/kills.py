@@ -6,14 +6,12 @@ from collections import Counter
 from collections.abc import Iterator
 
 from .demand import may_have_failed, possible_requests
-from .facts import IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
+from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
 from .files import BatchFile, Group, ServiceFile, seconds
 from .promises import Breach, Exemption, KnownFault, Promise
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
 from .room import LEAVING_S, Request, Room
 
-CLOCK_TOLERANCE = 0.9
-"""The share of a duration that must pass in true time, since a host's clock may run fast."""
 MAX_CHECKED = 200
 """Kills of one job whose cause is looked for. The search for one cause may read the whole ledger."""
 UPDATING = ("restart", "rollback", "retry", "promote", "resume")
@@ -94,11 +92,10 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
             return Exemption.DRAIN
 
     is_shrinking = "pool" in host.attributes and facts.is_pool_shrinking(host.attributes["pool"], time_s)
-    is_daemon = isinstance(shape, ServiceFile) and shape.every_host  # it does not keep an idle host
+    is_daemon = facts.is_daemon(process)  # it does not keep an idle host
     if host.is_ephemeral and (time_s >= host.ends_s - LEAVING_S or is_shrinking or is_daemon):
         return Exemption.HOST_LEAVES
-    is_refused = facts.troubles("", 0, host.since_s, TroubleKind.PROVIDER) and time_s < host.since_s + PATIENCE_S
-    if "pool" in host.attributes and is_refused and process.ended_by is EndedBy.AGENT:
+    if facts.has_launch_failed(host, time_s) and process.ended_by is EndedBy.AGENT:
         return Exemption.LAUNCH_HAS_FAILED
     has_check = shape.health_check or shape.readiness_check
     if has_check and facts.troubles(host.name, process.start_s - IN_FLIGHT_S, time_s, TroubleKind.LAUNCH):

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from ...protocol.messages.hosts import Pool
-from .demand import possible_requests
-from .facts import PATIENCE_S, Facts
+from .facts import CLOCK_TOLERANCE, PATIENCE_S, Facts
 from .promises import Breach, KnownFault, Promise
-from .record import Rental
+from .record import NEVER, Rental
+from .room import LEAVING_S
 
 YOUNG_S = 60
 """A host that is lost this soon after its launch has failed."""
@@ -28,6 +28,7 @@ def check_pools(facts: Facts) -> Iterator[Breach]:
         if pools:
             yield from _check_max(name, pools, rentals)
             yield from _check_idle(facts, pools, rentals)
+            yield from _check_terminations(facts, name, pools, rentals)
             yield from _check_pauses(facts, name, rentals)
             yield from _check_use(facts, pools, rentals)
 
@@ -44,11 +45,7 @@ def _check_max(name: str, pools: list[Pool], rentals: list[Rental]) -> Iterator[
 def _check_idle(facts: Facts, pools: list[Pool], rentals: list[Rental]) -> Iterator[Breach]:
     patience_s = 2 * PATIENCE_S + max(pool.idle_ms for pool in pools) / 1_000
     for rental in rentals:
-        processes = [
-            process
-            for process in facts.on_host[rental.host]
-            if not getattr(facts.shape_of(process), "every_host", False)
-        ]
+        processes = [process for process in facts.on_host[rental.host] if not facts.is_daemon(process)]
         host = facts.hosts.get(rental.host)
         joined_s = host.since_s if host else rental.start_s + max(pool.boot_timeout_ms for pool in pools) / 1_000
         due_s = facts.calm_deadline_s(max([joined_s, *(process.end_s for process in processes)]), patience_s)
@@ -56,12 +53,30 @@ def _check_idle(facts: Facts, pools: list[Pool], rentals: list[Rental]) -> Itera
             continue
 
         count = sum(other.start_s <= due_s - patience_s and due_s < other.end_s for other in rentals)
-        is_awaited = any(possible_requests(facts, job, due_s - patience_s, due_s) for job in facts.record.jobs)
-        if count > max(pool.min_hosts for pool in pools) and not is_awaited:
+        if host is None or count > max(pool.min_hosts for pool in pools):
             text = (
                 f"{rental.host or 'a host'} of pool {rental.pool} is idle for {patience_s:.0f} s, and is still rented"
             )
             yield Breach(Promise.RENT_IS_BOUNDED, due_s, text)
+            return
+
+
+def _check_terminations(facts: Facts, name: str, pools: list[Pool], rentals: list[Rental]) -> Iterator[Breach]:
+    """A pool switches a host off under running work only after it has given the host up."""
+    timeout_s = min(pool.boot_timeout_ms for pool in pools) / 1_000
+    for rental in rentals:
+        host = facts.hosts.get(rental.host)
+        if host is None or rental.is_lost or rental.end_s == NEVER or facts.is_pool_shrinking(name, rental.end_s):
+            continue
+        away_s = facts.away_s(host.name, host.since_s, rental.end_s)
+        is_given_up = away_s >= timeout_s * CLOCK_TOLERANCE or facts.has_launch_failed(host, rental.end_s)
+        if is_given_up or rental.end_s >= host.ends_s - LEAVING_S or facts.cordons(host.name, 0, rental.end_s):
+            continue
+
+        cut = (process for process in facts.on_host[host.name] if process.end_s == rental.end_s)
+        for process in (process for process in cut if process in facts.instance_of and not facts.is_daemon(process)):
+            text = f"pool {name} terminated {host.name} under {facts.instance_of[process]}, without a cause"
+            yield Breach(Promise.KILLS_HAVE_CAUSES, rental.end_s, text)
             return
 
 

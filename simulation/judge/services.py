@@ -87,9 +87,10 @@ def _check_update(facts: Facts, job: Job, version: Version) -> Iterator[Breach]:
     assert isinstance(file, ServiceFile)
     from_s = version.done_s
     to_s = from_s + min(seconds(file.update.start_within), 2 * PATIENCE_S)
-    is_changed = all(file.command != other.command for other in facts.service_files(job, 0, NEVER) if other is not file)
-    is_changed = is_changed and len({process.command for process in facts.service_files(job, 0, NEVER)}) == 2
-    if not is_changed or job.orders or not file.is_foreseeable or file.every_host or file.stops_first:
+    earlier_commands = {other.command for other in facts.service_files(job, 0, NEVER) if other is not file}
+    is_changed = len(earlier_commands) == 1 and file.command not in earlier_commands
+    has_other_orders = any(order.sent_s <= to_s for order in job.orders)
+    if not is_changed or has_other_orders or not file.is_foreseeable or file.every_host or file.stops_first:
         return
     if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or not facts.is_wanted(job, to_s):
         return

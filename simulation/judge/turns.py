@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from .demand import possible_requests, sure_requests
-from .facts import IN_FLIGHT_S, PATIENCE_S, Facts
+from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Facts
 from .files import BatchFile, Group, seconds
 from .promises import Breach, Promise
 from .record import NEVER, Job, Process
@@ -15,6 +15,12 @@ MAX_CHECKED = 20
 """Starts of one job that are checked. Each check reads the whole ledger."""
 MAX_JOBS = 100
 """With more jobs than this, only the first ones are checked, for the same reason."""
+SLIP_S = 10
+"""How much later than planned a start may come, since tasks take a moment to start and to end."""
+SOMEDAY = 1e9
+"""The end of a task without a time limit. Room is kept for that end, and nobody can say until when."""
+NOTEBOOK_S = 300
+"""A task without a time limit that has run for this long may be taken for one that never ends."""
 AGING_S = 60
 """The leader looks for overdue jobs about once a minute."""
 
@@ -26,10 +32,15 @@ def check_turns(facts: Facts) -> Iterator[Breach]:
     batches = [(job, file) for job, file in facts.batches[:MAX_JOBS] if len(job.versions) == 1]
     for job, file in batches:
         passing = (other for other, _ in batches if _comes_after(other, job, file))
-        starts = (process for other in passing for process in facts.of_job[other][:MAX_CHECKED])
+        starts = (process for other in passing for process in _sample(facts.of_job[other]))
         breaches = (_check_start(facts, job, process) for process in starts)
         if breach := next(filter(None, breaches), None) or _check_overdue(facts, job):
             yield breach
+
+
+def _sample(processes: list[Process]) -> list[Process]:
+    """At most MAX_CHECKED of them, evenly spread."""
+    return processes[:: 1 + len(processes) // (MAX_CHECKED + 1)]
 
 
 def _comes_after(other: Job, job: Job, file: BatchFile) -> bool:
@@ -61,29 +72,39 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
     (request,) = requests
     hosts = Room.during(facts, from_s, time_s).hosts
     room = Room.during(facts, time_s, time_s).with_hosts(hosts)
-    start_s = _planned_start_s(room.without([process]), request)
-    is_delayed = start_s < NEVER and _planned_start_s(room, request) > start_s + PATIENCE_S
+    ends_s = {other: _latest_end_s(facts, other, time_s) for other in room.processes}
+    for other in room.processes:
+        # A task without a limit that has passed the job must fit beside the job, since it may outlast all others.
+        if ends_s[other] == SOMEDAY and other.start_s > from_s:
+            ends_s[other] = NEVER
+    start_s = _planned_start_s(room.without([process]), request, ends_s)
+    is_delayed = start_s < NEVER and _planned_start_s(room, request, ends_s) > start_s + SLIP_S
     if not is_delayed or facts.record.pools or any(host.is_ephemeral for host in hosts):
         return None
-    text = f"{facts.instance_of[process]} took room on {process.host} that {job.name}, which is ahead of it, could have"
-    return Breach(Promise.TURNS_ARE_KEPT, time_s, f"{text} had by {start_s:.0f} s")
+    text = f"{facts.instance_of[process]} took room on {process.host} that {job.name}, which is ahead of it, needs"
+    if start_s < SOMEDAY:
+        text += f" at {start_s:.0f} s"
+    known = facts.known_after_loss(facts.record.hosts, time_s)
+    return Breach(Promise.TURNS_ARE_KEPT, time_s, text, known)
 
 
-def _planned_start_s(room: Room, request: Request) -> float:
-    """The earliest time at which the running tasks' limits make room for the request."""
-    ends_s = {process: _latest_end_s(room.facts, process) for process in room.processes}
+def _planned_start_s(room: Room, request: Request, ends_s: dict[Process, float]) -> float:
+    """The earliest time at which these ends of the running tasks make room for the request."""
     for time_s in sorted({room.time_s, *ends_s.values()} - {NEVER}):
         if room.without(process for process, end_s in ends_s.items() if end_s <= time_s).fits(request):
             return time_s
     return NEVER
 
 
-def _latest_end_s(facts: Facts, process: Process) -> float:
+def _latest_end_s(facts: Facts, process: Process, now_s: float) -> float:
+    """The end for which room is kept, by "Large jobs: planned starts and backfill" in docs/work/queue.md."""
     group = facts.shape_of(process)
     job = facts.job_of(process)
-    if job is None or len(job.versions) > 1 or not isinstance(group, Group) or not group.time_limit_s:
+    if job is None or len(job.versions) > 1 or not isinstance(group, Group):
         return NEVER
-    return process.start_s + group.time_limit_s + seconds(group.kill_grace)
+    if group.time_limit_s:
+        return process.start_s + group.time_limit_s + seconds(group.kill_grace)
+    return SOMEDAY if now_s - process.start_s < NOTEBOOK_S * CLOCK_TOLERANCE else NEVER
 
 
 def _check_overdue(facts: Facts, job: Job) -> Breach | None:

@@ -56,7 +56,7 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
         is_passed = any(job is not request.job or shape != request.shape.name for job, shape in planned)
         debt = _debt_of_copy(room, request) or _debt_of_start(room, request, is_passed)
         if debt is not None and excuse_of(room, request) is None:
-            yield request, _with_lost_hosts(room, request, debt)
+            yield request, debt._replace(known=debt.known or facts.known_after_loss(facts.record.hosts, to_s))
 
 
 def _has_started(facts: Facts, job: Job, from_s: float, to_s: float) -> bool:
@@ -150,7 +150,7 @@ def _debt_of_start(room: Room, request: Request, is_passed: bool) -> Debt | None
     if is_passed:
         return None
 
-    daemons = [process for process in room.processes if getattr(facts.shape_of(process), "every_host", False)]
+    daemons = [process for process in room.processes if facts.is_daemon(process)]
     if request.is_exclusive and room.without(daemons).fits(request):
         why = "a host has nothing but copies of services with every_host"
         return Debt(promise, why, patience_s, KnownFault.EXCLUSIVE_BESIDE_EVERY_HOST)
@@ -249,14 +249,6 @@ def _host_of_pool(template: Host | None, name: str, amounts: Counter[str], ends_
     return Host(name=name, amounts=amounts, ports=template.ports, attributes=attributes, ends_s=ends_s)
 
 
-def _with_lost_hosts(room: Room, request: Request, debt: Debt) -> Debt:
-    """A new leader waits ten minutes for a host, and meanwhile takes the host's tasks for running."""
-    facts = room.facts
-    if debt.known is None and any(facts.was_lost_with_leader(host, room.time_s) for host in facts.record.hosts):
-        return debt._replace(known=KnownFault.HOST_LOST_WITH_LEADER)
-    return debt
-
-
 # -- what `status` says -----------------------------------------------------------------------------------------------
 
 
@@ -272,11 +264,9 @@ def check_status(facts: Facts) -> Iterator[Breach]:
             is_idle = not any(process.overlaps(from_s, answer.time_s) for process in facts.of_job[job])
             requests = sure_requests(facts, job, from_s, answer.time_s) if is_idle else []
             if named.isdisjoint(job.ids) and any(_is_news(facts, request, answer.time_s) for request in requests):
-                lost = any(facts.was_lost_with_leader(host, answer.time_s) for host in facts.record.hosts)
                 text = f"nothing of {job.name} has run since {from_s:.0f} s, and `status` does not say so"
-                yield Breach(
-                    Promise.STATUS_TELLS, answer.time_s, text, KnownFault.HOST_LOST_WITH_LEADER if lost else None
-                )
+                known = facts.known_after_loss(facts.record.hosts, answer.time_s)
+                yield Breach(Promise.STATUS_TELLS, answer.time_s, text, known)
                 return
 
         for host in facts.record.hosts:

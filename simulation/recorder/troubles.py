@@ -10,6 +10,7 @@ from ..world.agent_ports import passes_by_default
 from ..world.host import Host
 from .ledger import seconds_of
 
+FIRST_ELECTION_S = 3
 MERGED_S = 5
 """Troubled messages of one host that follow each other within this time are one trouble."""
 
@@ -77,7 +78,9 @@ class Troubles:
         is_led = leader is not None and self._works(leader.host, []) and self._has_majority(leader.name)
         self._set(TroubleKind.LEADER, "", not is_led or not all(self._works(host, masters) for host in programs))
         weather = sim.cloud.weather
-        self._set(TroubleKind.PROVIDER, "", weather != Weather(boot_s=weather.boot_s, life_s=weather.life_s))
+        # A host that dies, or never boots, is a matter of that one host.
+        working = Weather(boot_s=weather.boot_s, life_s=weather.life_s, dead_share=weather.dead_share)
+        self._set(TroubleKind.PROVIDER, "", weather != working)
 
     def _has_majority(self, leader: str) -> bool:
         masters = self._sim.masters
@@ -113,10 +116,15 @@ class Troubles:
     def read(self) -> list[Trouble]:
         """Return all troubles up to now, in the order of their starts."""
         self.look()
-        troubles = list(self._all)
+        troubles = [trouble for trouble in self._all if not _is_first_election(trouble)]
         for agent in self._sim.agents:
             times_s = map(seconds_of, agent.survivors.spoilt_us)
             troubles += (Trouble(TroubleKind.LAUNCH, agent.name, time_s, time_s) for time_s in times_s)
         if any(host.clock_was_set for host in self._sim.world.hosts.values()):
             troubles.append(Trouble(TroubleKind.CLOCK, "", 0, NEVER))
         return sorted(troubles, key=lambda trouble: trouble.start_s)
+
+
+def _is_first_election(trouble: Trouble) -> bool:
+    """A new cluster has no leader in its first moments. That is no failure, from which it would have to recover."""
+    return trouble.kind is TroubleKind.LEADER and trouble.end_s < FIRST_ELECTION_S

@@ -300,7 +300,7 @@ class World:
             case faults.Break(one, other):
                 self.break_links(one, other)
             case faults.Crash() if host.up and host.restartable:
-                host.gone = fault.restart_after_us is None
+                host.gone = host.gone or fault.restart_after_us is None
                 host.crash(keep_unsynced=fault.keep_unsynced, machine=fault.machine)
             case faults.Stop() if host.up and host.restartable:
                 host.stop()

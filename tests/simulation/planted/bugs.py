@@ -160,9 +160,9 @@ SIGHTED = (
         "submitted-twice",
         "registry",
         "A submission that is repeated after a lost answer makes a second job.",
-        "raft.command_rules",
-        old="    if known:\n        return state.frameworks.get(known)\n    scope",
-        new="    scope",
+        "raft.registry_records",
+        old="self.by_operation[self.operation(record.info, record.operation_id)] = record.framework_id",
+        new="pass",
     ),
     Bug(
         "limit-forgotten",

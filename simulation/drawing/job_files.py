@@ -129,6 +129,7 @@ def _shape(dice: Dice, name: str, seconds: float, status: int = 0) -> File:
     shape["kill_grace"] = dice.one_of(2, 5)
     shape |= dice.some("gpus", 0.25, gpus=[1])
     shape |= dice.some("ports", 0.4, ports=[1, {"http": FIXED_PORT}, {"http": FIXED_PORT}])
+    shape |= dice.some("ports", 0.02, container=[{"network": "bridge", "publish": [f"{FIXED_PORT + 1}:80"]}])
     shape |= dice.some("relations", 0.15, placement=["pack", "spread"])
     shape |= dice.some("failures", 0.15, max_agent_losses=[1, 5])
     shape |= dice.some(

@@ -102,9 +102,8 @@ def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
 
 
 def _check_restarts(facts: Facts, instance: Instance, group: Group, attempts: list[Process]) -> Iterator[Breach]:
-    heard = [
-        attempt for attempt in attempts[:-1] if not facts.may_be_given_up(attempt, NEVER) and attempt.ordered_s == NEVER
-    ]
+    undisturbed = (attempt for attempt in attempts[:-1] if attempt.ordered_s == NEVER)
+    heard = [attempt for attempt in undisturbed if not facts.may_be_given_up(attempt, NEVER)]
     own = [attempt for attempt in heard if attempt.ended_by is EndedBy.ITSELF and attempt.exit_status not in (0, None)]
     requeued = [attempt for attempt in own if attempt.exit_status == REQUEUE_STATUS]
     failures = len(own) - min(len(requeued), group.requeues)
@@ -187,7 +186,8 @@ def _check_end(facts: Facts, job: Job, file: BatchFile) -> Iterator[Breach]:
     due_s = facts.calm_deadline_s(last_s, PATIENCE_S)
     is_heard = not any(facts.may_be_given_up(process, due_s) or process.ordered_s < NEVER for process in processes)
     if is_heard and due_s < min(job.ended_s, facts.record.end_s) and job.ordered_s("requeue") == NEVER:
-        yield Breach(Promise.OUTCOMES_ARE_TRUE, due_s, f"all of {job.name} has succeeded, and it does not end")
+        known = facts.known_after_loss((facts.hosts[process.host] for process in processes), due_s)
+        yield Breach(Promise.OUTCOMES_ARE_TRUE, due_s, f"all of {job.name} has succeeded, and it does not end", known)
 
 
 # -- order ------------------------------------------------------------------------------------------------------------
@@ -231,10 +231,8 @@ def _is_met(facts: Facts, job: Job, other: Group, condition: str, process: Proce
     is_done = other.chosen <= succeeded(facts, job, other, time_s)
     if condition == "finished":
         return is_done
-    if any(
-        neighbour.works_at(time_s) and not facts.may_be_given_up(neighbour, time_s)
-        for neighbour in facts.of_group(job, other)
-    ):
+    working = (attempt for attempt in facts.of_group(job, other) if attempt.works_at(time_s))
+    if any(not facts.may_be_given_up(attempt, time_s) for attempt in working):
         return False
     has_failed = may_have_failed(facts, job, time_s) or job.ordered_s("cancel-task") <= time_s
     has_failed = has_failed or not facts.is_calm(job.submitted_s, time_s)
@@ -253,10 +251,8 @@ def _check_max_running(facts: Facts, job: Job, group: Group) -> Iterator[Breach]
     for process in facts.of_group(job, group):
         time_s = process.start_s
         running = [other for other in running if other.works_at(time_s)] + [process]
-        limits = [
-            version.max_running
-            for version in facts.groups(job, group.name, facts.decided_after_s(time_s) - QUEUE_S, time_s)
-        ]
+        versions = facts.groups(job, group.name, facts.decided_after_s(time_s) - QUEUE_S, time_s)
+        limits = [version.max_running for version in versions]
         if all(0 < limit < len(running) for limit in limits):
             count = sum(not facts.may_be_given_up(other, time_s) for other in running)
             if count > max(limits) and not facts.may_be_given_up(process, time_s):
@@ -283,7 +279,8 @@ def _check_gang(facts: Facts, job: Job, group: Group) -> Iterator[Breach]:
         if process.has_succeeded or due_s > facts.record.end_s:
             continue
         peers = (other for other in processes if other.start_s < process.end_s and other.works_at(due_s))
-        if peer := next((sibling for sibling in peers if abs(sibling.start_s - process.start_s) < IN_FLIGHT_S), None):
+        peer = next((other for other in peers if abs(other.start_s - process.start_s) < IN_FLIGHT_S), None)
+        if peer is not None:
             text = f"rank {peer.index} of {job.name} runs on, although rank {process.index} has ended without success"
             yield Breach(Promise.GANGS_HOLD, due_s, text, facts.known_after_loss([facts.hosts[process.host]], due_s))
             return

@@ -6,13 +6,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from .facts import IN_FLIGHT_S, PATIENCE_S, RECOVERY_S, Facts, is_within
+from .facts import IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, PATIENCE_S, RECOVERY_S, Facts, is_within
 from .files import Group, ServiceFile, Shape, seconds
 from .promises import Breach, KnownFault, Promise
 from .record import NEVER, Host, Job, Process
 
-MAX_SHUTDOWN_DELAY_S = 60
 SLOW_CLOCK = 1.1
+"""How much longer than asked a timer may take in true time, since a host's clock may run slow."""
 
 
 def check_bounds(facts: Facts) -> Iterator[Breach]:
@@ -39,31 +39,39 @@ def _beside(processes: list[Process]) -> Iterator[tuple[Process, list[Process]]]
 
 
 def _check_host(facts: Facts, host: Host) -> Iterator[Breach]:
-    for process, working in _beside(
-        [neighbour for neighbour in facts.on_host[host.name] if facts.job_of(neighbour) is not None]
-    ):
-        time_s = process.start_s
-        others = [neighbour for neighbour in working if _is_counted(facts, neighbour, time_s)]
-        text = ""
-        for name, amount in process.amounts.items():
-            if name == "disk" and facts.record.has_teams:
-                continue  # a team's task is given a bound on its sandbox, which it has not asked for
-            if amount + sum(neighbour.amounts.get(name, 0) for neighbour in others) > host.amounts.get(name, 0):
-                text = f"{host.name} ran tasks with more {name} than it has"
-        for other in (
-            neighbour
-            for neighbour in others
-            if neighbour.task_id.partition(":")[0] != process.task_id.partition(":")[0]
-        ):
-            if set(other.ports) & set(process.ports):
-                text = f"{process.task_id} and {other.task_id} were given the same port of {host.name}"
-            shapes = [facts.shape_of(other), facts.shape_of(process)]
-            is_daemon = facts.is_daemon(other) or facts.is_daemon(process)
-            if any(isinstance(shape, Group) and shape.exclusive for shape in shapes) and not is_daemon:
-                text = f"{process.task_id} and {other.task_id} shared {host.name}, although one is exclusive"
+    of_jobs = [process for process in facts.on_host[host.name] if facts.job_of(process) is not None]
+    for process, working in _beside(of_jobs):
+        others = [other for other in working if _is_counted(facts, other, process.start_s)]
+        conflicts = (_conflict(facts, process, other) for other in others)
+        text = _overbooking(facts, host, [process, *others]) or next(filter(None, conflicts), "")
         if text:
-            yield Breach(Promise.PLACEMENT_HOLDS, time_s, text)
+            yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, text)
             return
+
+
+def _overbooking(facts: Facts, host: Host, processes: list[Process]) -> str:
+    """Say of what these processes hold more than the host has, if of anything that the first one holds."""
+    for name in processes[0].amounts:
+        if name == "disk" and facts.record.has_teams:
+            continue  # a team's task is given a bound on its sandbox, which it has not asked for
+        if sum(process.amounts.get(name, 0) for process in processes) > host.amounts.get(name, 0):
+            return f"{host.name} ran tasks with more {name} than it has"
+    return ""
+
+
+def _conflict(facts: Facts, process: Process, other: Process) -> str:
+    """Say why two processes must not have run on their host together, if that is so."""
+    if process.main_task_id == other.main_task_id:
+        return ""
+    both = f"{process.task_id} and {other.task_id}"
+    if set(process.ports) & set(other.ports):
+        return f"{both} were given the same port of {process.host}"
+
+    shapes = (facts.shape_of(process), facts.shape_of(other))
+    is_exclusive = any(isinstance(shape, Group) and shape.exclusive for shape in shapes)
+    if is_exclusive and not facts.is_daemon(process) and not facts.is_daemon(other):
+        return f"{both} shared {process.host}, although one is exclusive"
+    return ""
 
 
 def _is_counted(facts: Facts, process: Process, time_s: float) -> bool:
@@ -74,9 +82,8 @@ def _is_counted(facts: Facts, process: Process, time_s: float) -> bool:
 
 def _check_limit(facts: Facts, role: str) -> Iterator[Breach]:
     jobs = (job for job in facts.record.jobs if is_within(job.file.role, role))
-    processes = sorted(
-        (neighbour for job in jobs for neighbour in facts.of_job[job]), key=lambda neighbour: neighbour.start_s
-    )
+    processes = [process for job in jobs for process in facts.of_job[job]]
+    processes.sort(key=lambda process: process.start_s)
     set_s = min(order.done_s for order in facts.record.quotas if order.quota.role == role)
     for process, working in _beside(processes):
         time_s = process.start_s
@@ -85,14 +92,11 @@ def _check_limit(facts: Facts, role: str) -> Iterator[Breach]:
             continue
 
         # After a failover, the leader waits only 10 s for a host to say what runs there.
-        known = (
-            neighbour
-            for neighbour in working
-            if not facts.troubles(neighbour.host, neighbour.start_s - RECOVERY_S, time_s)
-        )
         held = Counter(process.amounts)
-        for other in (neighbour for neighbour in known if _is_counted(facts, neighbour, time_s)):
-            held.update(other.amounts)
+        for other in working:
+            may_be_unknown = facts.troubles(other.host, other.start_s - RECOVERY_S, time_s)
+            if not may_be_unknown and _is_counted(facts, other, time_s):
+                held.update(other.amounts)
         quotas = [quota for quota in facts.quotas(from_s, time_s) if quota.role == role]
         for name in process.amounts:
             if all(held[name] > quota.limits.get(name, NEVER) for quota in quotas):
@@ -196,7 +200,6 @@ def _check_leftovers(facts: Facts, job: Job) -> Iterator[Breach]:
         if due_s < min(process.end_s, facts.record.end_s, facts.hosts[process.host].gone_s):
             text = f"{facts.instance_of[process]} runs on at {process.host}, although it was ended at {since_s:.0f} s"
             is_known = facts.hosts[process.host].is_ephemeral and facts.may_be_given_up(process, due_s)
-            yield Breach(
-                Promise.ALL_COMES_BACK, due_s, text, KnownFault.TWO_COPIES_ON_EPHEMERAL_HOST if is_known else None
-            )
+            known = KnownFault.TWO_COPIES_ON_EPHEMERAL_HOST if is_known else None
+            yield Breach(Promise.ALL_COMES_BACK, due_s, text, known)
             return

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from ...protocol.messages.quotas import Quota
+from ...protocol.validation.quotas import lineage
 from .files import BatchFile, Group, JobFile, ServiceFile, Shape
 from .promises import KnownFault
 from .record import NEVER, Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
@@ -29,9 +30,12 @@ STEP_S = 5
 MAX_STEPS = 400
 MAX_VISITS = 1_000_000
 """A long run, or one with many processes, is looked at in longer steps, so that judging takes a bounded time."""
+MAX_SHUTDOWN_DELAY_S = 60
+"""The longest `shutdown_delay`, for which a copy runs on after it was told to stop."""
 MIN_FAILOVER_S = 600
 """The least time for which the cluster waits for a scheduler that is away."""
 REQUEUE_STATUS = 75
+"""The exit status with which a task asks to run again, by docs/work/batches.md."""
 OF_HOST = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.LAUNCH)
 
 
@@ -76,7 +80,7 @@ class Facts:
         if job is None or process.index < 0:
             return
         if process.is_helper:
-            self.helpers[process.job_id, process.task_id.partition(":")[0]].append(process)
+            self.helpers[process.job_id, process.main_task_id].append(process)
             return
 
         shape = job.file.group_of(process.task_id) if isinstance(job.file, BatchFile) else job.file
@@ -206,7 +210,7 @@ class Facts:
         """Whether the cluster may have taken the process for lost by this time, or missed its end."""
         # The trouble may have begun before the start, if that was under way.
         troubles = self.troubles(process.host, process.start_s - RECOVERY_S, time_s)
-        if any(trouble.kind is not TroubleKind.AWAY for trouble in troubles):
+        if any(trouble.kind is TroubleKind.LOSS for trouble in troubles):
             return True
         if any(cordon.is_removal for cordon in self.cordons(process.host, process.start_s, time_s)):
             return True
@@ -258,4 +262,4 @@ def _recovered_s(trouble: Trouble) -> float:
 
 def is_within(role: str, parent: str) -> bool:
     """Whether a quota of `parent` covers `role`."""
-    return role == parent or role.startswith(f"{parent}/")
+    return parent in lineage(role)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from .demand import may_have_failed, possible_requests
-from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
+from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
 from .files import BatchFile, Group, ServiceFile, seconds
 from .promises import Breach, Exemption, KnownFault, Promise
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
@@ -143,7 +143,7 @@ def _cause_in_batch(facts: Facts, job: Job, group: Group, process: Process) -> E
 def _has_lost_a_rank(facts: Facts, job: Job, group: Group, process: Process) -> bool:
     time_s = process.signalled_s
     peers = [other for other in facts.of_group(job, group) if other.overlaps(process.start_s - IN_FLIGHT_S, time_s)]
-    if len({sibling.index for sibling in peers}) < len(group.chosen):
+    if len({peer.index for peer in peers}) < len(group.chosen):
         return not facts.is_calm(process.start_s, time_s)
     for peer in peers:
         is_taken = peer.ended_by is not EndedBy.SCHEDULER and not peer.has_succeeded
@@ -156,11 +156,7 @@ def _cause_in_service(facts: Facts, job: Job, process: Process) -> Exemption | N
     time_s = process.signalled_s
     from_s = facts.decided_after_s(min(process.ordered_s, time_s))
     files = facts.service_files(job, from_s, time_s)
-    copies = {other.index for other in facts.of_job[job] if other.start_s <= time_s and other.end_s > from_s}
-    if job.ordered_s("retire") <= time_s or any(file.scale and len(copies) > file.fewest for file in files):
-        return Exemption.SCALED_DOWN
-    counts = [version.file.most for version in job.versions if isinstance(version.file, ServiceFile)]
-    if not files[0].every_host and min(file.fewest for file in files) < max(counts):
+    if _is_scaled_down(facts, job, from_s, time_s):
         return Exemption.SCALED_DOWN
 
     if any(file.every_host and not file.suits(facts.hosts[process.host].attributes) for file in files):
@@ -177,6 +173,22 @@ def _cause_in_service(facts: Facts, job: Job, process: Process) -> Exemption | N
     if any(peer.overlaps(from_s, time_s) and facts.may_be_given_up(peer, time_s) for peer in siblings):
         return Exemption.REPLACED
     return _cause_in_update(facts, job, process, siblings)
+
+
+def _is_scaled_down(facts: Facts, job: Job, from_s: float, to_s: float) -> bool:
+    """Whether the service may have had more copies in between than it wanted."""
+    files = facts.service_files(job, from_s, to_s)
+    copies = {process.index for process in facts.of_job[job] if process.start_s <= to_s and process.end_s > from_s}
+    retirements = [order for order in job.orders if order.verb == "retire" and order.sent_s <= to_s]
+    wanted = min(file.fewest for file in files) - len(retirements)
+    most = max(file.most for file in facts.service_files(job, 0, NEVER))
+    if files[0].every_host or wanted >= most:
+        return False
+
+    # An order may take away a copy that runs while another one still waits for room.
+    orders = [*retirements, *job.versions[1:]]
+    is_recent = any(order.sent_s <= to_s and order.done_s >= from_s - MAX_SHUTDOWN_DELAY_S for order in orders)
+    return len(copies) > wanted or is_recent
 
 
 def _cause_in_update(facts: Facts, job: Job, process: Process, siblings: list[Process]) -> Exemption | None:
@@ -262,11 +274,8 @@ def _is_protected(room: Room, owner: Job, from_s: float) -> bool:
 
 def _may_hold_less(room: Room, claimant: Job, owner: Job, from_s: float) -> bool:
     facts = room.facts
-    if (
-        facts.record.has_weights
-        or "/" in claimant.file.role + owner.file.role
-        or not facts.is_calm(from_s, room.time_s)
-    ):
+    has_subroles = "/" in claimant.file.role or "/" in owner.file.role
+    if facts.record.has_weights or has_subroles or not facts.is_calm(from_s, room.time_s):
         return True
 
     def share(job: Job, processes: list[Process]) -> float:
@@ -280,9 +289,7 @@ def _may_hold_less(room: Room, claimant: Job, owner: Job, from_s: float) -> bool
 
     hosts = (host for host in facts.record.hosts if host.since_s <= room.time_s < host.gone_s)
     capacity = sum((Counter(host.amounts) for host in hosts), Counter[str]())
-    lasting = [
-        neighbour for neighbour in room.processes if neighbour.works_at(from_s) and neighbour.works_at(room.time_s)
-    ]
+    lasting = [process for process in room.processes if process.works_at(from_s) and process.works_at(room.time_s)]
     return not capacity or share(claimant, lasting) < share(owner, room.processes)
 
 

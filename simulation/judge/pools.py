@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from ...protocol.messages.hosts import Pool
 from .facts import CLOCK_TOLERANCE, PATIENCE_S, Facts
-from .promises import Breach, KnownFault, Promise
+from .promises import Breach, Exemption, KnownFault, Promise
 from .record import NEVER, Rental
 from .room import LEAVING_S
 
@@ -28,7 +28,7 @@ def check_pools(facts: Facts) -> Iterator[Breach]:
         if pools:
             yield from _check_max(name, pools, rentals)
             yield from _check_idle(facts, pools, rentals)
-            yield from _check_terminations(facts, name, pools, rentals)
+            yield from _check_terminations(facts, pools, rentals)
             yield from _check_pauses(facts, name, rentals)
             yield from _check_use(facts, pools, rentals)
 
@@ -61,23 +61,32 @@ def _check_idle(facts: Facts, pools: list[Pool], rentals: list[Rental]) -> Itera
             return
 
 
-def _check_terminations(facts: Facts, name: str, pools: list[Pool], rentals: list[Rental]) -> Iterator[Breach]:
-    """A pool switches a host off under running work only after it has given the host up."""
-    timeout_s = min(pool.boot_timeout_ms for pool in pools) / 1_000
+def _check_terminations(facts: Facts, pools: list[Pool], rentals: list[Rental]) -> Iterator[Breach]:
+    """A pool switches a host off under running work only for a cause."""
     for rental in rentals:
-        host = facts.hosts.get(rental.host)
-        if host is None or rental.is_lost or rental.end_s == NEVER or facts.is_pool_shrinking(name, rental.end_s):
+        if not rental.host or rental.is_lost or rental.end_s == NEVER or _cause_of_termination(facts, pools, rental):
             continue
-        away_s = facts.away_s(host.name, host.since_s, rental.end_s)
-        is_given_up = away_s >= timeout_s * CLOCK_TOLERANCE or facts.has_launch_failed(host, rental.end_s)
-        if is_given_up or rental.end_s >= host.ends_s - LEAVING_S or facts.cordons(host.name, 0, rental.end_s):
-            continue
+        cut_short = (process for process in facts.on_host[rental.host] if process.end_s == rental.end_s)
+        for process in cut_short:
+            if process in facts.instance_of and not facts.is_daemon(process):
+                text = f"pool {rental.pool} terminated {rental.host} under {facts.instance_of[process]}"
+                yield Breach(Promise.KILLS_HAVE_CAUSES, rental.end_s, f"{text}, without a cause")
+                return
 
-        cut = (process for process in facts.on_host[host.name] if process.end_s == rental.end_s)
-        for process in (process for process in cut if process in facts.instance_of and not facts.is_daemon(process)):
-            text = f"pool {name} terminated {host.name} under {facts.instance_of[process]}, without a cause"
-            yield Breach(Promise.KILLS_HAVE_CAUSES, rental.end_s, text)
-            return
+
+def _cause_of_termination(facts: Facts, pools: list[Pool], rental: Rental) -> Exemption | None:
+    host = facts.hosts[rental.host]
+    time_s = rental.end_s
+    if facts.is_pool_shrinking(rental.pool, time_s) or time_s >= host.ends_s - LEAVING_S:
+        return Exemption.HOST_LEAVES
+    if any(cordon.deadline_s <= time_s for cordon in facts.cordons(host.name, 0, time_s)):
+        return Exemption.DRAIN
+    if facts.has_launch_failed(host, time_s):
+        return Exemption.LAUNCH_HAS_FAILED
+
+    timeout_s = min(pool.boot_timeout_ms for pool in pools) / 1_000
+    is_given_up = facts.away_s(host.name, host.since_s, time_s) >= timeout_s * CLOCK_TOLERANCE
+    return Exemption.HOST_STAYED_AWAY if is_given_up else None
 
 
 def _check_pauses(facts: Facts, name: str, rentals: list[Rental]) -> Iterator[Breach]:

@@ -60,6 +60,7 @@ class Exemption(enum.Enum):
     DRAIN = "operate/maintenance.md", "A **drain** also moves the running ones away."
     HOST_LEAVES = "operate/ephemeral.md", "tasks get their warning signals and are stopped"
     LAUNCH_HAS_FAILED = "operate/pools.md", "One that fails or does not join is terminated."
+    HOST_STAYED_AWAY = "operate/pools.md", "is terminated, with its tasks, after it has been away for `boot_timeout`"
     UNHEALTHY = "work/services.md", "A failing **health check** kills it, and it is replaced."
     UPDATE = "work/services.md", "an old one stops only when its replacement"
     STOP_FIRST = "work/services.md", 'if two copies cannot run side by side, set `order = "stop-first"`'
@@ -85,7 +86,8 @@ class Exemption(enum.Enum):
 class KnownFault(enum.StrEnum):
     """A way in which this release breaks a promise. The search counts such breaches and goes on.
 
-    Each has a scenario in tests/simulation/known_faults that is expected to fail. To mend one, delete it here.
+    Each has a scenario in tests/simulation/judge/test_known_faults.py that is expected to fail. To mend one, delete it
+    here.
     """
 
     OUTAGE_RESTARTS_WORK = "outage-restarts-work"
@@ -98,6 +100,7 @@ class KnownFault(enum.StrEnum):
     TASK_OUTLIVES_EVERY_HOST = "task-outlives-every-host"
     POOL_REPLACES_DYING_HOSTS = "pool-replaces-dying-hosts"
     PREEMPTION_IN_VAIN = "preemption-in-vain"
+    NO_PLAN_FOR_A_PORT = "no-plan-for-a-port"
 
 
 class Breach(msgspec.Struct, frozen=True):

@@ -61,6 +61,11 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
         return ":" in self.task_id
 
     @property
+    def main_task_id(self) -> str:
+        """Its own task's id, or for a helper that of the task which it helps."""
+        return self.task_id.partition(":")[0]
+
+    @property
     def has_succeeded(self) -> bool:
         return self.ended_by is EndedBy.ITSELF and self.exit_status == 0
 

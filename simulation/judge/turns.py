@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from .demand import possible_requests, sure_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Facts
 from .files import BatchFile, Group, seconds
-from .promises import Breach, Promise
+from .promises import Breach, KnownFault, Promise
 from .record import NEVER, Job, Process
 from .room import Request, Room
 
@@ -85,6 +85,8 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
     if start_s < SOMEDAY:
         text += f" at {start_s:.0f} s"
     known = facts.known_after_loss(facts.record.hosts, time_s)
+    if known is None and request.shape.fixed_ports:
+        known = KnownFault.NO_PLAN_FOR_A_PORT
     return Breach(Promise.TURNS_ARE_KEPT, time_s, text, known)
 
 

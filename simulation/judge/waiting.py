@@ -53,7 +53,7 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
     room = Room.during(facts, from_s, to_s)
     planned = list(_jobs_with_planned_starts(room, from_s))
     for request in requests:
-        is_passed = any(job is not request.job or shape != request.shape.name for job, shape in planned)
+        is_passed = _excuse_by_plan(request, planned) is not None
         debt = _debt_of_copy(room, request) or _debt_of_start(room, request, is_passed)
         if debt is not None and excuse_of(room, request) is None:
             yield request, debt._replace(known=debt.known or facts.known_after_loss(facts.record.hosts, to_s))
@@ -69,7 +69,7 @@ def _ends_by_itself(facts: Facts, process: Process) -> bool:
 
 
 def _jobs_with_planned_starts(room: Room, from_s: float) -> Iterator[tuple[Job, str]]:
-    """Yield the job and the group of each request for which room may be kept; see Exemption.PLANNED_START."""
+    """Yield the job and the group of each request for which room may be kept."""
     facts = room.facts
     passing = [process for process in room.processes if _ends_by_itself(facts, process)]
     if not passing:
@@ -83,6 +83,12 @@ def _jobs_with_planned_starts(room: Room, from_s: float) -> Iterator[tuple[Job, 
             is_foreseeable = request.shape.is_foreseeable and not request.workers
             if not is_foreseeable or (not room.fits(request) and later.has_space(request)):
                 yield job, request.shape.name
+
+
+def _excuse_by_plan(request: Request, planned: list[tuple[Job, str]]) -> Exemption | None:
+    """Whether free room may be kept for another request than this one."""
+    others = (job is not request.job or name != request.shape.name for job, name in planned)
+    return Exemption.PLANNED_START if any(others) else None
 
 
 def excuse_of(room: Room, request: Request) -> Exemption | None:

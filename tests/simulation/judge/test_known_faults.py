@@ -97,6 +97,16 @@ def preemption_in_vain() -> SimCluster:
     return sim
 
 
+def no_plan_for_a_port() -> SimCluster:
+    """A job waits for a port that a running task holds. A later job takes the other cpu that the job will need."""
+    sim = hosts("cpus:3")
+    port = {"http": 1_050}
+    first = batch(0, "first", 30, time_limit=40, ports=port)
+    second = batch(5, "second", 10, time_limit=40, cpus=2, ports=port)
+    sim.play([first, second, batch(20, "later", 200, time_limit=210, cpus=2)])
+    return sim
+
+
 SCENARIOS: dict[str, Callable[[], SimCluster]] = {
     scenario.__name__.replace("_", "-"): scenario
     for scenario in (
@@ -110,6 +120,7 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
         task_outlives_every_host,
         pool_replaces_dying_hosts,
         preemption_in_vain,
+        no_plan_for_a_port,
     )
 }
 KNOWN = [str(fault) for fault in KnownFault]

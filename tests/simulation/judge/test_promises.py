@@ -102,11 +102,41 @@ def swapped() -> Record:
     return edited(record, [first, second], replace(first, job_id=second.job_id), replace(second, job_id=first.job_id))
 
 
+def submitted_twice() -> Record:
+    record = good_day()
+    return replace(record, jobs=[replace(job, ids=[*job.ids, f"{job.name}-again"]) for job in record.jobs])
+
+
+def doubled_after_an_outage() -> Record:
+    """A task is replaced while its host is cut off, and is not killed when the host returns."""
+    record = changed(full_day(), "second", 0, start_s=100, end_s=290)
+    (attempt,) = of(record, "second")
+    record = edited(record, [], replace(attempt, start_s=150))
+    return replace(record, troubles=[Trouble(TroubleKind.AWAY, attempt.host, 110, 160)])
+
+
+def terminated_under_a_task() -> Record:
+    (rental,) = rented_day().rentals
+    return changed(rented_day(), "guest", 0, end_s=rental.end_s, ended_by=EndedBy.POWER_CUT, exit_status=None)
+
+
+def killed_long_after_scaling() -> Record:
+    record = changed(good_day(), "web", 0, signalled_s=250, end_s=250, ended_by=EndedBy.SCHEDULER)
+    (web,) = (job for job in record.jobs if job.name == "web")
+    larger = replace(web.versions[0], file=replace(web.file, instances=3))
+    scaled = replace(web, versions=[larger, replace(web.versions[0], sent_s=20, done_s=20)])
+    return replace(record, jobs=[scaled if job is web else job for job in record.jobs])
+
+
 KILLED = {"signalled_s": 100, "end_s": 100, "ended_by": EndedBy.SCHEDULER}
 LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.WORK_STARTS, lambda: never_started(good_day(), "gang")),
     (Promise.TURNS_ARE_KEPT, swapped),
     (Promise.SUCCESS_COUNTS_ONCE, lambda: repeated(good_day(), "steps", 0, start_s=15, end_s=16)),
+    (Promise.SUCCESS_COUNTS_ONCE, submitted_twice),
+    (Promise.SUCCESS_COUNTS_ONCE, doubled_after_an_outage),
+    (Promise.KILLS_HAVE_CAUSES, terminated_under_a_task),
+    (Promise.KILLS_HAVE_CAUSES, killed_long_after_scaling),
     (Promise.OUTCOMES_ARE_TRUE, lambda: changed(good_day(), "steps", -1, exit_status=1)),
     (Promise.OUTCOMES_ARE_TRUE, lambda: edited(good_day(), of(good_day(), "flaky")[1:])),
     (Promise.OUTCOMES_ARE_TRUE, lambda: unended(good_day(), "steps")),
@@ -155,11 +185,12 @@ def test_a_trouble_puts_off_a_promise_and_does_not_end_it() -> None:
     assert undisturbed.time_s < outage.end_s < disturbed.time_s
 
 
-def test_a_short_outage_excuses_no_second_run() -> None:
+@pytest.mark.parametrize("kind", [TroubleKind.AWAY, TroubleKind.MESSAGE, TroubleKind.LAUNCH])
+def test_a_short_trouble_excuses_no_second_run(kind: TroubleKind) -> None:
     record = repeated(good_day(), "steps", 0, start_s=15, end_s=16)
     host = of(record, "steps")[0].host
 
-    breaches = judge(replace(record, troubles=[Trouble(TroubleKind.AWAY, host, 5, 10)]))
+    breaches = judge(replace(record, troubles=[Trouble(kind, host, 5, 10)]))
 
     assert Promise.SUCCESS_COUNTS_ONCE in {breach.promise for breach in breaches if breach.known is None}
 

@@ -144,10 +144,9 @@ class Site(ClusterProcesses):
         for port, master in zip(self.ports, self.masters.values(), strict=True):
             master.start(f'as = "master"\nport = {port}', "--initialize")
         isolation = '"cgroups"\nconfine_all = true' if self.has_cgroups else '"process"'
+        resources = "cpus:6;mem:1500" if self.has_cgroups else "cpus:4;mem:1500"  # a single host holds all the work
         for agent in self.agents:
-            agent.start(
-                f'as = "agent"\nhostname = "{agent.name}"\nresources = "cpus:4;mem:1500"\nisolation = {isolation}'
-            )
+            agent.start(f'as = "agent"\nhostname = "{agent.name}"\nresources = "{resources}"\nisolation = {isolation}')
         for host in (*self.masters.values(), *self.agents):
             assert host.daemon is not None
             host.daemon.wait_ready(PATIENCE_S)

@@ -5,17 +5,22 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Iterator
 
+from ...actors.actor import SECOND_US
+from ...actors.tables.cluster_state import ClusterState
 from ...protocol.ids import OperationId
 from ...protocol.messages.base import Message
 from ...protocol.messages.raft import Appended, AppendEntries, ChangeMasters, ChunkTaken, InstallChunk, TakeOver, Vote
 from ...protocol.messages.registry import Committed, InvitationRecord, KeyRecord, Leading, Propose
+from ...raft.registry_records import RegistryState
 from ...raft.state_machine import decode_proposal, disks_named_in
 from ..cluster.cluster import SimCluster
 from ..cluster.masters import SimMaster
 from ..world.trace import Event
 from .base import ClusterInvariant
 
+COMPARE_EVERY_US = 10 * SECOND_US
 _LISTS = re.compile(b"FoundCluster|ChangeMembers")
 _STEPS = ("port_timer", "start", AppendEntries, Appended, InstallChunk, ChunkTaken, Vote, Propose, Committed, Leading)
 
@@ -206,6 +211,43 @@ class MastersChangeInSteps(ClusterInvariant):
         committed = next((sorted(master.disks) for master in named if master is not None), found)
         if found and found != committed:
             self.fail(f"{master.name} has the masters {found} at entry {index}, and committed are {committed}")
+
+
+class LeaderAgreesWithRegistry(ClusterInvariant):
+    """The hosts, quotas and weights that the leader acts on are the stored ones, so a change of leader changes none."""
+
+    name = "leader-agrees-with-registry"
+    looks_at = ("timer batch",)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._next_us = 0
+        #: The differences at the last look. The leader hears of a write a moment after the registry has applied it.
+        self._differences: set[str] = set()
+
+    def look(self, event: Event) -> None:
+        if event.time_us < self._next_us or (leader := self.leader_on(event.host)) is None:
+            return
+        self._next_us = event.time_us + COMPARE_EVERY_US
+        stored = self.sim.master_on[event.host].replica.machine.state
+        differences = {f"in term {leader.term}, {text}" for text in _differences(leader.cluster, stored)}
+        if lasting := differences & self._differences:
+            self.fail(min(lasting))
+        self._differences = differences
+
+
+def _differences(cluster: ClusterState, stored: RegistryState) -> Iterator[str]:
+    for agent in cluster.agents.values():
+        record = stored.agents.get(agent.agent_id)
+        if agent.connected and (record is None or record.state != "admitted"):
+            yield f"{agent.agent_id} is in use, and is stored as {record.state if record else 'unknown'}"
+
+    quotas = {role: record.quota for role, record in stored.quotas.items()}
+    if quotas != cluster.quotas:
+        yield f"the leader has the quotas {cluster.quotas}, and stored are {quotas}"
+    weights = {role: record.weight_milli for role, record in stored.weights.items()}
+    if weights != cluster.weights:
+        yield f"the leader has the weights {cluster.weights}, and stored are {weights}"
 
 
 class RegistryIsLinearizable(ClusterInvariant):

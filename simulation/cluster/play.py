@@ -54,10 +54,11 @@ class Play:
         return not self._left and next(self.unfinished(), None) is None
 
     def unfinished(self) -> Iterator[str]:
-        """Yield the names of those of its frameworks and jobs that can end, and have not."""
+        """Yield the names of those of its frameworks, jobs and rented hosts that can end, and have not."""
         yield from (mine.name for mine in self.frameworks if not mine.ended and not mine.host.gone)
         yield from (program.name for program in self._programs if program.host.up)
         yield from (f"the submission of {name}" for name in self._jobs.unconfirmed())
+        yield from (f"the rent of {name}" for name in self._hosts.still_rented())
         has_hosted = self._programs or any(job.submission for job in self._jobs.all)
         if has_hosted and (leader := self._sim.leading()) is not None:  # also cron's runs
             yield from (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from ...features.pools.spec import read_pool
 from ...protocol.ids import OperationId
 from ...protocol.messages import hosts
@@ -25,6 +27,7 @@ class Hosts:
         self._sim = sim
         self._gone: set[int] = set()
         self._pools: list[tuple[str, OperationId]] = []
+        self._removed: set[str] = set()
         self._is_watching = False
         self._has_set_weather = False
 
@@ -47,6 +50,7 @@ class Hosts:
                 self._watch_ephemeral_hosts()
                 pool = read_pool(step.file)
                 order = self._sim.clients.ask(lambda operation_id: hosts.ApplyPool(operation_id, pool))
+                self._removed.discard(pool.name)
                 self._pools.append((pool.name, order))
             case workload.RemovePool():
                 self._remove_pools()
@@ -68,11 +72,16 @@ class Hosts:
             self._sim.cloud.weather = Weather(boot_s=self._sim.cloud.weather.boot_s)
         self._remove_pools()
 
+    def still_rented(self) -> Iterator[str]:
+        """Yield the names of the machines that still cost money, although their pool was removed."""
+        return (name for name, instance in self._sim.cloud.running.items() if instance.pool.name in self._removed)
+
     def _remove_pools(self) -> None:
         while self._pools:
             self._remove_pool(*self._pools.pop())
 
     def _remove_pool(self, name: str, applied: OperationId) -> None:
+        self._removed.add(name)
         clients = self._sim.clients
         clients.ask(lambda operation_id: hosts.RemovePool(operation_id, name) if clients.answer(applied) else None)
 

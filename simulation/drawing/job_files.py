@@ -64,7 +64,8 @@ class Theme(NamedTuple):
 THEMES = {
     "queue": Theme({"time limits", "single tasks"}, (1, 1, 2), batches=(6, 10), mishaps=(0, 0, 1), one_user_share=0.8),
     "teams": Theme({"quotas", "backlog"}),
-    "urgent work": Theme({"priorities", "ports", "relations", "services"}, (2, 2, 3), one_user_share=0.8),
+    "urgent batches": Theme({"priorities", "single tasks", "gangs"}, (1, 2), (6, 9), (0, 0, 1), one_user_share=0.7),
+    "urgent services": Theme({"priorities", "ports", "relations", "services"}, (2, 2, 3), one_user_share=0.8),
     "releases": Theme({"services", "updates", "backlog"}, (1, 2, 2), mishaps=(0, 0, 1)),
     "elastic work": Theme({"scaling", "gpus", "every host", "exclusive"}),
     "outages": Theme({"long tasks", "time limits"}, (2, 3), batches=(1, 2), mishaps=(1, 1, 2)),
@@ -78,6 +79,8 @@ BESIDE_THEME = (0, 0.2, 0.6)
 FIXED_PORT = 1_050
 LICENCE = "licences"
 ENDLESS_S = 1_000_000
+SERVICE_SIZES = ((1, 1), (1, 1), (2, 1), (1, 2), (2, 2), (0.5, 3), (0.25, 4), (1, 3))
+"""The cpus of a copy, and the number of copies."""
 LONG_S = 300
 BACKLOG_S = 400
 """The seconds of one cpu that a long array needs."""
@@ -164,7 +167,7 @@ def _size(dice: Dice) -> _Size:
         return _Size(seconds, BACKLOG_S // seconds, cpus=1)
     if dice.has("long tasks", 0.3):
         return _Size(LONG_S, dice.one_of(1, 1, 2), dice.one_of(1, 1, 2))
-    if dice.has("single tasks", 0.8):
+    if dice.has("single tasks", 0.55):
         return _Size(dice.one_of(15, 30, 60, 150), 1, dice.one_of(1, 1, 1, 2, 2))
 
     seconds = dice.one_of(3, 15, 30, 60, 150)
@@ -182,7 +185,7 @@ def _group(dice: Dice, name: str) -> File:
         group["time_limit"] = dice.one_of(seconds + 10, seconds + 10, 3 * seconds + 10, max(2, seconds // 2))
         group |= dice.some("time limits", 0.1, warn_before=[1])
 
-    if dice.has("gangs", 0.45):
+    if dice.has("gangs", 0.2):
         group |= {"gang": True, "instances": dice.one_of(2, 3), "cpus": dice.one_of(1, 1, 2)}
         group |= dice.some("gangs", 0.2, start_timeout=["40s"])
         if group.pop("constraints", None):
@@ -211,7 +214,7 @@ def _later_group(dice: Dice, first: File) -> File:
 def batch(dice: Dice, name: str, role: str, earlier: Sequence[str], now_s: int) -> File:
     """Draw a batch. `earlier` has the names of batches that it may wait for, and `now_s` is the Unix time."""
     file: File = {"name": name, "role": role, "task": [_group(dice, "t")]}
-    file |= dice.some("priorities", 0.5, priority=[-1, 1, 1])
+    file |= dice.some("priorities", 0.4, priority=[-1, 1, 2])
     file |= dice.some("preemptible", 0.5, preemptible=[True])
     file |= dice.some("order", 0.15, nice=[-5, 5], hold=[True], start_at=[now_s + 30], failover_timeout=["20m"])
     if earlier:
@@ -241,7 +244,8 @@ def cron(dice: Dice, name: str, role: str) -> File:
 
 def _update(dice: Dice) -> File:
     table = {"start_within": "100s"}
-    table |= dice.some("updates", 0.08, parallel=[2], order=["stop-first"], healthy_after=["10s"], max_failures=[1])
+    table |= dice.some("updates", 0.25, parallel=[2, 3])
+    table |= dice.some("updates", 0.12, order=["stop-first"], healthy_after=["10s"], max_failures=[1])
     return table | dice.some("updates", 0.04, canary=[1], auto_rollback=[False])
 
 
@@ -249,9 +253,11 @@ def service(dice: Dice, name: str, role: str) -> File:
     """Draw a service with a fixed number of copies."""
     seconds, status = (0.1, 1) if dice.has("failures", 0.15) else (ENDLESS_S, 0)
     file = _shape(dice, name, seconds, status)
-    file |= {"role": role, "cpus": dice.one_of(1, 1, 2), "instances": dice.one_of(1, 1, 2, 3), "update": _update(dice)}
+    file |= {"role": role, "update": _update(dice)}
+    file |= dice.one_of(*({"cpus": cpus, "instances": count} for cpus, count in SERVICE_SIZES))
     file |= dice.some("priorities", 0.5, priority=[-1, 1, 2])
     file |= dice.some("failures", 0.3, backoff=["3s"], backoff_max=["10s"], failover_timeout=["1d"])
+    file |= dice.some("updates", 0.25, min_instances=[file["instances"] - 1])
     file |= dice.some("drains", 0.2, min_instances=[0, 1], shutdown_delay=[0, "5s"])
     file |= dice.some("orders", 0.3, scale_down=["highest"])
     file |= dice.some("volumes", 0.6, volume=[{"name": "data", "size": 64}])

@@ -26,6 +26,7 @@ def check_kills(facts: Facts) -> Iterator[Breach]:
                 yield _breach_of(facts, process)
             elif process.ended_by is EndedBy.PREEMPTION:
                 yield from _check_benefit(facts, job, process)
+                yield from _check_need(facts, process)
 
 
 def _breach_of(facts: Facts, process: Process) -> Breach:
@@ -309,6 +310,28 @@ def _check_benefit(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
     text = f"{facts.instance_of[victim]} was preempted for {names}, which did not start in the next {PATIENCE_S} s"
     is_particular = any(request.shape.fixed_ports or request.shape.constraints for request in requests)
     yield Breach(Promise.PREEMPTION_PAYS, from_s, text, KnownFault.PREEMPTION_IN_VAIN if is_particular else None)
+
+
+def _check_need(facts: Facts, victim: Process) -> Iterator[Breach]:
+    """A victim whose job gets the same room back at once, while nothing else has left the host, was not in the way."""
+    from_s = min(victim.ordered_s, victim.signalled_s)
+    shape = facts.shape_of(victim)
+    attempts = facts.attempts[facts.instance_of[victim]]
+    again = next((attempt for attempt in attempts if attempt.start_s > victim.start_s), None)
+    if again is None or again.host != victim.host or again.start_s > victim.end_s + PATIENCE_S:
+        return
+    if facts.record.has_other_frameworks or facts.record.quotas or (isinstance(shape, Group) and shape.revocable):
+        return  # the room may have been needed in a quota, or by somebody whom the judge does not see
+
+    to_s = again.start_s + 2 * IN_FLIGHT_S
+    if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or _has_orders(facts, from_s - IN_FLIGHT_S, to_s):
+        return
+    left = (process for process in facts.on_host[victim.host] if from_s - IN_FLIGHT_S <= process.end_s <= to_s)
+    is_alone = all(process.ended_by is EndedBy.PREEMPTION and abs(process.ordered_s - from_s) < 1 for process in left)
+    newcomers = (process for process in facts.on_host[victim.host] if from_s <= process.start_s <= again.start_s)
+    if is_alone and any(process.job_id != victim.job_id for process in newcomers):
+        text = f"{facts.instance_of[victim]} was preempted, and fits on {victim.host} beside what it made room for"
+        yield Breach(Promise.PREEMPTION_PAYS, from_s, text)
 
 
 def _has_gone_on(facts: Facts, request: Request, from_s: float, to_s: float) -> bool:

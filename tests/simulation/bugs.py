@@ -57,7 +57,7 @@ from mesos_actor.protocol.messages.containers import (
     LaunchContainer,
 )
 from mesos_actor.protocol.messages.raft import ReadRegistry
-from mesos_actor.protocol.messages.registry import FrameworkRecord
+from mesos_actor.protocol.messages.registry import FrameworkRecord, key_of
 from mesos_actor.protocol.messages.scheduler import Kill
 from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.raft import registry_state as registry
@@ -327,6 +327,11 @@ def the_second_framework_is_passed_over(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         DrfAllocator, "allocate_all", lambda self, now, rng: without_second(self, allocate_all(self, now, rng))
     )
+
+
+def removed_quotas_stay_stored(patch: pytest.MonkeyPatch) -> None:
+    """The registry tells the leader that a record is deleted, and keeps it."""
+    patch.setattr(registry.RegistryState, "drop", lambda _state, record: key_of(record))
 
 
 def votes_are_given_twice(patch: pytest.MonkeyPatch) -> None:

@@ -139,6 +139,12 @@ def many_are_silent() -> None:
         sim.until(lambda mine=mine: mine.ended, 12)  # type: ignore[misc]
 
 
+def a_quota_is_removed() -> None:
+    sim = cluster(agents=1)
+    sim.play([workload.SetQuota(0, "lab", limit_cpus=1), workload.SetQuota(2_000_000, "lab")])
+    sim.run(30)
+
+
 def leaders_die() -> None:
     """Whoever leads is killed, again and again, while messages get lost."""
     for seed in range(3):

@@ -148,6 +148,7 @@ def live_without_a_bug(day: Callable[[], None]) -> None:
             days.a_task_is_lost_under_the_leader_before,
             "nobody-waits-in-vain",
         ),
+        (bugs.removed_quotas_stay_stored, days.a_quota_is_removed, "leader-agrees-with-registry"),
         (bugs.votes_are_given_twice, days.leaders_die, "one-leader-a-term"),
         (
             bugs.the_election_timeout_is_ignored,

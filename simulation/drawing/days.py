@@ -77,7 +77,7 @@ def _draw_shape(dice: Dice) -> Shape:
     machines = tuple(
         Machine(
             resources=job_files.resources(
-                dice.one_of(2, 2, 4), int(dice.has("gpus", 0.6)), int(dice.has("other resources", 0.6))
+                dice.one_of(*dice.theme.cpus), int(dice.has("gpus", 0.6)), int(dice.has("other resources", 0.6))
             ),
             rack=dice.one_of("a", "a", "b"),
             isolation=dice.one_of("cgroups", "cgroups", "process"),
@@ -98,7 +98,7 @@ def _draw_shape(dice: Dice) -> Shape:
 def draw_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
     """Draw the jobs that users submit within this time."""
     owners = OWNERS[:1] if dice.rng.random() < dice.theme.one_user_share else OWNERS
-    drawers = [job_files.service] * sum(dice.has("services", chance) for chance in (1, 0.35))
+    drawers = [job_files.service] * (dice.one_of(*dice.theme.services) if dice.has("services") else 0)
     drawers += [job_files.scaling_service] * sum(dice.has("scaling", chance) for chance in (1, 0.2))
     drawers += [job_files.daemon] * dice.has("every host")
     for number, draw in enumerate(drawers):
@@ -201,7 +201,7 @@ def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
         if dice.has("quotas", 0.7):
             guarantee = dice.rng.randint(0, hosts + 1)
             limit = dice.one_of(0, dice.rng.randint(max(2, guarantee), 2 * hosts + 2))
-            set_us = dice.one_of(0, 0, when_us())
+            set_us = dice.one_of(0, when_us())
             yield workload.SetQuota(set_us, role, guarantee, limit)
             if dice.has("quotas", 0.15):
                 yield workload.SetQuota(set_us + when_us(), role)  # removes it
@@ -236,15 +236,15 @@ def _draw_rented_hosts(dice: Dice) -> Iterator[AnyStep]:
     for chance in (1, 0.3):
         if dice.has("ephemeral hosts", chance):
             at_us = dice.one_of(0, _time_us(dice, 0, 30))
-            yield workload.AddAgent(at_us, dice.one_of(2, 4), dice.one_of(90, 200, 1_000, 1_000) * SECOND_US)
+            yield workload.AddAgent(at_us, dice.one_of(2, 4), dice.one_of(90, 200, 1_000, 1_000, 1_000) * SECOND_US)
     if dice.has("ephemeral hosts", 0.4):
         yield workload.AddAgent(_time_us(dice, 10, MISHAPS_S[1]))  # a lasting one
     if dice.has("pools"):
         yield workload.ApplyPool(0, job_files.pool(dice, "cloud"))
     if dice.has("pools", 0.08):
         yield workload.RemovePool(_time_us(dice, *MISHAPS_S))
-    weather = dice.some("pools", 0.1, dead_share=[0.5], life_s=[15])
-    weather |= dice.some("pools", 0.02, refused_share=[0.3], unanswered_share=[0.3])
+    weather = dice.some("pools", 0.15, dead_share=[0.5])
+    weather |= dice.some("pools", 0.03, life_s=[15], refused_share=[0.3], unanswered_share=[0.3])
     if weather:
         yield workload.SetWeather(0, **weather)
     if dice.features & {"ephemeral hosts", "pools"} and dice.rng.random() < 0.25:

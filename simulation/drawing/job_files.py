@@ -51,29 +51,38 @@ FEATURES = {
 
 
 class Theme(NamedTuple):
-    """A kind of cluster, and what its users do."""
+    """A kind of cluster, and what its users do. A day has one of the numbers of each tuple."""
 
     features: set[str]
     lasting_hosts: tuple[int, ...] = (1, 2, 2, 3)
+    cpus: tuple[int, ...] = (2, 2, 4)
+    """Of each lasting host."""
     batches: tuple[int, ...] = (2, 3, 4, 5)
-    mishaps: tuple[int, ...] = (0, 0, 0, 1, 1, 2)
+    services: tuple[int, ...] = (1, 1, 2)
+    """If the day has that feature."""
+    mishaps: tuple[int, ...] = (0, 0, 1)
     one_user_share: float = 0.15
     """The share of its days on which all jobs are one user's, so that her own order decides."""
 
 
 THEMES = {
-    "queue": Theme({"time limits", "single tasks"}, (1, 1, 2), batches=(6, 10), mishaps=(0, 0, 1), one_user_share=0.8),
-    "teams": Theme({"quotas", "backlog"}),
-    "urgent batches": Theme({"priorities", "single tasks", "gangs"}, (1, 2), (6, 9), (0, 0, 1), one_user_share=0.7),
-    "urgent services": Theme({"priorities", "ports", "relations", "services"}, (2, 2, 3), one_user_share=0.8),
-    "releases": Theme({"services", "updates", "backlog"}, (1, 2, 2), mishaps=(0, 0, 1)),
-    "elastic work": Theme({"scaling", "gpus", "every host", "exclusive"}),
-    "outages": Theme({"long tasks", "time limits"}, (2, 3), batches=(1, 2), mishaps=(1, 1, 2)),
-    "spot hosts": Theme({"services", "ephemeral hosts"}, (0, 1), batches=(1, 2), mishaps=(0, 0, 1)),
-    "cloud": Theme({"pools", "long tasks"}, (0, 0, 1), batches=(1, 2, 3), mishaps=(0, 0, 1)),
+    "queue": Theme({"time limits", "single tasks"}, (1, 1, 2), batches=(8, 12), one_user_share=0.9),
+    "teams": Theme({"quotas", "long tasks"}, (1, 2), batches=(5, 8), one_user_share=0),
+    "urgent batches": Theme(
+        {"priorities", "single tasks", "gangs"}, (1, 1, 2), cpus=(4,), batches=(8, 12), one_user_share=0.8
+    ),
+    "urgent services": Theme(
+        {"priorities", "ports", "relations", "services"}, (2, 2, 3), services=(2, 3), one_user_share=0.8
+    ),
+    "releases": Theme({"services", "updates", "backlog"}, (1, 2), cpus=(4,), batches=(2, 3), services=(2, 3)),
+    "elastic work": Theme({"scaling", "gpus"}),
+    "whole hosts": Theme({"every host", "exclusive", "gangs"}, batches=(2, 3)),
+    "outages": Theme({"long tasks", "time limits"}, (2, 3), batches=(2, 3), mishaps=(1, 2, 2)),
+    "spot hosts": Theme({"services", "ephemeral hosts"}, (0, 1), batches=(1, 2), services=(1, 2)),
+    "cloud": Theme({"pools", "long tasks"}, (0, 0, 1), batches=(2, 3)),
 }
 NO_THEME = Theme(set(), mishaps=(0, 0, 1, 1, 1, 2))
-THEME_SHARE = 0.8
+THEME_SHARE = 0.85
 BESIDE_THEME = (0, 0.2, 0.6)
 """A day with a theme multiplies the share of each other feature by one of these."""
 FIXED_PORT = 1_050
@@ -82,7 +91,7 @@ ENDLESS_S = 1_000_000
 SERVICE_SIZES = ((1, 1), (1, 1), (2, 1), (1, 2), (2, 2), (0.5, 3), (0.25, 4), (1, 3))
 """The cpus of a copy, and the number of copies."""
 LONG_S = 300
-BACKLOG_S = 400
+BACKLOG_S = 900
 """The seconds of one cpu that a long array needs."""
 
 
@@ -93,7 +102,7 @@ class Owner(NamedTuple):
     role: str
 
 
-OWNERS = (Owner("ann", "a"), Owner("ann", "a"), Owner("al", "a"), Owner("bo", "b"))
+OWNERS = (Owner("ann", "a"), Owner("ann", "a"), Owner("al", "a"), Owner("bo", "b"), Owner("bo", "b"))
 
 
 class Dice:
@@ -163,7 +172,7 @@ class _Size(NamedTuple):
 
 def _size(dice: Dice) -> _Size:
     if dice.has("backlog", 0.25):
-        seconds = dice.one_of(15, 30)
+        seconds = dice.one_of(20, 45)
         return _Size(seconds, BACKLOG_S // seconds, cpus=1)
     if dice.has("long tasks", 0.3):
         return _Size(LONG_S, dice.one_of(1, 1, 2), dice.one_of(1, 1, 2))
@@ -179,7 +188,7 @@ def _group(dice: Dice, name: str) -> File:
     status = dice.one_of(1, 1, 75) if dice.has("failures", 0.35) else 0
     group = _shape(dice, name, seconds, status) | {"cpus": cpus, "instances": instances}
     group |= dice.some("failures", 0.4, retries=[1, 2], requeues=[1])
-    group |= dice.some("exclusive", 0.4, exclusive=[True])
+    group |= dice.some("exclusive", 0.25, exclusive=[True])
     group |= dice.some("drains", 0.15, output_files=[[f"result={name}-%j-%a"]])
     if dice.has("time limits", 0.55):
         group["time_limit"] = dice.one_of(seconds + 10, seconds + 10, 3 * seconds + 10, max(2, seconds // 2))
@@ -261,7 +270,7 @@ def service(dice: Dice, name: str, role: str) -> File:
     file |= dice.some("drains", 0.2, min_instances=[0, 1], shutdown_delay=[0, "5s"])
     file |= dice.some("orders", 0.3, scale_down=["highest"])
     file |= dice.some("volumes", 0.6, volume=[{"name": "data", "size": 64}])
-    if dice.rng.random() < (0.6 if dice.features & {"ephemeral hosts", "pools"} else 0.15):
+    if dice.rng.random() < (0.7 if dice.features & {"ephemeral hosts", "pools"} else 0.1):
         file["at_most_one"] = True
     return file
 
@@ -292,7 +301,7 @@ def pool(dice: Dice, name: str) -> File:
     """Draw a pool, with times that are short enough for one day."""
     file: File = {"name": name, "resources": resources(dice.one_of(2, 4)), "max": dice.one_of(1, 1, 2, 3)}
     file |= {"idle_time": "20s", "boot_timeout": "40s", "call_timeout": "5s"}
-    file |= dice.some("pools", 0.25, lifetime=["70s", "70s", "200s"])
+    file |= dice.some("pools", 0.3, lifetime=["70s", "70s", "200s"])
     file |= dice.some("pools", 0.15, min=[1], attributes=["rack:c"], isolation=["process"], priority=[1])
     file |= dice.some("pools", 0.15, start_after=["10s"], list_delay=["3s"])
     return file | {"commands": {"launch": "up", "terminate": "down"}}

@@ -9,7 +9,7 @@ from ..world.plan import Plan
 from .days import draw_day
 from .storms import draw_storm
 
-STORM_SHARE = 0.35
+STORM_SHARE = 0.3
 """The share of the seeds that are storms. The others are busy days."""
 
 

@@ -78,10 +78,13 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
 
     @cached_property
     def fixed_ports(self) -> frozenset[int]:
+        """The ports of the host that it asks for by number, or that its container publishes."""
+        published = (text.partition(":")[0] for text in (self.container or {}).get("publish", ()))
+        fixed = frozenset(int(port) for port in published if port.isdecimal())
         if isinstance(self.ports, int):
-            return frozenset()
+            return fixed
         ports = self.ports.values() if isinstance(self.ports, dict) else self.ports
-        return frozenset(port for port in ports if isinstance(port, int))
+        return fixed | {port for port in ports if isinstance(port, int)}
 
     @cached_property
     def comparisons(self) -> list[Comparison]:

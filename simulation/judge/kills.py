@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from .demand import may_have_failed, possible_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
@@ -26,7 +26,7 @@ def check_kills(facts: Facts) -> Iterator[Breach]:
                 yield _breach_of(facts, process)
             elif process.ended_by is EndedBy.PREEMPTION:
                 yield from _check_benefit(facts, job, process)
-                yield from _check_need(facts, process)
+                yield from _check_need(facts, job, process)
 
 
 def _breach_of(facts: Facts, process: Process) -> Breach:
@@ -308,11 +308,15 @@ def _check_benefit(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
         return
     names = " or ".join(dict.fromkeys(request.job.name for request in requests))
     text = f"{facts.instance_of[victim]} was preempted for {names}, which did not start in the next {PATIENCE_S} s"
+    yield Breach(Promise.PREEMPTION_PAYS, from_s, text, _known_of_preemption(requests))
+
+
+def _known_of_preemption(requests: Iterable[Request]) -> KnownFault | None:
     is_particular = any(request.shape.fixed_ports or request.shape.constraints for request in requests)
-    yield Breach(Promise.PREEMPTION_PAYS, from_s, text, KnownFault.PREEMPTION_IN_VAIN if is_particular else None)
+    return KnownFault.PREEMPTION_IN_VAIN if is_particular else None
 
 
-def _check_need(facts: Facts, victim: Process) -> Iterator[Breach]:
+def _check_need(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
     """A victim whose job gets the same room back at once, while nothing else has left the host, was not in the way."""
     from_s = min(victim.ordered_s, victim.signalled_s)
     shape = facts.shape_of(victim)
@@ -331,7 +335,8 @@ def _check_need(facts: Facts, victim: Process) -> Iterator[Breach]:
     newcomers = (process for process in facts.on_host[victim.host] if from_s <= process.start_s <= again.start_s)
     if is_alone and any(process.job_id != victim.job_id for process in newcomers):
         text = f"{facts.instance_of[victim]} was preempted, and fits on {victim.host} beside what it made room for"
-        yield Breach(Promise.PREEMPTION_PAYS, from_s, text)
+        requests = (request for request, _ in _claimants(facts, job, victim))
+        yield Breach(Promise.PREEMPTION_PAYS, from_s, text, _known_of_preemption(requests))
 
 
 def _has_gone_on(facts: Facts, request: Request, from_s: float, to_s: float) -> bool:

@@ -101,6 +101,7 @@ class KnownFault(enum.StrEnum):
     POOL_REPLACES_DYING_HOSTS = "pool-replaces-dying-hosts"
     PREEMPTION_IN_VAIN = "preemption-in-vain"
     NO_PLAN_FOR_A_PORT = "no-plan-for-a-port"
+    PREEMPTS_PAST_A_PLAN = "preempts-past-a-plan"
 
 
 class Breach(msgspec.Struct, frozen=True):

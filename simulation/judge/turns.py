@@ -8,7 +8,7 @@ from .demand import possible_requests, sure_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Facts
 from .files import BatchFile, Group, seconds
 from .promises import Breach, KnownFault, Promise
-from .record import NEVER, Job, Process
+from .record import NEVER, EndedBy, Job, Process
 from .room import Request, Room
 
 MAX_CHECKED = 20
@@ -84,10 +84,16 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
     text = f"{facts.instance_of[process]} took room on {process.host} that {job.name}, which is ahead of it, needs"
     if start_s < SOMEDAY:
         text += f" at {start_s:.0f} s"
-    known = facts.known_after_loss(facts.record.hosts, time_s)
-    if known is None and request.shape.fixed_ports:
-        known = KnownFault.NO_PLAN_FOR_A_PORT
-    return Breach(Promise.TURNS_ARE_KEPT, time_s, text, known)
+    return Breach(Promise.TURNS_ARE_KEPT, time_s, text, _known_of_passing(facts, request, process))
+
+
+def _known_of_passing(facts: Facts, request: Request, process: Process) -> KnownFault | None:
+    if request.shape.fixed_ports:
+        return KnownFault.NO_PLAN_FOR_A_PORT
+    ended = (other for other in facts.record.processes if 0 <= process.start_s - other.end_s < IN_FLIGHT_S)
+    if any(other.ended_by is EndedBy.PREEMPTION for other in ended):
+        return KnownFault.PREEMPTS_PAST_A_PLAN
+    return facts.known_after_loss(facts.record.hosts, process.start_s)
 
 
 def _planned_start_s(room: Room, request: Request, ends_s: dict[Process, float]) -> float:

@@ -107,6 +107,16 @@ def no_plan_for_a_port() -> SimCluster:
     return sim
 
 
+def preempts_past_a_plan() -> SimCluster:
+    """A wide job waits for a running task's end. A later job preempts a third one, and takes the wide job's room."""
+    sim = hosts("cpus:4")
+    first = batch(0, "first", 100, time_limit=110, cpus=2)
+    low = batch(1, "low", 100, time_limit=110, priority=-1)
+    wide = batch(5, "wide", 10, time_limit=20, cpus=3)
+    sim.play([first, low, wide, batch(20, "later", 200, time_limit=210, cpus=2)])
+    return sim
+
+
 SCENARIOS: dict[str, Callable[[], SimCluster]] = {
     scenario.__name__.replace("_", "-"): scenario
     for scenario in (
@@ -121,6 +131,7 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
         pool_replaces_dying_hosts,
         preemption_in_vain,
         no_plan_for_a_port,
+        preempts_past_a_plan,
     )
 }
 KNOWN = [str(fault) for fault in KnownFault]

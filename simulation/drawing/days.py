@@ -1,13 +1,17 @@
 """Draws a busy day: several users fill a small cluster with work that lasts, and the machine room has its mishaps.
 
-People and mishaps act in the first two minutes. Then the cluster is left alone with its services and its queue, for
-long enough that whatever the cluster owes must have happened. At the end the operator cancels what is left.
+A day has two shifts of six minutes. People and mishaps act in the first half of a shift. Then the cluster is left alone
+with its services and its queue, for long enough that whatever the cluster owes must have happened. The second shift
+meets what the first has left: services, past use, waiting jobs and lost hosts. At the end the operator cancels it all.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
+
+from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
 from ..cluster import workload
@@ -16,14 +20,16 @@ from ..runs.trial import Machine, Shape, Trial
 from ..world.faults import Crash, Isolate, RandomFaults, Stop, Timed
 from ..world.schedule import START_US
 from . import job_files
-from .job_files import OWNERS, Dice
+from .job_files import Dice
+
+Event = TypeVar("Event", bound=AnyStep | Timed)
 
 BUSY_S = 70
-"""Jobs come within this time."""
+"""A shift's jobs come within this time."""
 MISHAPS_S = (15, 100)
-DAY_S = 360
+SHIFT_S = 360
 STATUS_S = (180, 260, 350)
-"""When the operator looks at `status`."""
+"""When in a shift the operator looks at `status`."""
 FAILOVER_SHARE = 0.25
 RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
 """A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
@@ -35,29 +41,38 @@ def draw_day(seed: int) -> Trial:
     """Return the busy day of a seed."""
     dice = Dice(random.Random(f"day {seed}"))
     shape = _draw_shape(dice)
-    jobs = sorted(draw_jobs(dice, BUSY_S), key=lambda step: step.at_us)
-    work = [*jobs, *_draw_orders(dice, jobs), *_draw_operations(dice, shape)]
-    steps = list(work)
-    work += [workload.AskStatus(time_s * SECOND_US) for time_s in STATUS_S]
-
+    endless = list(_draw_endless_jobs(dice, BUSY_S))
+    work: list[AnyStep] = [*endless, *_draw_settings(dice, shape)]
     faults: list[Timed] = []
-    for _ in range(dice.one_of(*dice.theme.mishaps)):
-        (mishap,) = dice.rng.choices(list(MISHAPS), list(MISHAPS.values()))
-        faults += mishap(dice, shape, _time_us(dice, *MISHAPS_S))
-    if dice.has("ephemeral hosts", 0.6) or dice.has("pools", 0.25):
-        faults += cut_off_ephemeral_host(dice, shape, _time_us(dice, 40, MISHAPS_S[1]))
-    if dice.rng.random() < FAILOVER_SHARE:
-        faults += _draw_failovers(dice, shape, steps)
+    for start_us in (0, SHIFT_S * SECOND_US):
+        batches = list(_draw_batches(dice, BUSY_S, start_us))
+        steps = [*batches, *_draw_orders(dice, [*endless, *batches], start_us), *_draw_operations(dice, shape)]
+        faults += _later(_draw_faults(dice, shape, steps), start_us)
+        work += _later([*steps, *(workload.AskStatus(time_s * SECOND_US) for time_s in STATUS_S)], start_us)
 
-    faults.sort(key=lambda fault: fault.at_us)
     return Trial(
         seed=seed,
         shape=shape,
-        bad_us=DAY_S * SECOND_US,
+        bad_us=2 * SHIFT_S * SECOND_US,
         work=tuple(sorted(work, key=lambda step: step.at_us)),
-        faults=tuple(faults),
+        faults=tuple(sorted(faults, key=lambda fault: fault.at_us)),
         cancels_jobs=True,
     )
+
+
+def _later(events: Iterable[Event], by_us: int) -> Iterator[Event]:
+    return (replace(event, at_us=event.at_us + by_us) for event in events)
+
+
+def _draw_faults(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[Timed]:
+    """Draw what goes wrong during the shift that has these steps."""
+    for _ in range(dice.one_of(*dice.theme.mishaps)):
+        (mishap,) = dice.rng.choices(list(MISHAPS), list(MISHAPS.values()))
+        yield from mishap(dice, shape, _time_us(dice, *MISHAPS_S))
+    if dice.has("ephemeral hosts", 0.6) or dice.has("pools", 0.25):
+        yield from cut_off_ephemeral_host(dice, shape, _time_us(dice, 40, MISHAPS_S[1]))
+    if dice.rng.random() < FAILOVER_SHARE:
+        yield from _draw_failovers(dice, shape, steps)
 
 
 def _draw_failovers(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[Timed]:
@@ -95,14 +110,13 @@ def _draw_shape(dice: Dice) -> Shape:
     )
 
 
-def draw_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
-    """Draw the jobs that users submit within this time."""
-    owners = OWNERS[:1] if dice.rng.random() < dice.theme.one_user_share else OWNERS
+def _draw_endless_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
+    """Draw the services and cron jobs that users submit within this time."""
     drawers = [job_files.service] * (dice.one_of(*dice.theme.services) if dice.has("services") else 0)
     drawers += [job_files.scaling_service] * sum(dice.has("scaling", chance) for chance in (1, 0.2))
     drawers += [job_files.daemon] * dice.has("every host")
     for number, draw in enumerate(drawers):
-        user, role = dice.one_of(*owners)
+        user, role = dice.one_of(*dice.owners)
         at_us = _time_us(dice, 0, dice.one_of(within_s / 10, within_s / 10, within_s))
         file = draw(dice, f"service{number}", role)
         if file.get("at_most_one") or file.get("volume"):
@@ -114,17 +128,22 @@ def draw_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
             reader = job_files.File(name="t", command=job_files.command(15), mounts=[f"{file['name']}.data.0:data"])
             yield RunJob(at_us + 20 * SECOND_US, {"name": f"reader{number}", "role": role, "task": [reader]}, user)
 
+    if dice.has("cron"):
+        user, role = dice.one_of(*dice.owners)
+        yield RunJob(_time_us(dice, 0, within_s), job_files.cron(dice, "cron", role), user)
+
+
+def _draw_batches(dice: Dice, within_s: float, start_us: int = 0) -> Iterator[RunJob]:
+    """Draw the batches of the shift that starts then. Their times count from that start."""
+    prefix = "late" if start_us else "batch"
     names: list[str] = []
     count = dice.one_of(*dice.theme.batches)
     for at_us in sorted(_time_us(dice, within_s / 20, within_s) for _ in range(count)):
-        user, role = dice.one_of(*owners)
-        name = f"batch{len(names)}"
-        yield RunJob(at_us, job_files.batch(dice, name, role, names, (START_US + at_us) // SECOND_US), user)
+        user, role = dice.one_of(*dice.owners)
+        name = f"{prefix}{len(names)}"
+        now_s = (START_US + start_us + at_us) // SECOND_US
+        yield RunJob(at_us, job_files.batch(dice, name, role, names, now_s), user)
         names.append(name)
-
-    if dice.has("cron"):
-        user, role = dice.one_of(*owners)
-        yield RunJob(_time_us(dice, 0, within_s), job_files.cron(dice, "cron", role), user)
 
 
 def draw_guests(seed: int, within_s: float) -> list[RunJob]:
@@ -132,7 +151,7 @@ def draw_guests(seed: int, within_s: float) -> list[RunJob]:
     needs more than one cpu, so that they end on any such cluster."""
     dice = Dice(random.Random(f"guests {seed}"))
     dice.features &= PORTABLE_FEATURES
-    jobs = sorted(draw_jobs(dice, max(1, within_s)), key=lambda step: step.kind != "batch")
+    jobs = [*_draw_batches(dice, max(1, within_s)), *_draw_endless_jobs(dice, max(1, within_s))]
     for step in jobs:
         for key in ("hold", "after"):  # nobody would release it, or the other job is left out
             step.file.pop(key, None)
@@ -141,12 +160,12 @@ def draw_guests(seed: int, within_s: float) -> list[RunJob]:
     return jobs
 
 
-def _draw_orders(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
-    """Draw what owners do to their jobs, and what befalls single processes."""
+def _draw_orders(dice: Dice, jobs: list[RunJob], start_us: int) -> Iterator[AnyStep]:
+    """Draw what owners do to their jobs in the shift that starts then, and what befalls single processes."""
     for step in jobs:
         name = step.file["name"]
         from_s = step.at_us / SECOND_US + 5
-        for order in _ORDERS[step.kind](dice, step.file):
+        for order in _ORDERS[step.kind](dice, step.file, start_us // SECOND_US):
             yield OrderJob(_time_us(dice, from_s, from_s + BUSY_S + 30), name, order)
         if step.file.get("hold") and dice.rng.random() < 0.8:
             yield OrderJob(_time_us(dice, from_s, from_s + 50), name, {"do": "update", "hold": False})
@@ -156,7 +175,7 @@ def _draw_orders(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
             yield workload.CrashTask(_time_us(dice, from_s + 10, from_s + 70), name)
 
 
-def _orders_for_batch(dice: Dice, _file: job_files.File) -> Iterator[job_files.File]:
+def _orders_for_batch(dice: Dice, _file: job_files.File, start_s: int) -> Iterator[job_files.File]:
     if dice.has("orders", 0.35):
         changes: tuple[job_files.File, ...] = (
             {"hold": True},
@@ -164,13 +183,14 @@ def _orders_for_batch(dice: Dice, _file: job_files.File) -> Iterator[job_files.F
             {"nice": -9},
             {"time_limit": dice.one_of(20, 200)},
         )
-        changes += ({"max_running": 1}, {"start_at": START_US // SECOND_US + 150})
+        changes += ({"max_running": 1}, {"start_at": START_US // SECOND_US + start_s + 150})
         yield dice.one_of({"do": "requeue"}, {"do": "cancel"}, *({"do": "update", **change} for change in changes))
 
 
-def _orders_for_service(dice: Dice, file: job_files.File) -> Iterator[job_files.File]:
+def _orders_for_service(dice: Dice, file: job_files.File, start_s: int) -> Iterator[job_files.File]:
     if dice.has("updates", 0.6):
-        command = job_files.command(0.1, 1) if dice.rng.random() < 0.3 else job_files.command(job_files.ENDLESS_S + 10)
+        good = job_files.command(job_files.ENDLESS_S + 10 + start_s)  # a version of this shift's own
+        command = job_files.command(0.1, 1) if dice.rng.random() < 0.3 else good
         yield {"do": "apply", "spec": file | {"command": command}}
     if "instances" in file and dice.has("orders", 0.4):
         yield {"do": "scale", "instances": dice.one_of(0, 1, 2, 4)}
@@ -181,7 +201,7 @@ def _orders_for_service(dice: Dice, file: job_files.File) -> Iterator[job_files.
             yield {"do": "resume"}
 
 
-def _orders_for_cron(dice: Dice, file: job_files.File) -> Iterator[job_files.File]:
+def _orders_for_cron(dice: Dice, file: job_files.File, _start_s: int) -> Iterator[job_files.File]:
     if dice.has("updates", 0.5):
         yield {"do": "apply", "spec": file | {"task": [file["task"][0] | {"command": job_files.command(5)}]}}
     yield from ({"do": verb} for verb in ("trigger", "suspend", "resume") if dice.rng.random() < 0.3)
@@ -190,8 +210,25 @@ def _orders_for_cron(dice: Dice, file: job_files.File) -> Iterator[job_files.Fil
 _ORDERS = {"batch": _orders_for_batch, "service": _orders_for_service, "cron": _orders_for_cron}
 
 
+def _draw_settings(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
+    """Draw what is set at the start of the day."""
+    if dice.has("quotas", 0.05):
+        yield workload.ReserveResources(SECOND_US, dice.rng.randrange(max(1, len(shape.machines))), "b")
+    if dice.has("quotas", 0.1):
+        yield workload.Weigh(0, 3_000, "b")
+    if dice.has("time limits", 0.05):
+        yield workload.SetTimeLimit(0, "a", default_ms=40_000, max_ms=dice.one_of(0, 200_000))
+
+    if dice.has("pools"):
+        yield workload.ApplyPool(0, job_files.pool(dice, "cloud"))
+    weather = dice.some("pools", 0.15, dead_share=[0.5])
+    weather |= dice.some("pools", 0.03, life_s=[15], refused_share=[0.3], unanswered_share=[0.3])
+    if weather:
+        yield workload.SetWeather(0, **weather)
+
+
 def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
-    """Draw what operators and providers do."""
+    """Draw what operators and providers do in one shift."""
     hosts = max(1, len(shape.machines))
 
     def when_us() -> int:
@@ -205,12 +242,6 @@ def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
             yield workload.SetQuota(set_us, role, guarantee, limit)
             if dice.has("quotas", 0.15):
                 yield workload.SetQuota(set_us + when_us(), role)  # removes it
-    if dice.has("quotas", 0.15):
-        yield workload.ReserveResources(SECOND_US, dice.rng.randrange(hosts), "b")
-    if dice.has("quotas", 0.2):
-        yield workload.Weigh(0, 3_000, "b")
-    if dice.has("time limits", 0.15):
-        yield workload.SetTimeLimit(0, "a", default_ms=40_000, max_ms=dice.one_of(0, 200_000))
     if dice.has("orders", 0.4):
         yield workload.KillTask(when_us(), dice.rng.randrange(10))
     if dice.has("checks", 0.7):
@@ -239,14 +270,8 @@ def _draw_rented_hosts(dice: Dice) -> Iterator[AnyStep]:
             yield workload.AddAgent(at_us, dice.one_of(2, 4), dice.one_of(90, 200, 1_000, 1_000, 1_000) * SECOND_US)
     if dice.has("ephemeral hosts", 0.4):
         yield workload.AddAgent(_time_us(dice, 10, MISHAPS_S[1]))  # a lasting one
-    if dice.has("pools"):
-        yield workload.ApplyPool(0, job_files.pool(dice, "cloud"))
-    if dice.has("pools", 0.08):
+    if dice.has("pools", 0.02):
         yield workload.RemovePool(_time_us(dice, *MISHAPS_S))
-    weather = dice.some("pools", 0.15, dead_share=[0.5])
-    weather |= dice.some("pools", 0.03, life_s=[15], refused_share=[0.3], unanswered_share=[0.3])
-    if weather:
-        yield workload.SetWeather(0, **weather)
     if dice.features & {"ephemeral hosts", "pools"} and dice.rng.random() < 0.25:
         yield workload.EndHost(_time_us(dice, 30, MISHAPS_S[1]), dice.one_of(0, 25_000))
 
@@ -308,13 +333,14 @@ def bad_minute(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
 
 
 def cut_off_ephemeral_host(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
-    """The first host that has joined later loses its network, for longer than the cluster keeps it, or for less."""
-    return [Isolate(f"agent{len(shape.machines)}", at_us, dice.one_of(20, 130, 130) * SECOND_US)]
+    """A host that has joined later loses its network, for longer than the cluster keeps it, or for less."""
+    number = len(shape.machines) + dice.one_of(0, 0, 1)
+    return [Isolate(f"agent{number}", at_us, dice.one_of(20, 130, 130) * SECOND_US)]
 
 
 MISHAPS: dict[Callable[[Dice, Shape, int], list[Timed]], float] = {
     switch_restarts: 2,
-    cable_is_pulled: 1.5,
+    cable_is_pulled: 3,
     host_dies: 1,
     masters_restart: 3,
     host_dies_with_its_master: 1.5,

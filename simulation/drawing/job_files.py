@@ -114,6 +114,7 @@ class Dice:
         rarity = 1 if self.theme is NO_THEME else rng.choice(BESIDE_THEME)
         by_chance = {name for name, share in FEATURES.items() if rng.random() < share * rarity}
         self.features = self.theme.features | by_chance
+        self.owners = OWNERS[:1] if rng.random() < self.theme.one_user_share else OWNERS
 
     def has(self, feature: str, chance: float = 1) -> bool:
         """Whether the day has the feature, and it is used this time."""
@@ -152,6 +153,8 @@ def _shape(dice: Dice, name: str, seconds: float, status: int = 0) -> File:
         shape["constraints"] = [dice.one_of(*relations, "rack==a", "rack!=a")]
     check = {"command": ["true"], "timeout": "1s", "consecutive_failures": 2}
     shape |= dice.some("checks", 0.4, health_check=[check | {"grace": "3s"}], readiness_check=[check])
+    if "container" in shape:
+        return shape  # its helpers would have to name its network
     helper = {"name": "helper", "cpus": 0.1, "mem": 8}
     shape |= dice.some(
         "helpers",

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import combinations, pairwise
 
 from .facts import IN_FLIGHT_S, PATIENCE_S, Facts, Instance
-from .files import BatchFile, ServiceFile, seconds
+from .files import BatchFile, Group, ServiceFile, seconds
 from .promises import Breach, KnownFault, Promise
 from .record import NEVER, EndedBy, Job, Process, Version
 from .room import Request, Room
@@ -15,6 +15,8 @@ from .room import Request, Room
 FAILURES_IN_A_ROW = 5
 """After so many quick failures of a copy, the delay before its restart has certainly grown."""
 QUICK_S = 1
+SETTLED_S = 180
+"""An update is judged only if the one before it has had this long."""
 
 
 def check_services(facts: Facts) -> Iterator[Breach]:
@@ -26,8 +28,8 @@ def check_services(facts: Facts) -> Iterator[Breach]:
 
     for job, _ in facts.services:
         yield from _check_count(facts, job)
-        if len(job.versions) > 1:
-            yield from _check_update(facts, job, job.versions[-1])
+        for version in job.versions[1:]:
+            yield from _check_update(facts, job, version)
 
 
 def _check_at_most_one(facts: Facts, instance: Instance, copies: list[Process]) -> Iterator[Breach]:
@@ -82,15 +84,12 @@ def _check_count(facts: Facts, job: Job) -> Iterator[Breach]:
 
 
 def _check_update(facts: Facts, job: Job, version: Version) -> Iterator[Breach]:
-    """The last `apply` starts its version, if there is room for one copy or room comes free."""
+    """An `apply` starts its version, if there is room for one copy or room comes free."""
     file = version.file
     assert isinstance(file, ServiceFile)
     from_s = version.done_s
     to_s = from_s + min(seconds(file.update.start_within), 2 * PATIENCE_S)
-    earlier_commands = {other.command for other in facts.service_files(job, 0, NEVER) if other is not file}
-    is_changed = len(earlier_commands) == 1 and file.command not in earlier_commands
-    has_other_orders = any(order.sent_s <= to_s for order in job.orders)
-    if not is_changed or has_other_orders or not file.is_foreseeable or file.every_host or file.stops_first:
+    if not _is_plain_update(job, version, to_s) or not file.is_foreseeable or file.every_host or file.stops_first:
         return
     if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or not facts.is_wanted(job, to_s):
         return
@@ -114,7 +113,16 @@ def _check_update(facts: Facts, job: Job, version: Version) -> Iterator[Breach]:
             return
 
     room = Room.during(facts, from_s, to_s)
-    has_batches = any(isinstance(getattr(facts.job_of(process), "file", None), BatchFile) for process in room.processes)
+    has_batches = any(isinstance(facts.shape_of(process), Group) for process in room.processes)
     if room.fits(request):
         known = KnownFault.UPDATE_STARVES if has_batches else None
         yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was room for one", known)
+
+
+def _is_plain_update(job: Job, version: Version, to_s: float) -> bool:
+    """Whether the version has a new command, and no other order crosses it before `to_s`."""
+    others = [other for other in job.versions if other is not version and other.sent_s <= to_s]
+    commands = {other.file.command for other in others if isinstance(other.file, ServiceFile)}
+    is_new = isinstance(version.file, ServiceFile) and version.file.command not in commands
+    is_crossed = any(other.done_s > version.sent_s - SETTLED_S for other in others[1:])
+    return is_new and not is_crossed and all(order.sent_s > to_s for order in job.orders)

@@ -221,8 +221,8 @@ def _draw_settings(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
 
     if dice.has("pools"):
         yield workload.ApplyPool(0, job_files.pool(dice, "cloud"))
-    weather = dice.some("pools", 0.15, dead_share=[0.5])
-    weather |= dice.some("pools", 0.03, life_s=[15], refused_share=[0.3], unanswered_share=[0.3])
+    weather = dice.some("pools", 0.12, dead_share=[0.5], life_s=[15])
+    weather |= dice.some("pools", 0.03, refused_share=[0.3], unanswered_share=[0.3])
     if weather:
         yield workload.SetWeather(0, **weather)
 

@@ -28,7 +28,7 @@ FEATURES = {
     "short tasks": 0.12,
     "long tasks": 0.15,
     "single tasks": 0.15,
-    "backlog": 0.15,
+    "backlog": 0.08,
     "indexes": 0.15,
     "ports": 0.3,
     "relations": 0.35,
@@ -74,7 +74,7 @@ THEMES = {
     "urgent services": Theme(
         {"priorities", "ports", "relations", "services"}, (2, 2, 3), services=(2, 3), one_user_share=0.8
     ),
-    "releases": Theme({"services", "updates", "backlog"}, (1, 2), cpus=(4,), batches=(2, 3), services=(2, 3)),
+    "releases": Theme({"services", "updates", "backlog"}, (2,), cpus=(2, 4), batches=(2, 3), services=(1, 2, 3)),
     "elastic work": Theme({"scaling", "gpus"}),
     "whole hosts": Theme({"every host", "exclusive", "gangs"}, batches=(2, 3)),
     "outages": Theme({"long tasks", "time limits"}, (2, 3), batches=(2, 3), mishaps=(1, 2, 2)),
@@ -174,7 +174,7 @@ class _Size(NamedTuple):
 
 
 def _size(dice: Dice) -> _Size:
-    if dice.has("backlog", 0.25):
+    if dice.has("backlog", 0.5):
         seconds = dice.one_of(20, 45)
         return _Size(seconds, BACKLOG_S // seconds, cpus=1)
     if dice.has("long tasks", 0.3):

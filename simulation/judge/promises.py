@@ -100,6 +100,7 @@ class KnownFault(enum.StrEnum):
     TASK_OUTLIVES_EVERY_HOST = "task-outlives-every-host"
     POOL_REPLACES_DYING_HOSTS = "pool-replaces-dying-hosts"
     PREEMPTION_IN_VAIN = "preemption-in-vain"
+    NEEDLESS_VICTIM = "needless-victim"
     NO_PLAN_FOR_A_PORT = "no-plan-for-a-port"
     PREEMPTS_PAST_A_PLAN = "preempts-past-a-plan"
 

@@ -97,6 +97,14 @@ def preemption_in_vain() -> SimCluster:
     return sim
 
 
+def needless_victim() -> SimCluster:
+    """Two urgent tasks fit in the room of one large victim, and a small one is killed too."""
+    sim = hosts("cpus:3")
+    urgent = batch(20, "urgent", 30, instances=2, priority=2)
+    sim.play([batch(0, "small", 200), batch(1, "large", 200, cpus=2, priority=1), urgent])
+    return sim
+
+
 def no_plan_for_a_port() -> SimCluster:
     """A job waits for a port that a running task holds. A later job takes the other cpu that the job will need."""
     sim = hosts("cpus:3")
@@ -130,6 +138,7 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
         task_outlives_every_host,
         pool_replaces_dying_hosts,
         preemption_in_vain,
+        needless_victim,
         no_plan_for_a_port,
         preempts_past_a_plan,
     )

@@ -333,7 +333,7 @@ def _check_need(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
     left = (process for process in facts.on_host[victim.host] if from_s - IN_FLIGHT_S <= process.end_s <= to_s)
     is_alone = all(process.ended_by is EndedBy.PREEMPTION and abs(process.ordered_s - from_s) < 1 for process in left)
     others = (process for process in facts.on_host[victim.host] if process.job_id != victim.job_id)
-    newcomers = [process for process in others if from_s <= process.start_s <= again.start_s]
+    newcomers = [process for process in others if from_s <= process.start_s <= to_s]
     if is_alone and newcomers:
         text = f"{facts.instance_of[victim]} was preempted, and fits on {victim.host} beside what it made room for"
         requests = (request for request, _ in _claimants(facts, job, victim))

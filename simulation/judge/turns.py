@@ -29,9 +29,9 @@ def check_turns(facts: Facts) -> Iterator[Breach]:
     """Yield a breach for each batch that another has passed without a right to."""
     if facts.record.has_other_frameworks or facts.record.quotas or facts.record.time_limits:
         return
-    batches = [(job, file) for job, file in facts.batches[:MAX_JOBS] if len(job.versions) == 1]
-    for job, file in batches:
-        passing = (other for other, _ in batches if _comes_after(other, job, file))
+    batches = [job for job, _ in facts.batches[:MAX_JOBS] if len(job.versions) == 1]
+    for job in batches:
+        passing = (other for other in batches if _comes_after(other, job))
         starts = (process for other in passing for process in _sample(facts.of_job[other]))
         breaches = (_check_start(facts, job, process) for process in starts)
         if breach := next(filter(None, breaches), None) or _check_overdue(facts, job):
@@ -43,10 +43,12 @@ def _sample(processes: list[Process]) -> list[Process]:
     return processes[:: 1 + len(processes) // (MAX_CHECKED + 1)]
 
 
-def _comes_after(other: Job, job: Job, file: BatchFile) -> bool:
-    """Whether `other` stands behind `job` in one user's queue."""
+def _comes_after(other: Job, job: Job) -> bool:
+    """Whether both are batches, and `other` stands behind `job` in one user's queue."""
+    file = job.file
     theirs = other.file
-    assert isinstance(theirs, BatchFile)
+    if not isinstance(file, BatchFile) or not isinstance(theirs, BatchFile):
+        return False
     if (other.user, theirs.role) != (job.user, file.role) or other.is_attached or job.is_attached:
         return False
     if (theirs.priority, theirs.nice) != (file.priority, file.nice):
@@ -65,8 +67,7 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
         return None
     others = (other for other in facts.record.jobs if other not in (job, facts.job_of(process)))
     rivals = [other for other in others if possible_requests(facts, other, time_s, time_s)]
-    assert isinstance(job.file, BatchFile)
-    if not all(isinstance(other.file, BatchFile) and _comes_after(other, job, job.file) for other in rivals):
+    if not all(_comes_after(other, job) for other in rivals):
         return None  # the planned start may be another job's
 
     (request,) = requests
@@ -75,7 +76,9 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
     ends_s = {other: _latest_end_s(facts, other, time_s) for other in room.processes}
     for other in room.processes:
         # A task without a limit that has passed the job must fit beside the job, since it may outlast all others.
-        if ends_s[other] == SOMEDAY and other.start_s > from_s:
+        owner = facts.job_of(other)
+        has_passed = other.start_s > from_s and owner is not None and _comes_after(owner, job)
+        if has_passed and ends_s[other] == SOMEDAY:
             ends_s[other] = NEVER
     start_s = _planned_start_s(room.without([process]), request, ends_s)
     is_delayed = start_s < NEVER and _planned_start_s(room, request, ends_s) > start_s + SLIP_S

@@ -234,7 +234,8 @@ class Orders:
             # Its leader may have died before it confirmed the submission.
             unconfirmed = (job for job in self._open_jobs if not job.ids and not job.is_attached)
             namesakes = [job for job in unconfirmed if job.name == message.info.name]
-            if len(namesakes) == 1 and namesakes[0].versions[0] not in self._refused:
+            is_cron = message.framework_id in self._cron_users  # its runs have its name
+            if len(namesakes) == 1 and not is_cron and namesakes[0].versions[0] not in self._refused:
                 self._add_id(namesakes[0], message.framework_id)
             return
 

@@ -81,8 +81,9 @@ def _inline(value: Any) -> str:
     return json.dumps(value)
 
 
-def _events(steps: Iterable[AnyStep], faults: Sequence[AnyFault], breach: Breach) -> Iterator[str]:
-    events = [_Event(step.at_us / SECOND_US, _text_of(step)) for step in steps]
+def _events(steps: Sequence[AnyStep], faults: Sequence[AnyFault], breach: Breach) -> Iterator[str]:
+    files = {step.file["name"]: step.file for step in steps if isinstance(step, workload.RunJob)}
+    events = [_Event(step.at_us / SECOND_US, _text_of(step, files)) for step in steps]
     events += [_Event(fault.at_us / SECOND_US, fault.text()) for fault in faults if not isinstance(fault, COUNTED)]
     events = sorted((event for event in events if event.time_s <= breach.time_s), key=lambda event: event.time_s)
     lines = [f"  {event.time_s:6.1f} s  {event.text}" for event in events]
@@ -93,14 +94,17 @@ def _events(steps: Iterable[AnyStep], faults: Sequence[AnyFault], breach: Breach
     yield f"  {breach.time_s:6.1f} s  the promise is broken"
 
 
-def _text_of(step: AnyStep) -> str:
+def _text_of(step: AnyStep, files: dict[str, dict[str, Any]]) -> str:
+    """Say what the step does. `files` has the first version of each job's file, by name."""
     match step:
         case workload.RunJob():
             return f"{step.user or 'the operator'} {'runs' if step.attached else 'applies'} {step.file['name']}.toml"
         case workload.ApplyPool():
             return f"the operator applies {step.file['name']}.toml"
         case workload.OrderJob(order={"do": "apply", "spec": spec}):
-            return f"{step.job} is applied again, with command = {_inline(spec.get('command', []))}"
+            first = files.get(step.job, {})
+            changes = (f"{key} = {_inline(value)}" for key, value in spec.items() if first.get(key) != value)
+            return f"{step.job} is applied again, with {', '.join(changes) or 'the same keys'}"
         case workload.OrderJob():
             keys = ", ".join(f"{key} = {_inline(value)}" for key, value in step.order.items() if key != "do")
             return f"{step.job} gets the order {step.order['do']} {keys}".strip()

@@ -12,8 +12,10 @@ from typing import Any
 import pytest
 
 from mesos_actor.simulation.judge.promises import KnownFault
+from mesos_actor.simulation.runs.story import tell_story
 from mesos_actor.testing import SECOND_US, BrokenPromise, SimCluster, workload
 from tests.simulation.judge.scenes import POOL, batch, hosts, service
+from tests.structure.sources import ROOT
 
 
 def outage_restarts_work() -> SimCluster:
@@ -165,3 +167,13 @@ def test_every_promise_is_kept(name: str) -> None:
 
 def test_every_known_fault_has_a_scenario() -> None:
     assert set(KNOWN) <= set(SCENARIOS)
+
+
+def test_the_story_in_the_documents_is_a_true_one() -> None:
+    sim = copy_loses_its_room()
+    sim.run(100)
+
+    story = tell_story(sim, sim.breaches()[0], faults=())
+
+    page = (ROOT / "docs/python/simulator.md").read_text()
+    assert story in page

@@ -15,7 +15,8 @@ class Render(mesos_actor.Framework):
     failover_timeout_s = 86_400
     """How long tasks keep running while the framework is disconnected. Without it, framework and tasks end at once."""
 
-    def __init__(self, frames: int) -> None:
+    def __init__(self, frames: int, frame_s: float = 0.1) -> None:
+        self.frame_s = frame_s
         self.waiting = [f"frame-{number}" for number in range(frames)]
         self.attempts = 0
         #: Task id -> the frame that the task is rendering.
@@ -34,14 +35,14 @@ class Render(mesos_actor.Framework):
                 free -= share
                 frame = self.waiting.pop(0)
                 self.attempts += 1
-                task = command_task(f"{frame}.{self.attempts}", ["sleep", "0.1"], share)
+                task = command_task(f"{frame}.{self.attempts}", ["sleep", str(self.frame_s)], share)
                 self.running[task.task_id] = frame
                 tasks.append(task)
             self.accept(offer, tasks, refuse_s=1)
 
     def on_update(self, status: Status) -> None:
         frame = self.running.get(status.task_id)
-        if frame is None or status.state in (TaskState.RUNNING, TaskState.STARTING):
+        if frame is None or status.state in (TaskState.RUNNING, TaskState.STARTING, TaskState.KILLING):
             return
         if status.state is TaskState.FINISHED:
             self.rendered.add(frame)

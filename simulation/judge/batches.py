@@ -104,7 +104,7 @@ def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
 def _check_restarts(facts: Facts, instance: Instance, group: Group, attempts: list[Process]) -> Iterator[Breach]:
     undisturbed = (attempt for attempt in attempts[:-1] if attempt.ordered_s == NEVER)
     heard = [attempt for attempt in undisturbed if not facts.may_be_given_up(attempt, NEVER)]
-    own = [attempt for attempt in heard if attempt.ended_by is EndedBy.ITSELF and attempt.exit_status not in (0, None)]
+    own = [attempt for attempt in heard if facts.has_failed(attempt) and attempt.ended_by is not EndedBy.AGENT]
     requeued = [attempt for attempt in own if attempt.exit_status == REQUEUE_STATUS]
     failures = len(own) - min(len(requeued), group.requeues)
     is_drained = any(

@@ -5,8 +5,12 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
+from ...protocol.messages.hosts import Pool
 from ...protocol.messages.quotas import Quota
 from ...protocol.validation.quotas import lineage
 from .files import BatchFile, Group, JobFile, ServiceFile, Shape
@@ -175,8 +179,10 @@ class Facts:
         return [cordon for cordon in cordons if cordon.sent_s <= to_s and cordon.lifted_s >= from_s]
 
     def is_pool_shrinking(self, name: str, time_s: float) -> bool:
-        """Whether the pool has been removed or changed by then, after which its hosts may be drained."""
-        return sum(order.name == name and order.sent_s <= time_s for order in self.record.pools) > 1
+        """Whether the pool has been removed by then, or changed in another way than by a higher `max`. Its hosts may
+        then be drained."""
+        pools = [order.pool for order in self.record.pools if order.name == name and order.sent_s <= time_s]
+        return not all(_keeps_its_hosts(old, new) for old, new in pairwise(pools))
 
     # -- troubles ---------------------------------------------------------------------------------------------------
 
@@ -237,11 +243,15 @@ class Facts:
         return any(trouble.kind is TroubleKind.CLOCK for trouble in self.record.troubles)
 
     def known_after_loss(self, hosts: Iterable[Host], time_s: float) -> KnownFault | None:
-        """The known fault that follows if one of these hosts was lost by then, and the leader changed before the host
-        could be given up. The next leader takes the host's tasks for running for ten minutes."""
+        """The known fault that follows if one of these hosts was lost with its tasks, and the leader changed before the
+        host could be given up. Each new leader then takes those tasks for running for ten minutes."""
+        if not self.troubles("", time_s - MIN_FAILOVER_S - 3 * PATIENCE_S, time_s, TroubleKind.LEADER):
+            return None
         for host in (host for host in hosts if host.gone_s <= time_s):
-            since_s = min((trouble.start_s for trouble in self.troubles(host.name, host.gone_s, NEVER)), default=0)
-            if self.troubles("", since_s - RECOVERY_S, host.gone_s + RECOVERY_S, TroubleKind.LEADER):
+            troubles = self.troubles(host.name, host.gone_s, NEVER)
+            since_s = min((trouble.start_s for trouble in troubles), default=host.gone_s) - RECOVERY_S
+            had_tasks = any(process.end_s >= since_s for process in self.on_host[host.name])
+            if had_tasks and self.troubles("", since_s, host.gone_s + RECOVERY_S, TroubleKind.LEADER):
                 return KnownFault.HOST_LOST_WITH_LEADER
         return None
 
@@ -254,6 +264,12 @@ class Facts:
         step_s = max(STEP_S, record.end_s / most)
         for number in range(math.floor(record.end_s / step_s)):
             yield number * step_s, (number + 1) * step_s
+
+
+def _keeps_its_hosts(old: Pool | None, new: Pool | None) -> bool:
+    if old is None or new is None:
+        return False
+    return new.max_hosts >= old.max_hosts and replace(new, max_hosts=old.max_hosts) == old
 
 
 def _recovered_s(trouble: Trouble) -> float:

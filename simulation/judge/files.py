@@ -19,6 +19,7 @@ from ...protocol.resources.text import SIZED_NAMES, milli_of
 
 Quantity = int | float | str
 _COMPARISON = re.compile(r"([\w.-]+)(==|!=)(.*)")
+_SERVICE = re.compile(r"\{\{\s*service\b")
 _DISTANCE = re.compile(r"([\w.-]+):(?:UNIQUE|MAX_PER:([0-9]+))")
 
 
@@ -107,7 +108,7 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
     def names_services(self) -> bool:
         """Whether it is given the address of another service, or may be."""
         texts = (self.shell, *self.command, *self.env.values())
-        return bool(self.template) or any("{{" in text for text in texts)
+        return bool(self.template) or any(_SERVICE.search(text) for text in texts)
 
     @property
     def has_doubtful_check(self) -> bool:

@@ -162,7 +162,7 @@ def _cause_in_service(facts: Facts, job: Job, process: Process) -> Exemption | N
 
     if any(file.every_host and not file.suits(facts.hosts[process.host].attributes) for file in files):
         return Exemption.SCALED_DOWN
-    if any(file.names_services for file in files):
+    if any(file.names_services for file in files) and _may_have_old_address(facts, job, process):
         return Exemption.ADDRESS_HAS_MOVED
 
     siblings = [attempt for attempt in facts.attempts[facts.instance_of[process]] if attempt is not process]
@@ -174,6 +174,20 @@ def _cause_in_service(facts: Facts, job: Job, process: Process) -> Exemption | N
     if any(peer.overlaps(from_s, time_s) and facts.may_be_given_up(peer, time_s) for peer in siblings):
         return Exemption.REPLACED
     return _cause_in_update(facts, job, process, siblings)
+
+
+def _may_have_old_address(facts: Facts, job: Job, process: Process) -> bool:
+    """Whether the addresses of other services may have changed since the process was given them."""
+    from_s = process.start_s - PATIENCE_S
+    to_s = process.signalled_s
+    if facts.record.has_other_frameworks or not facts.is_calm(from_s, to_s):
+        return True
+    for other, file in facts.services:
+        times_s = (time_s for copy in facts.of_job[other] for time_s in (copy.start_s, copy.works_until_s))
+        may_turn_unready = file.readiness_check or file.health_check or other.orders or facts.record.cordons
+        if other is not job and (may_turn_unready or any(from_s <= time_s <= to_s for time_s in times_s)):
+            return True
+    return False
 
 
 def _is_scaled_down(facts: Facts, job: Job, from_s: float, to_s: float) -> bool:

@@ -8,7 +8,7 @@ from itertools import pairwise
 from ...protocol.messages.hosts import Pool
 from .facts import CLOCK_TOLERANCE, PATIENCE_S, Facts
 from .promises import Breach, Exemption, KnownFault, Promise
-from .record import NEVER, Rental
+from .record import NEVER, Rental, in_force
 from .room import LEAVING_S
 
 YOUNG_S = 60
@@ -26,16 +26,18 @@ def check_pools(facts: Facts) -> Iterator[Breach]:
         pools = [order.pool for order in facts.record.pools if order.name == name and order.pool is not None]
         rentals = [rental for rental in facts.record.rentals if rental.pool == name]
         if pools:
-            yield from _check_max(name, pools, rentals)
+            yield from _check_max(facts, name, rentals)
             yield from _check_idle(facts, pools, rentals)
             yield from _check_terminations(facts, pools, rentals)
             yield from _check_pauses(facts, name, rentals)
             yield from _check_use(facts, pools, rentals)
 
 
-def _check_max(name: str, pools: list[Pool], rentals: list[Rental]) -> Iterator[Breach]:
-    most = max(pool.max_hosts for pool in pools)
+def _check_max(facts: Facts, name: str, rentals: list[Rental]) -> Iterator[Breach]:
+    orders = [order for order in facts.record.pools if order.name == name and order.pool is not None]
     for rental in rentals:
+        current = in_force(orders, facts.decided_after_s(rental.start_s) - PATIENCE_S, rental.start_s)
+        most = max((order.pool.max_hosts for order in current if order.pool is not None), default=0)
         count = sum(other.start_s <= rental.start_s < other.end_s for other in rentals)
         if count > most:
             yield Breach(Promise.RENT_IS_BOUNDED, rental.start_s, f"pool {name} had {count} hosts, and a max of {most}")

@@ -87,6 +87,10 @@ class Room:
             return False
         return all(self._fits_beside_driver(request, workers, host) for host in counts)
 
+    def hosts_for(self, request: Request) -> list[Host]:
+        """The hosts that have room for one of the request's tasks."""
+        return list(self._count_on_hosts(request))
+
     def _fits_beside_driver(self, request: Request, workers: ServiceFile, host: Host) -> bool:
         driver = Process(
             job_id="", task_id="", index=0, host=host.name, command=(), amounts=request.shape.amounts, start_s=0

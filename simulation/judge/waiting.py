@@ -15,6 +15,8 @@ from .room import JOINING_S, Request, Room
 
 MAX_GRACE_S = 30
 """The longest that a preempted task takes to end."""
+OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
+"""The kinds of problem by which `status` tells of a lost host."""
 TAKEN_AWAY = (EndedBy.PREEMPTION, EndedBy.DRAIN)
 
 
@@ -25,6 +27,15 @@ class Debt(NamedTuple):
     why: str
     patience_s: float = PATIENCE_S
     known: KnownFault | None = None
+
+
+class _Plan(NamedTuple):
+    """A request for which room may be kept."""
+
+    job: Job
+    group: str
+    hosts: set[Host]
+    """Where that room may be."""
 
 
 def check_waiting(facts: Facts) -> Iterator[Breach]:
@@ -51,10 +62,10 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
         return
 
     room = Room.during(facts, from_s, to_s)
-    planned = list(_jobs_with_planned_starts(room, from_s))
+    plans = list(_possible_plans(room, from_s))
     for request in requests:
-        is_passed = _excuse_by_plan(request, planned) is not None
-        debt = _debt_of_copy(room, request) or _debt_of_start(room, request, is_passed)
+        others = [plan for plan in plans if (plan.job, plan.group) != (request.job, request.shape.name)]
+        debt = _debt_of_copy(room, request) or _debt_of_start(room, request, others)
         if debt is not None and excuse_of(room, request) is None:
             yield request, debt._replace(known=debt.known or facts.known_after_loss(facts.record.hosts, to_s))
 
@@ -68,8 +79,7 @@ def _ends_by_itself(facts: Facts, process: Process) -> bool:
     return job is None or isinstance(job.file, BatchFile) or bool(job.file.parent)
 
 
-def _jobs_with_planned_starts(room: Room, from_s: float) -> Iterator[tuple[Job, str]]:
-    """Yield the job and the group of each request for which room may be kept."""
+def _possible_plans(room: Room, from_s: float) -> Iterator[_Plan]:
     facts = room.facts
     passing = [process for process in room.processes if _ends_by_itself(facts, process)]
     if not passing:
@@ -81,14 +91,17 @@ def _jobs_with_planned_starts(room: Room, from_s: float) -> Iterator[tuple[Job, 
     for job in facts.record.jobs:
         for request in possible_requests(facts, job, from_s, room.time_s):
             is_foreseeable = request.shape.is_foreseeable and not request.workers
-            if not is_foreseeable or (not room.fits(request) and later.has_space(request)):
-                yield job, request.shape.name
+            if is_foreseeable and (room.fits(request) or not later.has_space(request)):
+                continue
+            is_on_hosts = is_foreseeable and not facts.record.quotas
+            yield _Plan(job, request.shape.name, set(later.hosts_for(request) if is_on_hosts else hosts))
 
 
-def _excuse_by_plan(request: Request, planned: list[tuple[Job, str]]) -> Exemption | None:
-    """Whether free room may be kept for another request than this one."""
-    others = (job is not request.job or name != request.shape.name for job, name in planned)
-    return Exemption.PLANNED_START if any(others) else None
+def _excuse_by_plans(room: Room, request: Request, plans: list[_Plan]) -> Exemption | None:
+    """Whether the request fits only on hosts whose room may be kept for others."""
+    kept = {host for plan in plans for host in plan.hosts}
+    rest = room.with_hosts([host for host in room.hosts if host not in kept])
+    return Exemption.PLANNED_START if plans and not rest.fits(request) else None
 
 
 def excuse_of(room: Room, request: Request) -> Exemption | None:
@@ -144,16 +157,16 @@ def _debt_of_copy(room: Room, request: Request) -> Debt | None:
     return Debt(Promise.SERVICES_STAY_UP, why, patience_s, KnownFault.COPY_LOSES_ITS_ROOM)
 
 
-def _debt_of_start(room: Room, request: Request, is_passed: bool) -> Debt | None:
+def _debt_of_start(room: Room, request: Request, plans: list[_Plan]) -> Debt | None:
     facts = room.facts
     has_run = isinstance(request.shape, ServiceFile) and bool(facts.of_job[request.job])
     promise = Promise.SERVICES_STAY_UP if has_run else Promise.WORK_STARTS
     patience_s = PATIENCE_S + _backoff_s(facts, request, room.time_s)
     if room.fits(request):
-        return None if is_passed else Debt(promise, "there is room for it", patience_s)
+        return None if _excuse_by_plans(room, request, plans) else Debt(promise, "there is room for it", patience_s)
     if _fits_on_new_hosts(room, request):
         return Debt(promise, "a pool could start a host for it", patience_s + PATIENCE_S)
-    if is_passed:
+    if plans:
         return None
 
     daemons = [process for process in room.processes if facts.is_daemon(process)]
@@ -277,8 +290,8 @@ def check_status(facts: Facts) -> Iterator[Breach]:
 
         for host in facts.record.hosts:
             is_missed = host.gone_s < from_s and not host.is_ephemeral and not facts.cordons(host.name, 0, NEVER)
-            if is_missed and not answer.problems:
-                yield Breach(Promise.STATUS_TELLS, answer.time_s, f"{host.name} is lost, and `status` has no problem")
+            if is_missed and not any(problem.kind in OF_LOST_HOSTS for problem in answer.problems):
+                yield Breach(Promise.STATUS_TELLS, answer.time_s, f"{host.name} is lost, and `status` does not say so")
                 return
 
 

@@ -173,7 +173,7 @@ def _look_for_mistakes(item: pytest.Item) -> None:
 
 @contextlib.contextmanager
 def _recording_examples(item: pytest.Item) -> Iterator[None]:
-    """Keep the latest call of a hypothesis test, so that its faults can be shrunk without another search."""
+    """Judge each example of a hypothesis test. Keep the latest, so that its faults can be shrunk without a search."""
     handle = getattr(getattr(item, "obj", None), "hypothesis", None)
     recording = item.stash.get(_RECORDING, None)
     if handle is None or recording is None or inspect.iscoroutinefunction(handle.inner_test):
@@ -181,10 +181,19 @@ def _recording_examples(item: pytest.Item) -> Iterator[None]:
         return
     inner_test = handle.inner_test
 
+    def call_and_judge(*args: Any, **kwargs: Any) -> object:
+        __tracebackhide__ = True
+        earlier = list(recording.sims)  # only the newest few are kept, so none can wait for the end of the test
+        result = inner_test(*args, **kwargs)
+        for made in recording.sims:
+            if made not in earlier and made.world.violation is None:
+                made.check_promises()
+        return result
+
     @functools.wraps(inner_test)
     def record_and_call(*args: Any, **kwargs: Any) -> object:
         __tracebackhide__ = True
-        recording.last_call = functools.partial(inner_test, *args, **kwargs)
+        recording.last_call = functools.partial(call_and_judge, *args, **kwargs)
         return recording.last_call()
 
     handle.inner_test = record_and_call

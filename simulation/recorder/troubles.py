@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ...actors.actor import SECOND_US
 from ..cluster.agents import SimAgent
 from ..cluster.cloud import Weather
 from ..cluster.cluster import SimCluster
@@ -11,6 +12,8 @@ from ..world.host import Host
 from .ledger import seconds_of
 
 FIRST_ELECTION_S = 3
+SLOW_DISK_US = 3 * SECOND_US
+"""A host whose write takes longer than this is in trouble."""
 MERGED_S = 5
 """Troubled messages of one host that follow each other within this time are one trouble."""
 
@@ -104,7 +107,8 @@ class Troubles:
         world = self._sim.world
         is_frozen = host.paused_until_us > world.now_us + world.kernel.settings.sync_us * 10
         is_cut = world.network.has_cuts and any(world.network.is_cut(host.name, peer) for peer in peers)
-        return host.up and not (is_frozen or is_cut or host.disk_full)
+        is_disk_stuck = host.disk_full or host.disk.free_at_us > world.now_us + SLOW_DISK_US
+        return host.up and not (is_frozen or is_cut or is_disk_stuck)
 
     def _set(self, kind: TroubleKind, host: str, is_there: bool) -> None:
         if is_there and (kind, host) not in self._open:

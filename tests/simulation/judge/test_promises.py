@@ -128,9 +128,36 @@ def killed_long_after_scaling() -> Record:
     return replace(record, jobs=[scaled if job is web else job for job in record.jobs])
 
 
+def crashed_again_and_again() -> Record:
+    attempts = of(good_day(), "flaky")
+    third = replace(attempts[-1], start_s=9, end_s=9.1)
+    crashes = (replace(attempt, ended_by=EndedBy.CRASH, exit_status=None) for attempt in (*attempts, third))
+    return edited(good_day(), attempts, *crashes)
+
+
+def idle_beside_a_planned_start() -> Record:
+    """A job waits for the large host, and a service never starts on the small one."""
+    sim = hosts("cpus:4", "cpus:2")
+    sim.play([batch(0, "first", 1_000, cpus=4), batch(5, "second", 10, cpus=4), service(10, "web", "bo", cpus=2)])
+    sim.run(100)
+    return never_started(sim.read_record(), "web")
+
+
+def waiting_long_after_a_lost_host() -> Record:
+    sim = hosts("cpus:1", "cpus:1")
+    sim.play([batch(0, "early", 100, instances=2), batch(900, "late", 10)])
+    sim.faults.crash("agent-0", at_s=10, machine=True)
+    sim.faults.crash("master-0", at_s=10, restart_after_s=1)
+    sim.run(1_000)
+    return never_started(sim.read_record(), "late")
+
+
 KILLED = {"signalled_s": 100, "end_s": 100, "ended_by": EndedBy.SCHEDULER}
 LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.WORK_STARTS, lambda: never_started(good_day(), "gang")),
+    (Promise.WORK_STARTS, idle_beside_a_planned_start),
+    (Promise.WORK_STARTS, waiting_long_after_a_lost_host),
+    (Promise.RESTARTS_ARE_BOUNDED, crashed_again_and_again),
     (Promise.TURNS_ARE_KEPT, swapped),
     (Promise.SUCCESS_COUNTS_ONCE, lambda: repeated(good_day(), "steps", 0, start_s=15, end_s=16)),
     (Promise.SUCCESS_COUNTS_ONCE, submitted_twice),
@@ -193,6 +220,16 @@ def test_a_short_trouble_excuses_no_second_run(kind: TroubleKind) -> None:
     breaches = judge(replace(record, troubles=[Trouble(kind, host, 5, 10)]))
 
     assert Promise.SUCCESS_COUNTS_ONCE in {breach.promise for breach in breaches if breach.known is None}
+
+
+def test_a_slow_disk_is_a_trouble() -> None:
+    sim = hosts("cpus:1")
+    sim.faults.slow_sync("agent-0", nth=2, by_s=60)
+    sim.play([batch(1, "patient", 30)])
+
+    sim.run(200)
+
+    assert sim.breaches() == []
 
 
 def test_the_ledger_says_who_ended_each_process() -> None:

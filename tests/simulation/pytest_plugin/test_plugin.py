@@ -381,3 +381,28 @@ def test_it(sim):
     result = pytester.runpytest()
 
     result.stdout.fnmatch_lines(["1 of 2 faults was needed:", "  agent0 *"])
+
+
+@pytest.mark.slow
+def test_every_example_of_a_search_is_judged(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        from hypothesis import example, given, settings, strategies
+        from mesos_actor.testing import SIM_SETTINGS, cluster, workload
+
+        @settings(SIM_SETTINGS, max_examples=10)
+        @given(is_slow=strategies.integers().map(lambda number: False))
+        @example(is_slow=True)
+        def test_search(is_slow):
+            sim = cluster(agents=1)
+            sim.play([workload.RunJob(0, workload.sleepers(1, 100, time_limit=5))])
+            if is_slow:
+                sim.agents[0].actor.tasks.start_time_limit = lambda ctx, run: None
+            sim.run(15)
+        """
+    )
+
+    result = pytester.runpytest()
+
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["*limits-hold: *"])

@@ -50,12 +50,13 @@ def draw_day(seed: int) -> Trial:
         faults += _later(_draw_faults(dice, shape, steps), start_us)
         work += _later([*steps, *(workload.AskStatus(time_s * SECOND_US) for time_s in STATUS_S)], start_us)
 
+    faults.sort(key=lambda fault: fault.at_us)
     return Trial(
         seed=seed,
         shape=shape,
         bad_us=2 * SHIFT_S * SECOND_US,
         work=tuple(sorted(work, key=lambda step: step.at_us)),
-        faults=tuple(sorted(faults, key=lambda fault: fault.at_us)),
+        faults=tuple(faults),
         cancels_jobs=True,
     )
 

@@ -68,6 +68,7 @@ from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.node import RegistryPort
 from mesos_actor.raft.operator_requests import OperatorRequests
 from mesos_actor.raft.pysyncobj_core import Engine
+from mesos_actor.raft.registry_records import RegistryState
 from mesos_actor.raft.replica import Replica
 from mesos_actor.simulation.cluster.agents import SimAgent
 
@@ -331,7 +332,7 @@ def the_second_framework_is_passed_over(patch: pytest.MonkeyPatch) -> None:
 
 def removed_quotas_stay_stored(patch: pytest.MonkeyPatch) -> None:
     """The registry tells the leader that a record is deleted, and keeps it."""
-    patch.setattr(registry.RegistryState, "drop", lambda _state, record: key_of(record))
+    patch.setattr(RegistryState, "drop", lambda _state, record: key_of(record))
 
 
 def votes_are_given_twice(patch: pytest.MonkeyPatch) -> None:

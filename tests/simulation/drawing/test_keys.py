@@ -26,7 +26,7 @@ from mesos_actor.simulation.cluster.workload import AnyStep
 from mesos_actor.testing import draw_trial, workload
 from tests.structure.sources import ROOT
 
-SEEDS = 600
+SEEDS = 1_000
 OF_THE_PROCESS = {
     *("shell", "env", "env_file", "secret_env", "secrets", "credential", "template", "uris", "files", "packages"),
     *("cwd", "terminal", "user", "umask", "rlimits", "output", "stop_signal", "group_volumes", "reuse_container"),

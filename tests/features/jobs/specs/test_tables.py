@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.simulation.build import cluster
 
@@ -51,7 +53,8 @@ def test_an_update_keeps_the_old_copy_until_the_new_one_is_ready(gets_ready: boo
     service = sim.spawn(lambda: Service(service_spec(WEB)))
     sim.run(1)
     changed = {**WEB, "readiness_check": {"shell": "false"}, "update": {"start_within": 60}}
-    service.framework.state.apply(service_spec(changed))
+    order = json.dumps({"do": "apply", "spec": changed}).encode()
+    sim.clients.ask(lambda operation_id: Instruct(operation_id, service.framework_id, order))
     sim.run(10)
     service.crash()
     service.start()

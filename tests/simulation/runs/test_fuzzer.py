@@ -70,9 +70,9 @@ def test_a_refused_trial_names_its_seed(stage: str, error: type[Exception], monk
 @pytest.mark.parametrize(
     ("bug", "first", "what"),
     [
-        pytest.param(bugs.the_driver_forgets_what_it_has_heard, 14, "no-step-back", marks=pytest.mark.thorough),
-        pytest.param(bugs.tasks_are_not_recovered, 12, "nothing-kept-is-forgotten", marks=pytest.mark.thorough),
-        pytest.param(bugs.unstarted_tasks_are_launched_anew, 12, "no-task-run-twice", marks=pytest.mark.thorough),
+        pytest.param(bugs.the_driver_forgets_what_it_has_heard, 17, "no-step-back", marks=pytest.mark.thorough),
+        pytest.param(bugs.tasks_are_not_recovered, 2, "nothing-kept-is-forgotten", marks=pytest.mark.thorough),
+        pytest.param(bugs.unstarted_tasks_are_launched_anew, 2, "no-task-run-twice", marks=pytest.mark.thorough),
         (bugs.accepted_resources_are_offered_again, 4, "nothing-promised-twice"),
     ],
     ids=lambda value: getattr(value, "__name__", None),

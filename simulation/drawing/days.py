@@ -102,7 +102,7 @@ def _draw_shape(dice: Dice) -> Shape:
         for _ in range(dice.one_of(*dice.theme.lasting_hosts))
     )
     return Shape(
-        masters=3 if dice.rng.random() < 0.06 else 1,  # three cost four times as much
+        masters=3 if dice.rng.random() < 0.02 else 1,  # three cost four times as much, and most storms have them
         agents=0,
         machines=machines,
         compact_entries=dice.one_of(30, 10_000),

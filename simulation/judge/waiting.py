@@ -62,8 +62,9 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
         return
 
     room = Room.during(facts, from_s, to_s)
-    plans = list(_possible_plans(room, from_s))
-    for request in requests:
+    owed = [request for request in requests if _debt_of_copy(room, request) or _debt_of_start(room, request, [])]
+    plans = list(_possible_plans(room, from_s)) if owed else []  # they are costly, and can only excuse
+    for request in owed:
         others = [plan for plan in plans if (plan.job, plan.group) != (request.job, request.shape.name)]
         debt = _debt_of_copy(room, request) or _debt_of_start(room, request, others)
         if debt is not None and excuse_of(room, request) is None:

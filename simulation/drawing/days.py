@@ -113,7 +113,9 @@ def _draw_shape(dice: Dice) -> Shape:
 
 def _draw_endless_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
     """Draw the services and cron jobs that users submit within this time."""
-    drawers = [job_files.service] * (dice.one_of(*dice.theme.services) if dice.has("services") else 0)
+    drawers: list[Callable[[Dice, str, str], job_files.File]] = []
+    if dice.has("services"):
+        drawers += [job_files.service] * dice.one_of(*dice.theme.services)
     drawers += [job_files.scaling_service] * sum(dice.has("scaling", chance) for chance in (1, 0.2))
     drawers += [job_files.daemon] * dice.has("every host")
     for number, draw in enumerate(drawers):

@@ -447,7 +447,7 @@ AGAINST_PROMISES: list[tuple[Callable[[], None], str, object, str, object]] = [
 
 
 @pytest.mark.parametrize(
-    "scenario", dict.fromkeys(one[0] for one in PLANTED + AGAINST_PROMISES), ids=lambda one: one.__name__
+    "scenario", dict.fromkeys(case[0] for case in PLANTED + AGAINST_PROMISES), ids=lambda scenario: scenario.__name__
 )
 def test_without_a_bug(scenario: Callable[[], None]) -> None:
     scenario()

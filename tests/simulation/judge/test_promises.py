@@ -60,8 +60,8 @@ def rented_day() -> Record:
     return sim.read_record()
 
 
-def of(record: Record, job: str) -> list[Process]:
-    (ids,) = (one.ids for one in record.jobs if one.name == job)
+def of(record: Record, name: str) -> list[Process]:
+    (ids,) = (job.ids for job in record.jobs if job.name == name)
     return [process for process in record.processes if process.job_id in ids]
 
 
@@ -91,9 +91,9 @@ def never_started(record: Record, job: str) -> Record:
 
 def never_updated() -> Record:
     record = good_day()
-    old = of(record, "api")[:1]
-    running = [replace(one, ordered_s=NEVER, signalled_s=NEVER, end_s=NEVER, ended_by=EndedBy.NOBODY) for one in old]
-    return edited(record, of(record, "api"), *running)
+    copies = of(record, "api")
+    running = replace(copies[0], ordered_s=NEVER, signalled_s=NEVER, end_s=NEVER, ended_by=EndedBy.NOBODY)
+    return edited(record, copies, running)
 
 
 def swapped() -> Record:
@@ -118,6 +118,15 @@ def doubled_after_an_outage() -> Record:
 def terminated_under_a_task() -> Record:
     (rental,) = rented_day().rentals
     return changed(rented_day(), "guest", 0, end_s=rental.end_s, ended_by=EndedBy.POWER_CUT, exit_status=None)
+
+
+def terminated_after_a_higher_max() -> Record:
+    """A pool that may only grow has no more right to end a host than before."""
+    record = terminated_under_a_task()
+    (order,) = record.pools
+    assert order.pool is not None
+    larger = replace(order, sent_s=2, done_s=2, pool=replace(order.pool, max_hosts=5))
+    return replace(record, pools=[order, larger])
 
 
 def killed_long_after_scaling() -> Record:
@@ -163,6 +172,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.SUCCESS_COUNTS_ONCE, submitted_twice),
     (Promise.SUCCESS_COUNTS_ONCE, doubled_after_an_outage),
     (Promise.KILLS_HAVE_CAUSES, terminated_under_a_task),
+    (Promise.KILLS_HAVE_CAUSES, terminated_after_a_higher_max),
     (Promise.KILLS_HAVE_CAUSES, killed_long_after_scaling),
     (Promise.OUTCOMES_ARE_TRUE, lambda: changed(good_day(), "steps", -1, exit_status=1)),
     (Promise.OUTCOMES_ARE_TRUE, lambda: edited(good_day(), of(good_day(), "flaky")[1:])),

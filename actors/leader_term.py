@@ -20,7 +20,6 @@ from .access.invitations import Invitations
 from .access.job_keys import JobKeys
 from .access.secrets import Secrets
 from .actor import Actor, Context
-from .allocator.interface import Allocator
 from .composition import Composition, Extensions
 from .inspection.journal_writer import JournalWriter
 from .master_parts.changes import Watchers
@@ -46,13 +45,14 @@ from .master_parts.tasks import Tasks
 from .master_parts.term_metrics import TermMetrics
 from .problems.reports import ProgressReports
 from .registry_client import COLLECT_INTERVAL_US, RegistryClient
+from .scheduling.core import SchedulerCore
 from .settings import MasterSettings
-from .sharing.first_in import FirstIn
 from .sharing.gang_launches import GangLaunches
 from .sharing.host_facts import MasterFacts
 from .sharing.past_use import PastUseWriter
-from .sharing.preemption import Preemption
+from .sharing.preemption import Preemptor
 from .sharing.quotas import Quotas
+from .sharing.startup_gate import StartupGate
 from .sharing.time_limits import TimeLimits
 from .tables.consistency import contradictions
 from .tables.term_tables import Replies, TermFacts, TermPart, TermTables
@@ -68,12 +68,12 @@ class LeaderTerm:
         self,
         settings: MasterSettings,
         facts: TermFacts,
-        allocator: Allocator,
+        scheduling: SchedulerCore,
         replies: Replies,
         deposed: Callable[[Context, ProposalRefused], None],
         extensions: Sequence[Callable[[LeaderTerm], object]] = (),
     ) -> None:
-        tables = TermTables(settings, facts, allocator, replies)
+        tables = TermTables(settings, facts, scheduling, replies)
         self.tables = tables
         self.facts = facts
         self.cluster = tables.cluster
@@ -133,16 +133,15 @@ class LeaderTerm:
         self.journal_writer = JournalWriter(tables, self.registry)
         self.progress_reports = ProgressReports(tables)
 
-        if self.offers.allocator_state is not None:
-            self.host_facts = MasterFacts(tables, self.offers.allocator_state)
-            self.offers.allocator_state.hosts = self.host_facts
-            self.first_in = FirstIn(tables, self.offers, self.offers.allocator_state)
-            self.offers.before_allocation = self.first_in.hold_opened_hosts
-            self.progress_reports.on_stored = self.first_in.note_report
+        self.host_facts = MasterFacts(tables, scheduling.state)
+        scheduling.state.facts = self.host_facts
+        self.startup_gate = StartupGate(tables, self.offers, scheduling.state)
+        self.offers.before_allocation = self.startup_gate.hold_opened_hosts
+        self.progress_reports.on_stored = self.startup_gate.note_report
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.time_limits = TimeLimits(tables, self.registry, self.offers, self.operators)
         self.authorizer.on_change = self.offers.apply_access
-        self.preemption = Preemption(tables, self.offers, self.kills)
+        self.preemptor = Preemptor(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)
         self.past_use = PastUseWriter(tables, self.registry)
         self.launches.on_tasks = self.agents.on_tasks = self.past_use.note_tasks
@@ -265,9 +264,7 @@ class LeaderTerm:
         if problems:
             raise InternalError("; ".join(problems))
 
-        check_allocator = getattr(self.tables.allocator, "check", None)
-        if check_allocator is not None:
-            check_allocator()
+        self.tables.scheduling.check()
         for agent_id, agent in self.cluster.agents.items():
             is_leaving = self.portions.is_under_way(("lose", agent_id))
             if not (agent.connected or self.tables.liveness.awaits(agent_id) or is_leaving):

@@ -27,11 +27,11 @@ from ..protocol.ownership import LOCAL, id_key
 from ..protocol.senders import Sender
 from .access.auditor import AuditRelay
 from .actor import SECOND_US, Actor, Context, handles
-from .allocator.interface import Allocator
 from .composition import marked
 from .leader_term import PARTS, LeaderTerm
 from .live_settings import apply_settings
 from .registry_client import REGISTRY
+from .scheduling.core import SchedulerCore
 from .settings import MasterSettings
 from .tables.cluster_state import ClusterState
 from .tables.key_table import KeyFiles
@@ -75,14 +75,14 @@ def _handled_by(*parts: Any) -> frozenset[type[Message]]:
 
 class Master(Actor):
     """The master actor. It must be named `master` and share its process with an actor named `registry`.
-    `make_allocator` creates an empty allocator for each term.
+    `make_core` creates an empty scheduler core for each term.
     `keeps_history`: the process also has the port `history`.
     `extensions`: the classes of the features' parts. Each term creates them in this order, with itself as argument."""
 
     def __init__(
         self,
         settings: MasterSettings,
-        make_allocator: Callable[[], Allocator],
+        make_core: Callable[[], SchedulerCore],
         keeps_history: bool = False,
         extensions: Sequence[Callable[[LeaderTerm], object]] = (),
     ) -> None:
@@ -96,7 +96,7 @@ class Master(Actor):
         self.replies = Replies()
         self.guards = {**Actor.guards, Sender.KEY_HOLDER: self.replies.key_holder}
         self._audit_relay = AuditRelay()
-        self._make_allocator = make_allocator
+        self._make_core = make_core
         self.cluster_keys: ClusterKeys = tuple
         """The keys that encrypt secrets; set by whoever creates the master."""
         self.key_files: Callable[[], KeyFiles] = KeyFiles
@@ -126,7 +126,7 @@ class Master(Actor):
     @property
     def cluster(self) -> ClusterState:
         if self.leadership is None:
-            return ClusterState(self.settings, self._make_allocator())
+            return ClusterState(self.settings, self._make_core())
         return self.leadership.cluster
 
     @property
@@ -136,10 +136,10 @@ class Master(Actor):
         return self.leadership.tables.outstanding
 
     @property
-    def allocator(self) -> Allocator:
+    def scheduling(self) -> SchedulerCore:
         if self.leadership is None:
-            return self._make_allocator()
-        return self.leadership.tables.allocator
+            return self._make_core()
+        return self.leadership.tables.scheduling
 
     # -- who leads
 
@@ -174,7 +174,7 @@ class Master(Actor):
             ctx.now_us,
             self._keeps_history,
         )
-        term = LeaderTerm(self.settings, facts, self._make_allocator(), self.replies, self._deposed, self._extensions)
+        term = LeaderTerm(self.settings, facts, self._make_core(), self.replies, self._deposed, self._extensions)
         term.cluster.secrets.keys = self.cluster_keys
         term.cluster.keys.use_files(self.key_files())
         self._loading = _Loading(ctx, term, message)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from .history.recorder import Recorder
 from .jobs.hosting.dormancy import DormantJobs
 from .jobs.hosting.parents import Parents
-from .jobs.hosting.pools import SchedulerPools
+from .jobs.hosting.processes import SchedulerProcesses
 from .jobs.hosting.requests import Jobs
 from .jobs.hosting.sampling import Sampling
 from .jobs.hosting.takeover import Takeovers
@@ -16,7 +16,7 @@ from .results.archivist import Archivist
 
 def _master_extensions() -> tuple[type, ...]:
     parts: list[type] = [
-        SchedulerPools,
+        SchedulerProcesses,
         Jobs,
         DormantJobs,
         Takeovers,

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from ..actors.allocator.drf_allocator import DrfAllocator
-from ..actors.allocator.interface import Allocator
 from ..actors.settings import MasterSettings
 from ..features.optional import has_feature
 from ..protocol.errors import ConfigError
@@ -79,7 +77,6 @@ def cluster(
     attributes: Mapping[str, str] | None = None,
     master: Mapping[str, Any] | None = None,
     agent: Mapping[str, Any] | None = None,
-    allocator: Callable[[], Allocator] = DrfAllocator,
     runs: Runs = run_of,
     settings: WorldSettings | None = None,
     invariants: bool = True,
@@ -106,7 +103,6 @@ def cluster(
         master: Fields of MasterSettings. `event_write_delay_ms` and `history_max_age_ms` are 0 unless given, because
             replay files count messages.
         agent: Fields of AgentSettings.
-        allocator: Makes each leader's allocator.
         runs: Says how each command behaves; see `run_of`.
         settings: The speed of the network and the disks.
         invariants: Whether the invariants are checked after every event, and a record is kept for the promises.
@@ -129,7 +125,7 @@ def cluster(
 
     world = World(plan, seed=seed or 0, settings=settings, tolerate_failures=tolerate_failures)
     fields: dict[str, Any] = {"event_write_delay_ms": 0, "history_max_age_ms": 0, **(master or {})}
-    sim = SimCluster(world, MasterSettings(**fields), allocator, runs, masters, registry)
+    sim = SimCluster(world, MasterSettings(**fields), runs, masters, registry)
     world.on_random = partial(_draw_faults, sim)
     world.on_eviction = partial(evict, sim)
     recorder = Recorder(sim) if invariants else None

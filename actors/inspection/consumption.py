@@ -11,7 +11,7 @@ from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.resources.details import REVOCABLE
 from ...protocol.resources.text import scalar_text
 from ...protocol.validation.quotas import lineage
-from ..allocator.quota_book import Meter, QuotaBook
+from ..scheduling.queue.quota_book import Meter, QuotaBook
 from ..tables.cluster_state import ClusterState
 from ..tables.offer_table import OfferTable
 from .queries import Candidate, View
@@ -56,11 +56,13 @@ def consumed(cluster: ClusterState, roles: Collection[str]) -> dict[str, Counter
 
 def in_offers(book: QuotaBook, offers: OfferTable) -> dict[Meter, int]:
     """Each meter with a guarantee -> the thousandths that it consumes only because they are offered."""
-    names = {place: name for name, place in book.places.items()}
+    names = {place: name for name, place in book.indexes.items()}
     roles = {account.role for account in book.guaranteed}
     found = consumption(roles, ((outstanding.offer.role, outstanding.offer.resources) for outstanding in offers.all()))
     return {
-        meter: found[account.role][names[meter.place]] for account in book.guaranteed for meter in account.guaranteed
+        meter: found[account.role][names[meter.resource_index]]
+        for account in book.guaranteed
+        for meter in account.guaranteed
     }
 
 

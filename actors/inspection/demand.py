@@ -15,7 +15,6 @@ from ...protocol.ids import FrameworkId
 from ...protocol.messages.values import Demand
 from ...protocol.resources.bundle import MILLI
 from ...protocol.validation.quotas import lineage
-from ..allocator.state import state_of
 from ..metrics.series import UNITS, Metrics, series
 from .consumption import consumed, consumption
 from .queries import Candidate, View, amounts
@@ -68,18 +67,15 @@ class QuotaRoom:
 
 def waiting_work(view: View) -> Iterator[Unmet]:
     """Yield what is declared and neither runs nor has an offer, whatever the quotas; the longest waiting first."""
-    state = state_of(view.allocator)
-    if state is None:
-        return
-
-    for client in state.waiting:
-        assert client.wanted is not None
-        missing = [replace(demand, count=count, spare=0) for demand, _, count in client.wanted.missing()]
+    state = view.scheduling.state
+    for job in state.waiting:
+        assert job.pending is not None
+        missing = [replace(demand, count=count, spare=0) for demand, _, count in job.pending.missing()]
         missing = [demand for demand in missing if not demand.shape.revocable()]  # an empty host lends nothing
-        if not client.wanted.is_gang:
-            yield from (Unmet(client.framework_id, (demand,), is_gang=False) for demand in missing)
+        if not job.pending.is_gang:
+            yield from (Unmet(job.framework_id, (demand,), is_gang=False) for demand in missing)
         elif missing:
-            yield Unmet(client.framework_id, tuple(missing), is_gang=True)
+            yield Unmet(job.framework_id, tuple(missing), is_gang=True)
 
 
 def unmet_demand(view: View) -> Iterator[Unmet]:

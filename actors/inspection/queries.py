@@ -28,11 +28,10 @@ from ...protocol.messages.values import Condition
 from ...protocol.resources.bundle import MILLI, Resources, total
 from ...protocol.task_state import TaskState
 from ..access.visibility import Viewer
-from ..allocator.drf_allocator import role_shares
-from ..allocator.interface import Allocator
-from ..allocator.offer_backoff import OfferBackoff
 from ..conditions import lasting
-from ..forecast.forecast import ForecastCache
+from ..scheduling.core import SchedulerCore
+from ..scheduling.forecast import ForecastCache
+from ..scheduling.offers.backoff import OfferBackoff
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.event_journal import EventJournal
@@ -73,7 +72,7 @@ class View(msgspec.Struct, frozen=True):
 
     cluster: ClusterState
     offers: OfferTable
-    allocator: Allocator
+    scheduling: SchedulerCore
     cluster_id: ClusterId
     master_id: MasterId
     term: Term
@@ -390,7 +389,7 @@ def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
 
 def _roles(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidate]:
     """Every role in use, with its weight and dominant share in millionths."""
-    shares = role_shares(view.allocator, view.viewer.top_roles)
+    shares = view.scheduling.role_shares(view.viewer.top_roles)
     members = view.cluster.role_members
     if not view.viewer.sees_all:
         members = Counter(role for framework in view.viewer.frameworks() for role in framework.info.roles)

@@ -16,15 +16,15 @@ from ...protocol.messages.values import FrameworkInfo
 from ...protocol.resources.bundle import MILLI
 from ...protocol.validation.quotas import lineage
 from ..access.visibility import Viewer
-from ..allocator.agent_pool import AgentPool
-from ..allocator.nodes import DEFAULT_WEIGHT_MILLI, RoleMember
-from ..allocator.plans import NEVER_US
-from ..allocator.role_tree import MILLIONTHS
-from ..allocator.state import AllocatorState, state_of
-from ..allocator.usage import UsageKey
-from ..allocator.vectors import Vector
-from ..forecast.availability import Booking, end_of
-from ..forecast.forecast import HOPELESS, Standing
+from ..scheduling.forecast import HOPELESS, QueueStatus
+from ..scheduling.host import Host
+from ..scheduling.plans import NEVER_US
+from ..scheduling.queue.nodes import DEFAULT_WEIGHT_MILLI, QueueEntry
+from ..scheduling.queue.role_tree import MILLIONTHS
+from ..scheduling.queue.usage import UsageKey
+from ..scheduling.state import SchedulingState
+from ..scheduling.timeline import Booking, end_of
+from ..scheduling.vectors import Vector
 from .demand import demand_rows
 from .queries import Candidate, Sources, View, number_place
 
@@ -62,14 +62,14 @@ def queue_row_of(view: View, framework_id: FrameworkId) -> QueueRow | None:
     return None if standing is None else _queue_row(view, standing)
 
 
-def _queue_row(view: View, standing: Standing) -> QueueRow:
-    client = standing.client
-    info = view.cluster.frameworks[client.framework_id].info
+def _queue_row(view: View, standing: QueueStatus) -> QueueRow:
+    job = standing.job
+    info = view.cluster.frameworks[job.framework_id].info
     row: QueueRow = {
-        "framework_id": client.framework_id,
+        "framework_id": job.framework_id,
         "name": info.name,
         "principal": info.principal,
-        "role": client.role,
+        "role": job.role,
         "place": standing.place,
         "length": len(view.forecasts.at(view.now_us).standings),
         "reason": standing.reason,
@@ -79,7 +79,7 @@ def _queue_row(view: View, standing: Standing) -> QueueRow:
         "hosts": [],
         "backfill_limit_ms": standing.backfill_limit_us // 1_000 or None,
     }
-    wait = view.host_wait_of(client.framework_id)
+    wait = view.host_wait_of(job.framework_id)
     if wait is not None and (wait.is_starting or standing.reason in HOPELESS):
         row["reason"] = "starting" if wait.is_starting else "unavailable"
         row["text"] = wait.text
@@ -90,7 +90,7 @@ def _queue_row(view: View, standing: Standing) -> QueueRow:
     if standing.awaits_unlimited:
         row["text"] += "; its start depends on a task without a time limit"
     if standing.start is not None:
-        agents = (view.cluster.agents.get(pool.agent_id) for pool in standing.start.places)
+        agents = (view.cluster.agents.get(host.agent_id) for host in standing.start.places)
         row["start_us"] = standing.start.start_us
         row["planned"] = standing.start.is_planned
         row["hosts"] = sorted(agent.info.hostname for agent in agents if agent is not None)
@@ -120,7 +120,7 @@ def _queue(view: View, match: Mapping[str, str], after: int) -> Iterator[Candida
 class _Stay(NamedTuple):
     """The tasks that share a bar."""
 
-    client: RoleMember
+    job: QueueEntry
     kind: Literal["running", "planned", "estimated"]
     start_us: int
     end_us: int
@@ -128,58 +128,55 @@ class _Stay(NamedTuple):
 
 def _timeline(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
     """The hosts: first those with expected starts, then those with a maintenance, then the busy ones."""
-    state = state_of(view.allocator)
-    if state is None:
-        return
-
-    bookings: dict[AgentPool, list[Booking]] = {}
+    state = view.scheduling.state
+    bookings: dict[Host, list[Booking]] = {}
     for booking in view.forecasts.at(view.now_us).bookings:
-        for pool in booking.places:
-            bookings.setdefault(pool, []).append(booking)
+        for host in booking.places:
+            bookings.setdefault(host, []).append(booking)
 
-    def interest(pool: AgentPool) -> tuple[bool, bool, bool]:
-        return pool in bookings, pool.agent_id in view.cluster.vacating, bool(pool.taken)
+    def interest(host: Host) -> tuple[bool, bool, bool]:
+        return host in bookings, host.agent_id in view.cluster.vacating, bool(host.taken)
 
     viewer = _viewer(view, match)
-    hosts = sorted(state.agents.values(), key=interest, reverse=True)
-    for position, pool in islice(enumerate(hosts), max(0, after + 1), None):
-        build = partial(_timeline_row, view, viewer, state, pool, bookings.get(pool, []))
-        yield str(position), build, 1 + len(view.cluster.agents[pool.agent_id].tasks)
+    hosts = sorted(state.hosts.values(), key=interest, reverse=True)
+    for position, host in islice(enumerate(hosts), max(0, after + 1), None):
+        build = partial(_timeline_row, view, viewer, state, host, bookings.get(host, []))
+        yield str(position), build, 1 + len(view.cluster.agents[host.agent_id].tasks)
 
 
 def _timeline_row(
-    view: View, viewer: Viewer, state: AllocatorState, pool: AgentPool, bookings: list[Booking]
+    view: View, viewer: Viewer, state: SchedulingState, host: Host, bookings: list[Booking]
 ) -> TimelineRow:
     shares: dict[_Stay, float] = {}
-    for occupant in state.hosts.occupants(pool.agent_id):
-        stay = _Stay(occupant.client, "running", view.now_us, end_of(occupant.since_us, occupant.time_limit_us))
-        shares[stay] = shares.get(stay, 0) + _share_of_host(pool, state.kinds.vector(occupant.resources))
+    for occupant in state.facts.occupants(host.agent_id):
+        stay = _Stay(occupant.job, "running", view.now_us, end_of(occupant.since_us, occupant.time_limit_us))
+        shares[stay] = shares.get(stay, 0) + _share_of_host(host, state.kinds.vector(occupant.resources))
     for booking in bookings:
-        stay = _Stay(booking.client, "planned" if booking.is_planned else "estimated", booking.start_us, booking.end_us)
-        if booking.client in state.waiting:  # the forecast may be some seconds old
-            shares[stay] = shares.get(stay, 0) + _share_of_host(pool, booking.places[pool])
+        stay = _Stay(booking.job, "planned" if booking.is_planned else "estimated", booking.start_us, booking.end_us)
+        if booking.job in state.waiting:  # the forecast may be some seconds old
+            shares[stay] = shares.get(stay, 0) + _share_of_host(host, booking.places[host])
 
     # However many small tasks run there, the planned start is shown.
     shown = sorted(shares, key=lambda stay: (stay.kind != "planned", stay.start_us))[:MAX_BARS]
     row: TimelineRow = {
-        "agent_id": pool.agent_id,
-        "hostname": view.cluster.agents[pool.agent_id].info.hostname,
-        "active": pool.active,
+        "agent_id": host.agent_id,
+        "hostname": view.cluster.agents[host.agent_id].info.hostname,
+        "active": host.active,
         "bars": [_bar(view, viewer, stay, shares[stay]) for stay in shown],
         "omitted": len(shares) - len(shown),
         "maintenance_start_us": None,
         "maintenance_end_us": None,
     }
-    window = state.hosts.window(pool.agent_id)
+    window = state.facts.window(host.agent_id)
     if window is not None and not window.is_host_end and window.end_us > view.now_us:
         row["maintenance_start_us"] = window.start_us
         row["maintenance_end_us"] = _unless_never(window.end_us)
     return row
 
 
-def _share_of_host(pool: AgentPool, vector: Vector) -> float:
+def _share_of_host(host: Host, vector: Vector) -> float:
     # Not strict: a new kind of resource may have appeared since the forecast.
-    return max((amount / total for amount, total in zip(vector, pool.total_vector, strict=False) if total), default=0)
+    return max((amount / total for amount, total in zip(vector, host.total_vector, strict=False) if total), default=0)
 
 
 def _unless_never(time_us: int) -> int | None:
@@ -196,11 +193,11 @@ def _bar(view: View, viewer: Viewer, stay: _Stay, share: float) -> Bar:
         "end_us": _unless_never(stay.end_us),
         "share": share,
     }
-    framework_id = stay.client.framework_id
+    framework_id = stay.job.framework_id
     if viewer.sees(framework_id):
         bar["framework_id"] = framework_id
         bar["name"] = view.cluster.frameworks[framework_id].info.name
-        bar["role"] = stay.client.role
+        bar["role"] = stay.job.role
     return bar
 
 
@@ -209,10 +206,7 @@ def _bar(view: View, viewer: Viewer, stay: _Stay, share: float) -> Bar:
 
 def _shares(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
     """Each role by rank, followed by its users and then by the roles below it."""
-    state = state_of(view.allocator)
-    if state is None:
-        return
-
+    state = view.scheduling.state
     rows = _ranked_shares(state, view.now_us)
 
     def position_in_tree(row: ShareRow) -> tuple[list[int], int]:
@@ -234,7 +228,7 @@ def _may_see_share(view: View, viewer: Viewer, row: ShareRow) -> bool:
     return access.may_see(viewer.principal, job)
 
 
-def _ranked_shares(state: AllocatorState, now_us: int) -> dict[UsageKey, ShareRow]:
+def _ranked_shares(state: SchedulingState, now_us: int) -> dict[UsageKey, ShareRow]:
     """Those who have no job now are ranked too: their past use will count for their next."""
     held = {(path, ""): role.amounts for path, role in state.tree.roles.items()}
     held |= {(user.role.path, user.principal or "-"): user.amounts for user in state.tree.users()}
@@ -244,7 +238,7 @@ def _ranked_shares(state: AllocatorState, now_us: int) -> dict[UsageKey, ShareRo
                 held.setdefault(key, state.kinds.zero)
 
     waiting = Counter[UsageKey]()
-    for user, count in Counter(client.user for client in state.waiting).items():
+    for user, count in Counter(job.user for job in state.waiting).items():
         waiting.update(dict.fromkeys(_with_roles(user.role.path, user.principal or "-"), count))
 
     rows: dict[UsageKey, ShareRow] = {}

@@ -410,7 +410,7 @@ class Frameworks(TermPart):
         """End the framework's connection and start its failover timeout."""
         self.offers.rescind_silently(ctx, framework)
         self.cluster.disconnect_framework(framework)
-        self.allocator.set_framework_active(framework.framework_id, active=False)
+        self.scheduling.set_framework_active(framework.framework_id, active=False)
         self._end_connection(ctx, framework)
         cause = f"its connection closed; its failover timeout is {framework.info.failover_timeout_ms / 1_000:g} s"
         self.journal.add(ctx, "framework-disconnected", cause, framework_id=framework.framework_id)
@@ -535,7 +535,7 @@ class Frameworks(TermPart):
         size = self.portions.portion_of(ctx)
         self.offers.rescind_silently(ctx, framework)
         self.cluster.disconnect_framework(framework)
-        self.allocator.set_framework_active(framework_id, active=False)
+        self.scheduling.set_framework_active(framework_id, active=False)
         self.timers.cancel(ctx, f"failover:{framework_id}")
         self._end_connection(ctx, framework)
         for agent in self.cluster.agents_of(framework):

@@ -23,7 +23,7 @@ from ...protocol.validation.container import container_error
 from ...protocol.validation.image_reference import is_digest, is_movable
 from ..actor import SECOND_US, Context, handles
 from ..constraints import first_unmet, parse_constraint
-from ..problems.fit import whole_offer
+from ..problems.obstacles import whole_offer
 from ..tables.entries import AgentEntry
 from ..tables.term_tables import TermPart, TermTables
 

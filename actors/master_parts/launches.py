@@ -38,7 +38,7 @@ from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE,
 from ...protocol.validation.task_queue import DROP_REASON, array_error, queue_error, whole_queues
 from ..access.job_keys import JobKeys
 from ..actor import Context, Send, handles
-from ..allocator.interface import Allocation
+from ..scheduling.offers.allocation import Allocation
 from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
 from ..tables.offer_table import offers_error
 from ..tables.term_tables import TermPart, TermTables
@@ -219,7 +219,7 @@ class Launches(TermPart):
             used = grant.offered - rest
             if used:
                 self.cluster.hold(grant.agent, framework.framework_id, role, used)
-                self.allocator.accepted(framework.framework_id, agent_id, role, used)
+                self.scheduling.accepted(framework.framework_id, agent_id, role, used)
 
         if postponed:
             allocation = Allocation(framework.framework_id, agent_id, role, rest)
@@ -230,7 +230,7 @@ class Launches(TermPart):
             )
         elif rest:
             until_us = ctx.now_us + refuse_us if refuse_us else 0
-            self.allocator.recover(framework.framework_id, agent_id, role, rest, until_us)
+            self.scheduling.recover(framework.framework_id, agent_id, role, rest, until_us)
             self.offers.schedule_allocation(ctx)
 
     def dry_run_error(self, framework: FrameworkEntry, message: Accept) -> str:

@@ -27,11 +27,10 @@ from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
 from ..access.principal_limits import PrincipalLimits, take_demand_room
 from ..actor import Context, handles
-from ..allocator.agent_pool import NOTHING
-from ..allocator.interface import Allocation
-from ..allocator.state import state_of
 from ..composition import timer
 from ..constraints import parse_constraint
+from ..scheduling.host import NOTHING
+from ..scheduling.offers.allocation import Allocation
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.offer_table import Outstanding
 from ..tables.term_tables import TermPart, TermTables
@@ -78,7 +77,6 @@ class Offers(TermPart):
         super().__init__(tables)
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
-        self.allocator_state = state_of(tables.allocator)
         self.before_allocation: Callable[[Context], None] = lambda _ctx: None
         self.allocation_listeners: list[Callable[[Context], None]] = []
         #: offers to frameworks that had not answered any offer, in the order in which they are checked
@@ -117,7 +115,7 @@ class Offers(TermPart):
         by_framework: dict[FrameworkId, list[OfferId]] = {}
         for outstanding in self.outstanding.void(list(offer_ids), reason):
             offer = outstanding.offer
-            self.allocator.recover(
+            self.scheduling.recover(
                 outstanding.framework_id, offer.agent_id, offer.role, offer.resources, refuse_until_us
             )
             by_framework.setdefault(outstanding.framework_id, []).append(offer.offer_id)
@@ -136,7 +134,7 @@ class Offers(TermPart):
         """Rescind the offers of a closing connection, without notifying the framework."""
         for outstanding in self.outstanding.void(self.outstanding.of_framework(framework.framework_id), "failover"):
             offer = outstanding.offer
-            self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
+            self.scheduling.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
 
     def update_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Give the allocator those of the framework's roles that its owner may use now. In a role that it has lost, it
@@ -144,12 +142,12 @@ class Offers(TermPart):
         framework_id = framework.framework_id
         owner = framework.info.principal
         roles = [role for role in framework.info.roles if self.cluster.access.may_use_role(owner, role)]
-        self.allocator.update_framework(framework_id, roles, framework.suppressed)
+        self.scheduling.update_framework(framework_id, roles, framework.suppressed)
 
         lost_before = framework.lost_roles
         framework.lost_roles = frozenset(framework.info.roles).difference(roles)
         if lost_before - framework.lost_roles:  # the allocator has forgotten the demand in those
-            self.allocator.set_demand(framework_id, limited_demands(framework))
+            self.scheduling.set_demand(framework_id, limited_demands(framework))
             self.schedule_preemption(ctx)
         if framework.lost_roles:
             entries = filter(None, map(self.outstanding.get, self.outstanding.of_framework(framework_id)))
@@ -166,7 +164,7 @@ class Offers(TermPart):
     def update_eligibility(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Let the allocator know whether anything may be offered to this framework now."""
         is_eligible = self.backoff.is_eligible(framework.framework_id, framework.info.principal)
-        self.allocator.set_framework_active(framework.framework_id, framework.is_active and is_eligible)
+        self.scheduling.set_framework_active(framework.framework_id, framework.is_active and is_eligible)
         if len(self._principals) < 2:
             self._principals.add(framework.info.principal)
             self._schedule_first_offer_check(ctx)
@@ -189,18 +187,17 @@ class Offers(TermPart):
 
         agent.revocable = estimate
         self.cluster.changes.note(("agent", agent.agent_id))
-        if self.allocator_state is not None:
-            lent = {}
-            for outstanding in self.outstanding.on_agent(agent.agent_id):
-                revocable = outstanding.offer.resources.revocable()
-                if revocable:
-                    lent[outstanding.offer.offer_id] = revocable
+        lent = {}
+        for outstanding in self.outstanding.on_agent(agent.agent_id):
+            revocable = outstanding.offer.resources.revocable()
+            if revocable:
+                lent[outstanding.offer.offer_id] = revocable
 
-            promised = total((*lent.values(), self.cluster.in_use(agent).revocable()))
-            if not estimate.contains(promised):
-                self.rescind(ctx, lent, "quota")
-            self.allocator_state.set_revocable(agent.agent_id, estimate)
-            self.schedule_allocation(ctx)
+        promised = total((*lent.values(), self.cluster.in_use(agent).revocable()))
+        if not estimate.contains(promised):
+            self.rescind(ctx, lent, "quota")
+        self.scheduling.state.set_revocable(agent.agent_id, estimate)
+        self.schedule_allocation(ctx)
 
     @timer("backoff")
     def pause_ended(self, ctx: Context, _rest: str) -> None:
@@ -215,7 +212,7 @@ class Offers(TermPart):
         self.cluster.flush()
         if self._may_offer(ctx):
             self.before_allocation(ctx)
-            self._send_offers(ctx, self.allocator.allocate(ctx.now_us, ctx.rng))
+            self._send_offers(ctx, self.scheduling.allocate(ctx.now_us, ctx.rng))
 
     def _may_offer(self, ctx: Context) -> bool:
         if self._returning:
@@ -235,15 +232,12 @@ class Offers(TermPart):
         self.cluster.flush()
         if self._may_offer(ctx):
             self.before_allocation(ctx)
-            self._send_offers(ctx, self.allocator.allocate_all(ctx.now_us, ctx.rng))
+            self._send_offers(ctx, self.scheduling.allocate_all(ctx.now_us, ctx.rng))
         self.schedule_preemption(ctx)
 
     def schedule_preemption(self, ctx: Context) -> None:
         """Schedule a pass of preemption if anybody waits, and there are guarantees, priorities or elastic work."""
-        state = self.allocator_state
-        if state is None:
-            return
-
+        state = self.scheduling.state
         has_guarantees = state.book is not None and state.book.guaranteed
         may_recall = has_guarantees and state.preemptible and state.undeclared
         if may_recall or (state.waiting and (state.prioritized or state.preemptible or has_guarantees)):
@@ -256,7 +250,7 @@ class Offers(TermPart):
             framework = self.cluster.frameworks.get(allocation.framework_id)
             agent = self.cluster.agents.get(allocation.agent_id)
             if framework is None or agent is None or not (framework.is_active and agent.connected):
-                self.allocator.recover(
+                self.scheduling.recover(
                     allocation.framework_id, allocation.agent_id, allocation.role, allocation.resources
                 )
                 continue
@@ -276,7 +270,7 @@ class Offers(TermPart):
             listener(ctx)
 
         # No message announces the end of a filter.
-        expiry_us = self.allocator.next_expiry_us()
+        expiry_us = self.scheduling.next_expiry_us()
         if expiry_us is not None:
             self.timers.advance(ctx, "filters", max(MIN_FILTER_WAIT_US, expiry_us - ctx.now_us))
 
@@ -361,11 +355,8 @@ class Offers(TermPart):
 
     def _unsuitable_on_offer(self, framework_id: FrameworkId, role: Role) -> int:
         """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""
-        if self.allocator_state is None:
-            return 0
-
-        state = self.allocator_state
-        wanted = state.frameworks[framework_id].clients[role].wanted
+        state = self.scheduling.state
+        wanted = state.frameworks[framework_id].jobs[role].pending
         if not wanted or not wanted.check_work:
             return 0
 
@@ -402,7 +393,7 @@ class Offers(TermPart):
 
     def _defer(self, ctx: Context, allocation: Allocation) -> None:
         """Give an allocation back instead of offering it."""
-        self.allocator.recover(
+        self.scheduling.recover(
             allocation.framework_id,
             allocation.agent_id,
             allocation.role,
@@ -444,7 +435,7 @@ class Offers(TermPart):
     def _is_wanted(self, ctx: Context, offer_id: OfferId) -> bool:
         """Whether to rescind an offer early: its framework is in doubt, or is late while another one waits."""
         outstanding = self.outstanding.get(offer_id)
-        if outstanding is None or outstanding.is_accepted or not hasattr(self.allocator, "claimants"):
+        if outstanding is None or outstanding.is_accepted:
             return False
         holder = self.cluster.frameworks[outstanding.framework_id]
         if self.backoff.is_backed_off(holder.framework_id, holder.info.principal):
@@ -455,12 +446,11 @@ class Offers(TermPart):
 
     def _waiting_frameworks(self, ctx: Context, outstanding: Outstanding, patience_ms: int) -> Iterator[FrameworkEntry]:
         """The frameworks without any offer that wait for this offer's resources, once it is `patience_ms` old."""
-        claimants = getattr(self.allocator, "claimants", None)
         offered_us = outstanding.expires_us - self.outstanding.timeout_us
-        if claimants is None or ctx.now_us < offered_us + patience_ms * 1_000:
+        if ctx.now_us < offered_us + patience_ms * 1_000:
             return
 
-        for other in claimants(outstanding.offer.agent_id, outstanding.offer.resources):
+        for other in self.scheduling.claimants(outstanding.offer.agent_id, outstanding.offer.resources):
             self._claimants += 1
             if other in self.cluster.frameworks and not self.outstanding.count_of(other):
                 yield self.cluster.frameworks[other]
@@ -501,7 +491,7 @@ class Offers(TermPart):
             if is_own and not self.backoff.has_answered(framework_id):
                 held = self.outstanding.of_framework(framework_id)[:DECLINES_PER_TURN]
                 self.backoff.pause(framework_id, ctx.now_us, had_offers=bool(held))
-                self.allocator.set_framework_active(framework_id, active=False)
+                self.scheduling.set_framework_active(framework_id, active=False)
                 self.rescind(ctx, held, "timed-out")
 
         ctx.log("first_offers_not_answered", principal=principal)
@@ -574,7 +564,7 @@ class Offers(TermPart):
                     until_us = ctx.now_us + refuse_us
                 elif not offer.resources.millicpus():
                     until_us = ctx.now_us + LEFTOVER_REFUSE_US
-                self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources, until_us)
+                self.scheduling.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources, until_us)
                 self.schedule_allocation(ctx)
         return len(self.outstanding) < before
 
@@ -591,7 +581,7 @@ class Offers(TermPart):
         revived = frozenset(message.roles or framework.info.roles)
         framework.suppressed = tuple(role for role in framework.suppressed if role not in revived)
         self.cluster.changes.note(("framework", framework.framework_id))
-        self.allocator.revive(framework.framework_id, message.roles)
+        self.scheduling.revive(framework.framework_id, message.roles)
         if self.backoff.returned(framework.framework_id, ctx.now_us):
             self.update_eligibility(ctx, framework)
 
@@ -610,7 +600,7 @@ class Offers(TermPart):
         roles = message.roles or framework.info.roles
         framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *roles)))
         self.cluster.changes.note(("framework", framework.framework_id))
-        self.allocator.suppress(framework.framework_id, message.roles)
+        self.scheduling.suppress(framework.framework_id, message.roles)
         self.stop_awaiting(ctx, framework)
         self.schedule_allocation(ctx)
         self._confirm(ctx, framework.address, message)
@@ -638,7 +628,7 @@ class Offers(TermPart):
 
         limits = self.cluster.time_limits
         framework.time_verdicts = limits.judge_demands(framework.demands) if limits.binds(framework) else ()
-        self.allocator.set_demand(framework.framework_id, limited_demands(framework))
+        self.scheduling.set_demand(framework.framework_id, limited_demands(framework))
         self.stop_awaiting(ctx, framework)
         self.schedule_preemption(ctx)
         self.schedule_allocation(ctx)
@@ -659,7 +649,7 @@ class Offers(TermPart):
             before = tuple(limited_demands(framework))
             framework.time_verdicts = verdicts
             if framework.is_active and tuple(limited_demands(framework)) != before:
-                self.allocator.set_demand(framework.framework_id, limited_demands(framework))
+                self.scheduling.set_demand(framework.framework_id, limited_demands(framework))
                 self.schedule_allocation(ctx)
         self.schedule_preemption(ctx)
 

@@ -19,12 +19,12 @@ from ..access.visibility import Viewer
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
 from ..conditions import Conditions
-from ..forecast.forecast import ForecastCache
 from ..inspection import endpoints, queries
 from ..inspection.held_queries import HeldQueries
 from ..inspection.supply import HostSupply
 from ..problems import explanations
 from ..registry_client import Operation, RegistryClient, request_of
+from ..scheduling.forecast import ForecastCache
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.term_tables import TermPart, TermTables
 from .membership.agent_failures import AgentFailures
@@ -51,7 +51,7 @@ class Operators(TermPart):
         self.instructions: dict[FrameworkId, dict[OperationId, Address]] = {}
         #: problems of the masters, as reported by our registry
         self.conditions = Conditions(lambda _ctx: None)
-        self.forecasts = ForecastCache(offers.allocator_state, self.cluster.flush)
+        self.forecasts = ForecastCache(tables.scheduling.state, self.cluster.flush)
         self.held = HeldQueries(tables, self._answer)
         #: The queries. A feature may add some as `FEATURE/NAME`, which read their `match` themselves.
         self.sources = dict(explanations.SOURCES)
@@ -87,7 +87,7 @@ class Operators(TermPart):
     def set_weight(self, _ctx: Context, record: WeightRecord) -> None:
         self.cluster.weights[record.role] = record.weight_milli
         self.cluster.changes.note(("role", record.role))
-        self.allocator.set_weight(record.role, record.weight_milli)
+        self.scheduling.set_weight(record.role, record.weight_milli)
 
     @handles(Instruct, sender=Sender.OWNER)
     def on_instruct(self, ctx: Context, sender: Address, message: Instruct) -> None:
@@ -173,7 +173,7 @@ class Operators(TermPart):
         return queries.View(
             self.cluster,
             self.outstanding,
-            self.allocator,
+            self.scheduling,
             self.term.cluster_id,
             self.term.master_id,
             self.term.number,

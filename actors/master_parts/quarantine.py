@@ -86,12 +86,7 @@ class Quarantine(TermPart):
     def _try_elsewhere(self, ctx: Context, task: TaskEntry) -> None:
         """Keep the host from the job for a moment. On a full cluster the job would get back just what its failures
         free, and never show whether it works on another host."""
-        state = self.offers.allocator_state
-        if state is not None and len(state.agents) > 1:
-            client = state.frameworks[task.framework_id].clients.get(task.role)
-            if client is not None and client.wanted is not None and len(state.waiting) > 1:
-                everything = state.agents[task.agent_id].total
-                state.filters.add(client, task.agent_id, everything, ctx.now_us + EVIDENCE_WAIT_US)
+        self.scheduling.steer_away(task.framework_id, task.role, task.agent_id, ctx.now_us + EVIDENCE_WAIT_US)
 
     def succeeded(self, ctx: Context, task: TaskEntry) -> None:
         """A task has worked: the failures that were launched before it on its agent say nothing about the host."""
@@ -217,7 +212,7 @@ class Quarantine(TermPart):
         ctx.warn(kind.replace("-", "_"), agent=agent.agent_id, text=cause)
         self.cluster.changes.note(("agent", agent.agent_id))
         if agent.connected:
-            self.allocator.set_agent_active(agent.agent_id, agent.ready)
+            self.scheduling.set_agent_active(agent.agent_id, agent.ready)
 
     @timer("quarantine")
     def try_again(self, ctx: Context, agent_id: str) -> None:

@@ -171,10 +171,10 @@ class ResourceOperations(TermPart):
         result = unshared(operation.result)
         if consumed != operation.consumed:
             self._rescind(ctx, agent, operation.consumed - consumed)
-        self.allocator.recover(framework_id, agent.agent_id, role, consumed)
+        self.scheduling.recover(framework_id, agent.agent_id, role, consumed)
         status = OperationStatus(OperationId(operation.operation_id), "PENDING", "", agent.agent_id, framework_id)
         self._send(ctx, agent, total, replace(status, principal=principal), (operation,))
-        self.allocator.add_used(agent.agent_id, framework_id, role, result)
+        self.scheduling.add_used(agent.agent_id, framework_id, role, result)
         return consumed, result
 
     def refuse(self, ctx: Context, framework: FrameworkEntry, operation: ResourceOperation, text: str) -> None:
@@ -336,7 +336,7 @@ class ResourceOperations(TermPart):
         ctx.send(agent.address, ApplyOperations(self.term.number, ledger.version, status, operations, agent.attempt))
         ledger.set(total, status.version)
         pending = ledger.pending[status.version] = Pending(status, ctx.now_us)
-        self.allocator.update_agent(agent.agent_id, total, agent.info.attributes)
+        self.scheduling.update_agent(agent.agent_id, total, agent.info.attributes)
         self.cluster.changes.note(("agent", agent.agent_id))
         # Every team sees the events that name no framework.
         shown = (

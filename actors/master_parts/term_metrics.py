@@ -12,7 +12,6 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.watching import MeasureTerm, TermMeasured
 from ...protocol.senders import Sender
 from ..actor import Context, handles
-from ..allocator.drf_allocator import role_shares
 from ..metrics.mesos_names import MESSAGE_METRICS, RELAY_METRICS
 from ..metrics.series import Histogram, Metrics, series
 from ..registry_client import RegistryClient
@@ -27,7 +26,7 @@ FrameworkCounts = tuple[tuple[FrameworkId, dict[str, int]], ...]
 
 @runtime_checkable
 class Timed(Protocol):
-    """An allocator that measures its own runs."""
+    """A scheduler core that measures its own runs."""
 
     runs: int
     run_times_ms: deque[float]
@@ -69,17 +68,17 @@ class TermMetrics(TermPart):
         return found | registry.commit_durations.series("registry_commit_duration_seconds")
 
     def _of_allocator(self) -> Metrics:
-        allocator = self.allocator
+        core = self.scheduling
         found: Metrics = {}
-        if isinstance(allocator, Timed) and allocator.runs:
-            found["allocator/mesos/allocation_runs"] = float(allocator.runs)
-            found |= timer_metrics("allocator/mesos/allocation_run_ms", allocator.run_times_ms)
-            found |= allocator.run_durations.series("allocator_run_duration_seconds")
-        shares = [(role, share) for role, share in role_shares(allocator).items() if role]
+        if isinstance(core, Timed) and core.runs:
+            found["allocator/mesos/allocation_runs"] = float(core.runs)
+            found |= timer_metrics("allocator/mesos/allocation_run_ms", core.run_times_ms)
+            found |= core.run_durations.series("allocator_run_duration_seconds")
+        shares = [(role, share) for role, share in core.role_shares().items() if role]
         for role, share in nsmallest(MAX_ROLES, shares, key=_level):
             found[f"allocator/mesos/roles/{role}/shares/dominant"] = share / 1e6
             found[series("role_dominant_share_ratio", role)] = share / 1e6
-        for role, count in nsmallest(MAX_ROLES, getattr(allocator, "filter_counts", dict)().items(), key=_level):
+        for role, count in nsmallest(MAX_ROLES, core.filter_counts().items(), key=_level):
             found[f"allocator/mesos/offer_filters/roles/{role}/active"] = float(count)
             found[series("allocator_offer_filters", role)] = float(count)
         return found

@@ -11,10 +11,10 @@ from ...protocol.messages.values import Demand
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
-from ..allocator.state import AllocatorState, state_of
-from ..allocator.vectors import count_fitting
 from ..inspection.consumption import consumption
 from ..inspection.queries import View
+from ..scheduling.state import SchedulingState
+from ..scheduling.vectors import count_fitting
 from ..tables.entries import FrameworkEntry
 from .problem import Problem, command, counted, named
 
@@ -28,9 +28,9 @@ SMALLEST_TASK = Resources.parse("cpus:0.01;mem:32")
 
 def of_drivers(view: View) -> Iterator[Problem]:
     """Yield one problem for the drivers whose jobs would not fit even if all other batches ended."""
-    state = state_of(view.cluster.allocator)
+    state = view.cluster.scheduling.state
     blocked = _blocked_drivers(view)
-    if state is None or not blocked:
+    if not blocked:
         return
 
     services = {
@@ -84,7 +84,7 @@ def _demands_of(job: FrameworkEntry) -> tuple[Demand, ...]:
     return job.demands[:MAX_CHECKED] or tuple(Demand(role, SMALLEST_TASK, 1) for role in job.info.roles[:1])
 
 
-def _fits_beside(view: View, state: AllocatorState, demands: Iterable[Demand], lasting: Collection[str]) -> bool:
+def _fits_beside(view: View, state: SchedulingState, demands: Iterable[Demand], lasting: Collection[str]) -> bool:
     """Whether the hosts and the limits would have room for one of the demands, if only `lasting` jobs ran."""
     for demand in demands:
         needed = demand.count if demand.gang else 1

@@ -17,10 +17,7 @@ from ...protocol.resources.bundle import MILLI, Resources, total
 from ...protocol.task_state import TERMINAL
 from ...protocol.validation.hosts import canonical, machine_ids
 from ..access.principal_limits import PrincipalLimits
-from ..allocator.interface import Refusal
-from ..allocator.quota_rules import KEPT_FOR
 from ..conditions import obstacles
-from ..forecast.forecast import HOPELESS
 from ..inspection import queries, queue, reservations
 from ..inspection.consumption import limit_in_the_way, quota_rows
 from ..inspection.queries import (
@@ -34,6 +31,9 @@ from ..inspection.queries import (
     task_groups,
     task_row,
 )
+from ..scheduling.forecast import HOPELESS
+from ..scheduling.offers.allocation import Refusal
+from ..scheduling.quota_rules import KEPT_FOR
 from ..tables.entries import AgentEntry, FrameworkEntry
 from . import listing
 from .problem import counted
@@ -370,7 +370,7 @@ def _explain_job(job: JobRow, text: str, findings: JobFindings) -> ExplainedJob:
 
 def _refusals(view: View, framework: FrameworkEntry) -> Iterator[HostRefusal]:
     detailed = 0
-    for found in view.allocator.explain(framework.framework_id, view.now_us):
+    for found in view.scheduling.explain(framework.framework_id, view.now_us):
         refusal = found if view.viewer.sees_all else _without_names(found)
         row: HostRefusal = {
             "kind": "agent",

@@ -27,8 +27,8 @@ from ..tables.losses import at_stake
 from ..tables.suspects import Suspect
 from .addresses import of_addresses
 from .drivers import of_drivers
-from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
 from .members import of_lost_role, of_root_users
+from .obstacles import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 from .restores import of_newer_copies, of_orphan
 

@@ -15,13 +15,13 @@ from ...protocol.priorities import EXCLUSIVE_LABEL
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.task_state import TaskState
 from ..actor import Context
-from ..allocator.nodes import RoleMember
-from ..allocator.plans import NEVER_US, HostFacts, Occupant, Window
-from ..allocator.state import AllocatorState
+from ..scheduling.plans import NEVER_US, HostFacts, Occupant, Window
+from ..scheduling.preemption.victims import is_unique
+from ..scheduling.queue.nodes import QueueEntry
+from ..scheduling.state import SchedulingState
 from ..settings import MasterSettings
 from ..tables.entries import TaskEntry
 from ..tables.term_tables import TermTables
-from .victims import is_unique
 
 MAX_EXAMINED_OFFERS = 100
 SUSPECT_STREAK = 3
@@ -36,7 +36,7 @@ def running_since_us(task: TaskEntry) -> int:
 class MasterFacts(HostFacts):
     """The facts of one term."""
 
-    def __init__(self, tables: TermTables, state: AllocatorState) -> None:
+    def __init__(self, tables: TermTables, state: SchedulingState) -> None:
         self._tables = tables
         self._cluster = tables.cluster
         self._state = state
@@ -59,13 +59,13 @@ class MasterFacts(HostFacts):
                 yield replace(main, resources=task.resources)
                 continue
 
-            client = frameworks[task.framework_id].clients[task.role]
+            job = frameworks[task.framework_id].jobs[task.role]
             kind = claimed_properties(self._cluster.frameworks[task.framework_id].info.labels)
             limit_us = task.summary.max_completion_ms * 1_000
-            occupant = Occupant(client, task.resources, running_since_us(task), limit_us, kind.runs_until_stopped)
-            if client.preferences.driver:
+            occupant = Occupant(job, task.resources, running_since_us(task), limit_us, kind.runs_until_stopped)
+            if job.preferences.driver:
                 occupant = self._ending_with_driver(occupant)
-            if client.is_elastic and task.killed_by == PREEMPTION:  # plans deduct its claimant's room already
+            if job.is_elastic and task.killed_by == PREEMPTION:  # plans deduct its claimant's room already
                 occupant = self._ending_now(occupant)
             served[task.framework_id, task.executor_id or task.task_id] = occupant
             yield occupant
@@ -75,17 +75,17 @@ class MasterFacts(HostFacts):
                 resources = executor.info.resources
                 if not (executor.held and resources):
                     continue
-                client = frameworks[framework_id].clients[executor.role]
-                idle = Occupant(client, resources, since_us=0, time_limit_us=0, runs_until_stopped=True)
+                job = frameworks[framework_id].jobs[executor.role]
+                idle = Occupant(job, resources, since_us=0, time_limit_us=0, runs_until_stopped=True)
                 newest_task = served.get((framework_id, executor_id), idle)
-                yield replace(newest_task, client=client, resources=resources, time_limit_us=0)
+                yield replace(newest_task, job=job, resources=resources, time_limit_us=0)
 
     def _ending_with_driver(self, worker: Occupant) -> Occupant:
-        driver = self._cluster.frameworks.get(worker.client.preferences.driver)
-        client = worker.client
+        driver = self._cluster.frameworks.get(worker.job.preferences.driver)
+        job = worker.job
         if driver is None or not is_batch(driver.job):
             return worker
-        if driver.info.principal != client.user.principal or client.role not in driver.info.roles:
+        if driver.info.principal != job.user.principal or job.role not in driver.info.roles:
             return worker
 
         task = next((task for task in driver.tasks.values() if task.held), None)
@@ -104,8 +104,8 @@ class MasterFacts(HostFacts):
 
     def uncut_lasting_offers(self) -> Iterator[Resources]:
         for held in islice(self._tables.outstanding.all(), MAX_EXAMINED_OFFERS):
-            client = self._state.frameworks[held.framework_id].clients[held.offer.role]
-            is_uncut = client.preferences.is_service if client.wanted is None else not client.wanted.is_exact
+            job = self._state.frameworks[held.framework_id].jobs[held.offer.role]
+            is_uncut = job.preferences.is_service if job.pending is None else not job.pending.is_exact
             if is_uncut and held.offer.agent_id not in self._cluster.ephemeral:
                 yield held.offer.resources
 
@@ -132,31 +132,31 @@ class MasterFacts(HostFacts):
             return Window(start_us, NEVER_US)
         return Window(start_us, start_us + agent.unavailability.duration_ns // 1_000)
 
-    def is_suspect(self, client: RoleMember, agent_id: AgentId) -> bool:
+    def is_suspect(self, job: QueueEntry, agent_id: AgentId) -> bool:
         suspect = self._cluster.suspects.get(agent_id)
         if suspect is None or not suspect.streak:
             return False
-        return len(suspect.streak) >= SUSPECT_STREAK or suspect.streak[-1].task.framework_id == client.framework_id
+        return len(suspect.streak) >= SUSPECT_STREAK or suspect.streak[-1].task.framework_id == job.framework_id
 
     def has_exclusive_task(self, agent_id: AgentId) -> bool:
-        wishes = (holder.wanted for holder in self._state.agents[agent_id].taken if holder.wanted is not None)
-        if any(wanted.is_exclusive and agent_id in wanted.offered_counts for wanted in wishes):
+        wishes = (holder.pending for holder in self._state.hosts[agent_id].taken if holder.pending is not None)
+        if any(pending.is_exclusive and agent_id in pending.offered_counts for pending in wishes):
             return True
         return any(
             task.held and EXCLUSIVE_LABEL in task.summary.labels for task in self._cluster.agents[agent_id].tasks
         )
 
-    def has_its_one_task(self, client: RoleMember, demand: Demand, agent_id: AgentId) -> bool:
-        runs_there = (client.framework_id, client.role) in self._cluster.agents[agent_id].used
+    def has_its_one_task(self, job: QueueEntry, demand: Demand, agent_id: AgentId) -> bool:
+        runs_there = (job.framework_id, job.role) in self._cluster.agents[agent_id].used
         return runs_there and not demand.gang and is_unique(demand)
 
-    def minimum_held(self, client: RoleMember) -> Resources | None:
-        count = client.preferences.min_tasks
+    def minimum_held(self, job: QueueEntry) -> Resources | None:
+        count = job.preferences.min_tasks
         if not count:
             return Resources()
 
-        tasks = self._cluster.frameworks[client.framework_id].tasks.values()
-        held = [task for task in tasks if task.held and task.role == client.role]
+        tasks = self._cluster.frameworks[job.framework_id].tasks.values()
+        held = [task for task in tasks if task.held and task.role == job.role]
         kept = set(islice((task.task_id for task in held if not is_sidecar(task.task_id)), count))
         if len(kept) < count:
             return None

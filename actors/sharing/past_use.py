@@ -13,10 +13,9 @@ from itertools import islice
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.registry import Committed, PastUseRecord, ProposalRefused, SetPastUse
 from ..actor import SECOND_US, Context
-from ..allocator.state import state_of
-from ..allocator.usage import PastUse, UsageKey
 from ..composition import after_commit, after_refusal, recovers, timer
 from ..registry_client import Operation, RegistryClient
+from ..scheduling.queue.usage import UsageKey
 from ..tables.term_tables import TermPart, TermTables
 
 WHOLE = 10**15
@@ -42,8 +41,8 @@ class PastUseWriter(TermPart):
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)
         self.registry = registry
-        self._state = state_of(tables.allocator)
-        self._usage = PastUse() if self._state is None else self._state.usage
+        self._state = tables.scheduling.state
+        self._usage = self._state.usage
         self._written_firm: tuple[FrameworkId, ...] = ()
         self._written: Mapping[UsageKey, float] = {}
         self._written_us = tables.term.since_us
@@ -56,15 +55,12 @@ class PastUseWriter(TermPart):
         self._written_us = min(ctx.now_us, record.time_us + self.term.ahead_us)
         self._usage.restore(self._written, self._written_us)
         self._written_firm = record.firm
-        if self._state is not None:
-            self._state.inherited_firm = set(record.firm)
-            for client in list(self._state.waiting):
-                self._state.inherit_place(client)
+        self._state.inherited_firm = set(record.firm)
+        for job in list(self._state.waiting):
+            self._state.inherit_position(job)
 
     def _firm(self) -> tuple[FrameworkId, ...]:
-        if self._state is None:
-            return ()
-        return tuple(client.framework_id for client in islice(self._state.firm, MAX_FIRM))
+        return tuple(job.framework_id for job in islice(self._state.firm, MAX_FIRM))
 
     def note_allocation(self, ctx: Context) -> None:
         """Call this after an allocation, which may have made a planned start firm."""

@@ -13,7 +13,6 @@ from ...protocol.messages.registry import Committed, QuotaRecord, SetQuotas, rea
 from ...protocol.senders import Sender
 from ...protocol.validation.quotas import INVALID, amounts_text, excess, lineage, overcommitment, update_error, updated
 from ..actor import Context, handles
-from ..allocator.state import state_of
 from ..composition import after_commit, recovers, timer
 from ..inspection.consumption import capacity, consumed
 from ..master_parts.offers import Offers
@@ -30,7 +29,6 @@ class Quotas(TermPart):
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers) -> None:
         super().__init__(tables)
-        self.allocator_state = state_of(tables.allocator)
         self.registry = registry
         self.offers = offers
         #: while not 0, agents have yet to report what roles consume, and this is when the master stops waiting
@@ -43,8 +41,6 @@ class Quotas(TermPart):
     def begin(self, ctx: Context) -> None:
         """Start the term, after all records were recovered."""
         if self.cluster.quotas:
-            if self.allocator_state is None:
-                ctx.warn("quotas_ignored", text="The registry has quotas, but this master's allocator has none")
             if self.cluster.not_reregistered:
                 self._recovering_until_us = ctx.now_us + self.settings.quota_recovery_timeout_ms * 1_000
                 self.timers.arm(ctx, "quota-recovery", RECOVERY_CHECK_US)
@@ -59,15 +55,12 @@ class Quotas(TermPart):
             self._apply(ctx)
 
     def _apply(self, ctx: Context) -> None:
-        if self.allocator_state is not None:
-            self.allocator_state.set_quotas(self.cluster.quotas, bool(self._recovering_until_us))
-            self.offers.schedule_allocation(ctx)
+        self.scheduling.state.set_quotas(self.cluster.quotas, bool(self._recovering_until_us))
+        self.offers.schedule_allocation(ctx)
 
     @handles(UpdateQuotas, sender=Sender.OPERATOR)
     def on_update_quotas(self, ctx: Context, sender: Address, message: UpdateQuotas) -> None:
         problem = update_error(self.cluster.quotas, message.quotas)
-        if self.allocator_state is None:
-            problem = "This master's allocator has no quotas; use the built-in allocator"
         if problem is None and not message.force:
             problem = self._fit_error(message.quotas)
         if problem is not None:

@@ -38,9 +38,8 @@ from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of, nice_of, prior
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ...protocol.validation.hosts import canonical, machine_ids
-from ..allocator.interface import Allocator
-from ..allocator.nodes import Preferences
-from ..allocator.state import state_of
+from ..scheduling.core import SchedulerCore
+from ..scheduling.queue.nodes import Preferences
 from ..settings import MasterSettings
 from ..task_history import note
 from .audit_log import AuditLog
@@ -116,9 +115,9 @@ class UnreachableTasks:
 class ClusterState:
     """The tables described in the module docstring. Every lookup is a dictionary lookup."""
 
-    def __init__(self, settings: MasterSettings, allocator: Allocator, changes: ChangeLog | None = None) -> None:
+    def __init__(self, settings: MasterSettings, scheduling: SchedulerCore, changes: ChangeLog | None = None) -> None:
         self.settings = settings
-        self.allocator = allocator
+        self.scheduling = scheduling
         self.changes = changes or ChangeLog()
         self.agents: dict[AgentId, AgentEntry] = {}
         #: unreachable and gone agents
@@ -306,7 +305,7 @@ class ClusterState:
                 del self.unflushed[framework_id, agent_id, role]
         entry.used = {}
         if entry.registered:
-            self.allocator.remove_agent(entry.agent_id)
+            self.scheduling.remove_agent(entry.agent_id)
 
     def in_use(self, entry: AgentEntry) -> Resources:
         return total(entry.used.values())
@@ -324,8 +323,8 @@ class ClusterState:
             self.frameworks[record.framework_id] = entry
             self.role_members.update(entry.info.roles)
             self.batch_count += is_batch(entry.job)
-            self.allocator.add_framework(entry.framework_id, record.info.roles, ())
-            self.allocator.set_framework_active(entry.framework_id, active=False)
+            self.scheduling.add_framework(entry.framework_id, record.info.roles, ())
+            self.scheduling.set_framework_active(entry.framework_id, active=False)
             self.frameworks_of.setdefault(record.info.principal, {})[entry] = None
             self.set_info(entry, record.info)
             self.changes.note(("framework", entry.framework_id))
@@ -337,9 +336,7 @@ class ClusterState:
         self.role_members.update(info.roles)
         entry.info = info
         self.framework_index.put(entry.framework_id, info)
-        state = state_of(self.allocator)
-        if state is not None:
-            state.set_preferences(entry.framework_id, _preferences_of(entry))
+        self.scheduling.state.set_preferences(entry.framework_id, _preferences_of(entry))
 
     def change_owner(self, entry: FrameworkEntry, info: FrameworkInfo) -> None:
         """Move a disconnected job, which has no executors, from one client key to that of `info`."""
@@ -434,7 +431,7 @@ class ClusterState:
 
         self.completed.append(entry)
         self.flush()
-        self.allocator.remove_framework(entry.framework_id)
+        self.scheduling.remove_framework(entry.framework_id)
 
     def _evict_completed_framework(self) -> None:
         position = 0
@@ -512,7 +509,7 @@ class ClusterState:
             released = bundles[0] if len(bundles) == 1 else total(bundles)
             recovered = agent.give_back((framework_id, role), released)
             if recovered:
-                self.allocator.recover(framework_id, agent_id, role, recovered)
+                self.scheduling.recover(framework_id, agent_id, role, recovered)
 
     def change(self, task: TaskEntry, state: TaskState, now_us: int, reason: str, message: str) -> bool:
         """Apply a valid state transition. Returns True if the task just became terminal or unreachable, which frees its

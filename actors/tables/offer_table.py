@@ -16,7 +16,7 @@ from ...protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId,
 from ...protocol.messages.values import AgentInfo, Offer, Unavailability
 from ...protocol.resources.bundle import Resources
 from ...protocol.validation.task_queue import MAX_QUEUED
-from ..allocator.interface import Allocation
+from ..scheduling.offers.allocation import Allocation
 from .change_log import ChangeLog
 
 MAX_VOIDED = 10_000

@@ -11,8 +11,8 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
 from ...protocol.ownership import TRUSTED
 from ..actor import Context
-from ..allocator.interface import Allocator
-from ..allocator.offer_backoff import OfferBackoff
+from ..scheduling.core import SchedulerCore
+from ..scheduling.offers.backoff import OfferBackoff
 from ..settings import MasterSettings
 from .change_log import ChangeLog
 from .cluster_state import ClusterState
@@ -67,16 +67,16 @@ class TermFacts(msgspec.Struct, frozen=True):
 class TermTables:
     """The shared tables, initially empty."""
 
-    def __init__(self, settings: MasterSettings, term: TermFacts, allocator: Allocator, replies: Replies) -> None:
+    def __init__(self, settings: MasterSettings, term: TermFacts, scheduling: SchedulerCore, replies: Replies) -> None:
         self.settings = settings
         self.term = term
-        self.allocator = allocator
+        self.scheduling = scheduling
         self.replies = replies
         self.timers = Timers()
         self.valid: defaultdict[type[Message], int] = defaultdict(int)
         """The numbers of accepted messages of the types in RELAY_METRICS."""
         self.changes = ChangeLog()
-        self.cluster = ClusterState(settings, allocator, self.changes)
+        self.cluster = ClusterState(settings, scheduling, self.changes)
         self.outstanding = OfferTable(settings.offer_timeout_ms * 1_000, term.master_id, self.changes)
         self.backoff = OfferBackoff()
         self.liveness = FailureDetector(settings.max_missed_pings)
@@ -96,7 +96,7 @@ class TermPart:
         self.settings = tables.settings
         self.term = tables.term
         self.cluster = tables.cluster
-        self.allocator = tables.allocator
+        self.scheduling = tables.scheduling
         self.outstanding = tables.outstanding
         self.backoff = tables.backoff
         self.liveness = tables.liveness

@@ -13,11 +13,11 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from ...actors.allocator.drf_allocator import DrfAllocator
-from ...actors.allocator.interface import Allocation
 from ...actors.master import Master
 from ...actors.metrics.series import Histogram
 from ...actors.registry_client import MAX_SAMPLES
+from ...actors.scheduling.core import SchedulerCore
+from ...actors.scheduling.offers.allocation import Allocation
 from ...actors.tables.key_table import KeyFiles
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.gateway.metrics.metered_master import MeteredMaster
@@ -48,7 +48,7 @@ from .process_metrics import of_leader
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master
 
 
-class TimedAllocator(DrfAllocator):
+class TimedCore(SchedulerCore):
     """Times its runs for actors/master_parts/term_metrics.py, because actors may not read a clock."""
 
     def __init__(self, max_outstanding_share_permille: int) -> None:
@@ -178,10 +178,10 @@ class MasterAssembly:
 
         if self.config.http:
             measure = partial(of_leader, runtime, self._registry, self._history)
-            allocator = partial(TimedAllocator, share_permille)
+            allocator = partial(TimedCore, share_permille)
             made: Master = MeteredMaster(settings, allocator, measure, keeps_history, extensions)
         else:
-            made = Master(settings, partial(DrfAllocator, share_permille), keeps_history, extensions)
+            made = Master(settings, partial(SchedulerCore, share_permille), keeps_history, extensions)
         made.cluster_keys = lambda: self.sealing_keys
         made.key_files = self._key_files
         return made

@@ -15,8 +15,8 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-from mesos_actor.actors.allocator.interface import Allocation
+from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling.offers.allocation import Allocation
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
@@ -70,8 +70,8 @@ class Naive:
         return offers
 
 
-def build(agents: int, frameworks: int, roles: int) -> tuple[DrfAllocator, Naive]:
-    ours, naive, rng = DrfAllocator(), Naive(), random.Random(1)
+def build(agents: int, frameworks: int, roles: int) -> tuple[SchedulerCore, Naive]:
+    ours, naive, rng = SchedulerCore(), Naive(), random.Random(1)
     names = [Role(f"role-{number:02d}") for number in range(roles)]
     for number, role in enumerate(names):
         ours.set_weight(role, 1_000 + 250 * number)
@@ -104,7 +104,7 @@ def timed_ms(step: Callable[[], list[Allocation]]) -> tuple[float, list[Allocati
     return spent_ms, offers
 
 
-def event_us(ours: DrfAllocator, offers: list[Allocation]) -> float:
+def event_us(ours: SchedulerCore, offers: list[Allocation]) -> float:
     """Time recovering one whole offer and offering it again."""
     rng = random.Random(3)
     before = time.perf_counter()
@@ -115,7 +115,7 @@ def event_us(ours: DrfAllocator, offers: list[Allocation]) -> float:
     return (time.perf_counter() - before) / EVENTS * 1e6
 
 
-def idle_ms(ours: DrfAllocator, offers: list[Allocation]) -> float:
+def idle_ms(ours: SchedulerCore, offers: list[Allocation]) -> float:
     """Time a batch allocation after every framework has declined every offer with a long filter."""
     while offers:
         for offer in offers:

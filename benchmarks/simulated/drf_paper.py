@@ -19,7 +19,7 @@ from html import escape
 from pathlib import Path
 from statistics import mean
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
+from mesos_actor.actors.scheduling.core import SchedulerCore
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -58,34 +58,34 @@ class User:
 
 def simulate(policy: str, seed: int = 1) -> tuple[float, float, float, float]:
     """The values of the four figures."""
-    rng, allocator = random.Random(seed), DrfAllocator()
+    rng, core = random.Random(seed), SchedulerCore()
     slots = int(policy[0]) if "slots" in policy else NODE_CPUS
     total = Resources.of(cpus=slots, mem=NODE_GB * 1_024 if policy == "DRF" else 0)
     nodes: dict[AgentId, list[tuple[User, float]]] = {AgentId(f"node{number}"): [] for number in range(NODES)}
     for node in nodes:
-        allocator.add_agent(node, total, Attributes(), {})
+        core.add_agent(node, total, Attributes(), {})
     users = {one.name: one for kind in NEEDS for number in range(USERS) for one in [User(kind, number, policy)]}
     for name in users:
-        allocator.add_framework(name, (ROLE,), ())
+        core.add_framework(name, (ROLE,), ())
     for step in range(round(DURATION_S / STEP_S)):
         for user in users.values():
             if not user.unfinished:
                 user.responses_s += [step * STEP_S - user.began_s] if step else []
                 user.unfinished = JOB_TASKS
                 user.began_s = step * STEP_S
-                allocator.set_demand(user.name, [Demand(ROLE, user.shape, JOB_TASKS)])
-        while offers := allocator.allocate(0, rng):
+                core.set_demand(user.name, [Demand(ROLE, user.shape, JOB_TASKS)])
+        while offers := core.allocate(0, rng):
             for offer in offers:  # one task for each offer, as the paper's scheduler launches
                 user = users[offer.framework_id]
                 nodes[offer.agent_id].append((user, TASK_S[user.kind] * rng.uniform(0.8, 1.2)))
-                allocator.accepted(user.name, offer.agent_id, ROLE, user.shape)
-                allocator.recover(user.name, offer.agent_id, ROLE, offer.resources - user.shape)
+                core.accepted(user.name, offer.agent_id, ROLE, user.shape)
+                core.recover(user.name, offer.agent_id, ROLE, offer.resources - user.shape)
         for node, tasks in nodes.items():
             speed = speeds(tasks)
             tasks[:] = [(user, left_s - STEP_S * speed[user.kind]) for user, left_s in tasks]
             for user in [user for user, left_s in tasks if left_s <= 0]:
                 user.unfinished -= 1
-                allocator.recover(user.name, node, ROLE, user.shape)
+                core.recover(user.name, node, ROLE, user.shape)
             tasks[:] = [task for task in tasks if task[1] > 0]
     large, small = ([s for user in users.values() if user.kind == kind for s in user.responses_s] for kind in NEEDS)
     return len(large), len(small), mean(large), mean(small)

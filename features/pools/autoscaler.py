@@ -14,15 +14,15 @@ from msgspec.structs import replace
 
 from ...actors.access.job_keys import public_key_of
 from ...actors.actor import SECOND_US, Context, handles
-from ...actors.allocator.plans import NEVER_US
 from ...actors.composition import after_commit, on_event, recovers, timer
 from ...actors.inspection.queries import Candidate, View
 from ...actors.inspection.supply import HostWait, PossibleHosts
 from ...actors.leader_term import LeaderTerm
 from ...actors.metrics.series import Metrics
-from ...actors.problems.fit import Host
+from ...actors.problems.obstacles import Host
 from ...actors.problems.problem import Problem
 from ...actors.registry_client import Operation, request_of
+from ...actors.scheduling.plans import NEVER_US
 from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address, FrameworkId, local
 from ...protocol.keys import key_id

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
-from ...actors.problems.fit import Host
+from ...actors.problems.obstacles import Host
 from ...actors.tables.entries import AgentEntry
 from ...protocol.backoff import Backoff
 from ...protocol.durations import exact_text

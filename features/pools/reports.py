@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from ...actors.actor import SECOND_US
 from ...actors.inspection.queries import amounts
 from ...actors.metrics.series import Metrics, series
-from ...actors.problems.fit import Host
+from ...actors.problems.obstacles import Host
 from ...actors.problems.problem import Problem, command
 from ...protocol.durations import rounded_up
 from ...protocol.messages.hosts import PoolHost

@@ -6,10 +6,9 @@ from collections import Counter
 from collections.abc import Sequence
 
 from ...actors.actor import SECOND_US
-from ...actors.allocator.state import state_of
 from ...actors.constraints import parse_constraint
 from ...actors.inspection.queries import View
-from ...actors.problems.fit import Host
+from ...actors.problems.obstacles import Host
 from ...actors.tables.cluster_state import ClusterState
 from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address
@@ -48,11 +47,8 @@ def count_work(cluster: ClusterState, agent: AgentEntry) -> int:
 
 def find_hosts_kept_for_gangs(view: View) -> set[str]:
     """Return the hosts on which a gang's start is planned. They may be idle until its other hosts are free."""
-    state = state_of(view.allocator)
-    if state is None:
-        return set()
-
-    plans = (plan for client, plan in state.plans.items() if client.wanted is not None and client.wanted.is_gang)
+    state = view.scheduling.state
+    plans = (plan for job, plan in state.plans.items() if job.pending is not None and job.pending.is_gang)
     agents = (view.cluster.agents.get(host.agent_id) for plan in plans for host in plan.hosts)
     return {agent.info.hostname for agent in agents if agent is not None}
 

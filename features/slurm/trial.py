@@ -10,12 +10,11 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.allocator.nodes import Preferences
-from ...actors.allocator.state import state_of
-from ...actors.forecast.forecast import VALID_US_PER_WORK, ForecastCache
 from ...actors.inspection.queries import Candidate, View, number_place
 from ...actors.leader_term import LeaderTerm
 from ...actors.master_parts.offers import constraints_error
+from ...actors.scheduling.forecast import VALID_US_PER_WORK, ForecastCache
+from ...actors.scheduling.queue.nodes import Preferences
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.values import Demand, FrameworkInfo
@@ -47,18 +46,15 @@ class TrialQuery:
         return [("1", row.copy, 1)]
 
     def _forecast(self, view: View, demand: Demand, nice: int) -> Place:
-        state = state_of(view.allocator)
-        if state is None:
-            return Place()
-
+        state = view.scheduling.state
         preferences = Preferences(view.viewer.principal, nice=nice, is_queued=True, always_declares=True)
-        view.allocator.add_framework(_NEWEST_JOB, [demand.role], ())
+        view.scheduling.add_framework(_NEWEST_JOB, [demand.role], ())
         try:
             state.set_preferences(_NEWEST_JOB, preferences)
-            view.allocator.set_demand(_NEWEST_JOB, [demand])
+            view.scheduling.set_demand(_NEWEST_JOB, [demand])
             forecast = ForecastCache(state, view.cluster.flush).at(view.now_us)
         finally:
-            view.allocator.remove_framework(_NEWEST_JOB)
+            view.scheduling.remove_framework(_NEWEST_JOB)
         self._rests_until_us = view.now_us + forecast.work * VALID_US_PER_WORK
 
         standing = forecast.standings.get(_NEWEST_JOB)

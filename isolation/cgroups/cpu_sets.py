@@ -2,7 +2,7 @@
 
 A processor is a hardware thread. A container's processors are kept close together where possible: on one NUMA node, and
 whole cores before partial ones. `discover` reads sysfs under a given root, so tests can fake a host; `choose` and
-`ProcessorPool` are pure.
+`ProcessorInventory` are pure.
 
 The isolator implements TaskLimits.pinned_cpus. It runs after the isolator that creates the cgroup. A pinned container
 gets a cpuset that no other container of this agent uses. While any container is pinned, all unpinned ones, including
@@ -34,7 +34,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
-from ..pipeline.records import Assigned, ContainerRecords, Pool
+from ..pipeline.records import Assigned, ContainerRecords, Inventory
 from .cgroup import CgroupError
 from .files import CgroupNode, text_of
 from .limits import MAX_CPU, Write, list_of
@@ -121,7 +121,7 @@ def _of_node(members: Iterable[Processor], count: int) -> list[int]:
     return chosen
 
 
-class ProcessorPool(Pool[int]):
+class ProcessorInventory(Inventory[int]):
     """Tracks exclusive assignments of `processors`, by their numbers. The unassigned ones are shared."""
 
     def __init__(self, processors: Sequence[Processor]) -> None:
@@ -177,7 +177,7 @@ class ProcessorsIsolator(BaseIsolator):
         self._records = ContainerRecords(directory, Assigned)
         self._find = find
         self._lock = threading.Lock()
-        self._pool = ProcessorPool(())
+        self._inventory = ProcessorInventory(())
         #: Processor count of each pinned container at launch; it may have lost some since. Guarded by the lock.
         self._given: dict[ContainerId, int] = {}
         #: All unpinned containers that are running or starting. Guarded by the lock.
@@ -189,10 +189,10 @@ class ProcessorsIsolator(BaseIsolator):
         """Raises OSError when the directory cannot be used."""
         self._records.start()
         if "cpuset" in self._tree.controllers:
-            self._pool = ProcessorPool(self._find(CgroupNode(self._tree.directory).cpuset.cpus_effective))
+            self._inventory = ProcessorInventory(self._find(CgroupNode(self._tree.directory).cpuset.cpus_effective))
         kept = list(self._records.read())
         self._given = {record.container_id: len(record.names) for record in kept}
-        for container_id, lost in self._pool.recover(
+        for container_id, lost in self._inventory.recover(
             {record.container_id: map(int, record.names) for record in kept}
         ).items():
             watch.log("processors_lost", level="warning", container=container_id, processors=list_of(lost))
@@ -222,7 +222,7 @@ class ProcessorsIsolator(BaseIsolator):
             )
         with self._lock:
             self._others.discard(container_id)
-            numbers = self._pool.assign(container_id, count, keep=1 if self._others else 0)
+            numbers = self._inventory.assign(container_id, count, keep=1 if self._others else 0)
             self._records.write(container_id, Assigned(container_id, tuple(map(str, numbers))))
             self._given[container_id] = count
             self._write(container_id, numbers)
@@ -232,10 +232,10 @@ class ProcessorsIsolator(BaseIsolator):
     def _join(self, container_id: ContainerId) -> None:
         """Add an unpinned container and restrict it to the shared processors."""
         with self._lock:
-            if self._pool.is_whole:
+            if self._inventory.is_whole:
                 self._others.add(container_id)
                 return
-            shared = self._pool.unassigned
+            shared = self._inventory.unassigned
             if not shared:
                 raise NotEnoughProcessors("other containers have all the processors of this agent for themselves")
             self._others.add(container_id)
@@ -249,8 +249,8 @@ class ProcessorsIsolator(BaseIsolator):
         for container_id in others:
             with self._lock:
                 # An empty cpuset inherits from the parent, as containers launched later do.
-                shared = () if self._pool.is_whole else self._pool.unassigned
-                if container_id in self._others and (shared or self._pool.is_whole):
+                shared = () if self._inventory.is_whole else self._inventory.unassigned
+                if container_id in self._others and (shared or self._inventory.is_whole):
                     self._write(container_id, shared)
 
     def _write(self, container_id: ContainerId, numbers: Sequence[int]) -> None:
@@ -265,7 +265,7 @@ class ProcessorsIsolator(BaseIsolator):
     def started(self, container_id: ContainerId, pid: int) -> None:
         """Track a running container. After a restart, this is how the isolator learns which ones run."""
         with self._lock:
-            if not self._pool.units_of(container_id):
+            if not self._inventory.units_of(container_id):
                 self._others.add(container_id)
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
@@ -289,7 +289,7 @@ class ProcessorsIsolator(BaseIsolator):
             return  # an invalid id never had processors
         try:
             # A container left by the agent's previous run may still have live processes.
-            if self._pool.units_of(container_id) and cgroup.is_populated() and not cgroup.kill(CLEANUP_S):
+            if self._inventory.units_of(container_id) and cgroup.is_populated() and not cgroup.kill(CLEANUP_S):
                 raise IsolatorError(
                     "spawn", f"{container_id}: did not die within {CLEANUP_S:g} s, keeps its processors"
                 )
@@ -302,7 +302,7 @@ class ProcessorsIsolator(BaseIsolator):
     def _release(self, container_id: ContainerId) -> None:
         with self._lock:
             self._others.discard(container_id)
-            if self._pool.release(container_id):
+            if self._inventory.release(container_id):
                 self._narrow = True
             if self._given.pop(container_id, 0):
                 self._records.remove(container_id)

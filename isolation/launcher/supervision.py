@@ -30,7 +30,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from ..reuse.pool import Pool
+from ..reuse.cache import ContainerCache
 from ..reuse.terms import EXITED, STARTED
 from ..spawn_errors import SpawnError
 from . import cgroup_members
@@ -110,7 +110,7 @@ class Watcher:
         self.starts = Starts()
         self._stop_hooks = StopHooks()
         self.zygotes = Zygotes(say)
-        self.reused = Pool(say)
+        self.reused = ContainerCache(say)
         self.adoption = Adoption(self._end, say)
         #: cgroup.events descriptor -> container waiting for its cgroup to empty. Poll for POLLPRI.
         self.emptying: dict[int, Container] = {}

@@ -110,7 +110,7 @@ def _host_started_s() -> float:
     return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-class Pool(Generic[K]):
+class Inventory(Generic[K]):
     """Tracks the exclusive owners of a host's `units`, such as processors or GPUs. Pure: its user persists them as
     `Assigned`, and `recover` restores them."""
 

@@ -1,6 +1,6 @@
 """Container reuse: a job's short tasks run one after another in the same namespaces, which saves a fork of Python each.
 
-The agent prepares every task as usual, with its own sandbox, secrets and cgroup. The launcher (`pool`) notices that
+The agent prepares every task as usual, with its own sandbox, secrets and cgroup. The launcher (`cache`) notices that
 launches differ only in those (`terms`), and keeps two children for each slot of such a job:
 
     runner   is confined like the tasks (`shared_view`). It spawns each command, and reports its pid and its exit.

@@ -12,7 +12,7 @@ from ...features.commands.runs import CommandRun
 from ...features.jobs.cron import SCHEDULED_TIME
 from ...features.jobs.hosting.dormancy import DormantJobs
 from ...features.jobs.hosting.log import JobLog
-from ...features.jobs.hosting.pools import SchedulerPools
+from ...features.jobs.hosting.processes import SchedulerProcesses
 from ...features.jobs.hosting.submission import read_state
 from ...features.jobs.summary import CRON_LABEL
 from ...protocol.ids import ContainerId, FrameworkId
@@ -220,7 +220,7 @@ class DormantJobsMissNothing(ClusterInvariant):
         if master is None or not master.cluster.batch_count:
             return
 
-        assignments = master.led.extensions.get(SchedulerPools).assignments
+        assignments = master.led.extensions.get(SchedulerProcesses).assignments
         for framework_id, framework in master.cluster.frameworks.items():
             if framework.job is not None and framework.job.is_complete and framework_id not in assignments:
                 missed = self._missed(master.led, framework)

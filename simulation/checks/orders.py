@@ -148,7 +148,7 @@ class NobodyIsLeftWaiting(ClusterInvariant):
         entry = None if master is None else master.cluster.frameworks.get(framework_id)
         if master is None or entry is None or not entry.connected:
             return False
-        return any(refusal.reason == OPEN for refusal in master.allocator.explain(framework_id, now_us))
+        return any(refusal.reason == OPEN for refusal in master.scheduling.explain(framework_id, now_us))
 
 
 class SilenceStarvesNobody(ClusterInvariant):
@@ -189,10 +189,9 @@ class SilenceStarvesNobody(ClusterInvariant):
         before_us, self._wanted_us = self._wanted_us, {}
         for offer_id, since_us in self._offered_us.items():
             late = master.offers.get(offer_id) if now_us - since_us > SILENCE_BOUND_US - NOTICE_US else None
-            claimants = getattr(master.allocator, "claimants", None)
-            if late is None or claimants is None:
+            if late is None:
                 continue
-            for framework_id in claimants(late.offer.agent_id, late.offer.resources):
+            for framework_id in master.scheduling.claimants(late.offer.agent_id, late.offer.resources):
                 wanted_us = self._wanted_us[offer_id, framework_id] = before_us.get((offer_id, framework_id), now_us)
                 waits_us = now_us - max(since_us, self._without_us.get(framework_id, now_us))
                 if waits_us > SILENCE_BOUND_US and now_us - wanted_us >= NOTICE_US:

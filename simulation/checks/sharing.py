@@ -7,11 +7,10 @@ from collections.abc import Collection
 from typing import ClassVar
 
 from ...actors.agent_parts.workload import TaskRun
-from ...actors.allocator.agent_pool import Claim
-from ...actors.allocator.state import state_of
 from ...actors.inspection.consumption import consumption
 from ...actors.master import Master
-from ...actors.sharing.victims import is_ending
+from ...actors.scheduling.host import Claim
+from ...actors.scheduling.preemption.victims import is_ending
 from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...actors.tables.offer_table import Outstanding
 from ...protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
@@ -229,16 +228,16 @@ class GangsPreemptForAll(ClusterInvariant):
         self._judged: set[Claim] = set()
 
     def look(self, event: Event) -> None:
-        if (master := self.leader_on(event.host)) is None or (state := state_of(master.allocator)) is None:
+        if (master := self.leader_on(event.host)) is None:
             return
-        claims = list(state.claims.values())
-        for client in dict.fromkeys(claim.client for claim in claims if claim not in self._judged):
-            if client.wanted is None or not client.wanted.is_gang:
+        claims = list(master.scheduling.state.claims.values())
+        for job in dict.fromkeys(claim.job for claim in claims if claim not in self._judged):
+            if job.pending is None or not job.pending.is_gang:
                 continue
-            size = total(demand.shape for demand in client.wanted.demands for _ in range(demand.count))
-            claimed = sum(sum(claim.vector) for claim in claims if claim.client is client)
+            size = total(demand.shape for demand in job.pending.demands for _ in range(demand.count))
+            claimed = sum(sum(claim.vector) for claim in claims if claim.job is job)
             if claimed < sum(size.scalars().values()):
-                self.fail(f"{client.framework_id} preempts for only a part of its gang of {size}")
+                self.fail(f"{job.framework_id} preempts for only a part of its gang of {size}")
         self._judged = set(claims)
 
 

@@ -21,10 +21,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ...actors.actor import SECOND_US
-from ...actors.allocator.interface import Allocator
 from ...actors.executor import Executor
 from ...actors.framework import Framework
 from ...actors.master import Master
+from ...actors.scheduling.core import SchedulerCore
 from ...actors.settings import AgentSettings, MasterSettings
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.history.shell.port import Retention
@@ -69,7 +69,6 @@ class SimCluster:
     Args:
         world: The world in which its hosts are made.
         master_settings: The settings of every master.
-        make_allocator: Makes each leader's allocator.
         runs: Says how each command behaves; see `run_of`.
         masters: The number of masters.
         registry_settings: The settings of their replicas.
@@ -79,7 +78,6 @@ class SimCluster:
         self,
         world: World,
         master_settings: MasterSettings,
-        make_allocator: Callable[[], Allocator],
         runs: Runs,
         masters: int = 1,
         registry_settings: NodeSettings | None = None,
@@ -118,7 +116,7 @@ class SimCluster:
         """The valid keys, the current one first. They encrypt secrets."""
 
         def make_master() -> Master:
-            made = Master(master_settings, make_allocator, master_settings.history_max_age_ms > 0, MASTER_EXTENSIONS)
+            made = Master(master_settings, SchedulerCore, master_settings.history_max_age_ms > 0, MASTER_EXTENSIONS)
             made.cluster_keys = lambda: self.cluster_keys
             return made
 

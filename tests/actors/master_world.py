@@ -9,12 +9,12 @@ from __future__ import annotations
 import json
 import random
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, TypeVar
 
 from mesos_actor.actors.actor import CancelTimer, Context, Log, Persist, Send, SetTimer
-from mesos_actor.actors.allocator.interface import Allocation, Refusal
 from mesos_actor.actors.master import Master
+from mesos_actor.actors.scheduling.core import SchedulerCore
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.protocol.ids import (
@@ -38,7 +38,6 @@ from mesos_actor.protocol.messages.scheduler import Accept, Acknowledge, Offers,
 from mesos_actor.protocol.messages.values import (
     AgentInfo,
     Command,
-    Demand,
     Filters,
     FrameworkInfo,
     Launch,
@@ -47,7 +46,7 @@ from mesos_actor.protocol.messages.values import (
     Task,
     TaskReport,
 )
-from mesos_actor.protocol.resources.bundle import Attributes, Resources, total
+from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.task_state import Source, TaskState
 from tests.one_disk_registry import OneDiskRegistry
 
@@ -58,139 +57,10 @@ FOUR = Resources.parse("cpus:4;mem:4096")
 TRUE = Command(("true",))
 
 
-class GreedyAllocator:
-    """Everything free on an agent goes to the first framework that may have it. Counts strictly: giving back what was
-    never taken is an AssertionError."""
-
-    def __init__(self) -> None:
-        self.frameworks: dict[FrameworkId, tuple[Role, ...]] = {}
-        self.active: set[FrameworkId] = set()
-        self.suppressed: set[tuple[FrameworkId, Role]] = set()
-        self.agents: dict[AgentId, Resources] = {}
-        self.inactive_agents: set[AgentId] = set()
-        self.taken: dict[tuple[FrameworkId, AgentId, Role], Resources] = {}
-        self.filters: dict[tuple[FrameworkId, AgentId, Role], int] = {}
-        self.weights: dict[Role, int] = {}
-        self.demands: dict[FrameworkId, Sequence[Demand]] = {}
-        self.used: dict[tuple[FrameworkId, AgentId, Role], Resources] = {}
-
-    def add_framework(self, framework: FrameworkId, roles: Sequence[Role], suppressed: Sequence[Role]) -> None:
-        assert framework not in self.frameworks
-        self.active.add(framework)
-        self.frameworks[framework] = ()
-        self.update_framework(framework, roles, suppressed)
-
-    def update_framework(self, framework: FrameworkId, roles: Sequence[Role], suppressed: Sequence[Role]) -> None:
-        assert framework in self.frameworks
-        self.frameworks[framework] = tuple(roles)
-        self.suppressed = {pair for pair in self.suppressed if pair[0] != framework}
-        self.suppressed |= {(framework, role) for role in suppressed}
-
-    def remove_framework(self, framework: FrameworkId) -> None:
-        del self.frameworks[framework]
-        self.active.discard(framework)
-        assert not [key for key in self.taken if key[0] == framework and key[1] in self.agents]
-
-    def set_framework_active(self, framework: FrameworkId, active: bool) -> None:
-        assert framework in self.frameworks
-        (self.active.add if active else self.active.discard)(framework)
-
-    def revive(self, framework: FrameworkId, roles: Sequence[Role]) -> None:
-        for role in roles or self.frameworks[framework]:
-            self.suppressed.discard((framework, role))
-        self.filters = {key: us for key, us in self.filters.items() if key[0] != framework}
-
-    def suppress(self, framework: FrameworkId, roles: Sequence[Role]) -> None:
-        self.suppressed |= {(framework, role) for role in roles or self.frameworks[framework]}
-
-    def set_demand(self, framework: FrameworkId, demands: Sequence[Demand]) -> None:
-        self.demands[framework] = demands
-
-    def add_agent(
-        self,
-        agent: AgentId,
-        total: Resources,
-        attributes: Attributes,
-        used: Mapping[tuple[FrameworkId, Role], Resources],
-    ) -> None:
-        assert agent not in self.agents
-        self.agents[agent] = total
-        for (framework, role), resources in used.items():
-            self.add_used(agent, framework, role, resources)
-
-    def update_agent(self, agent: AgentId, total: Resources, attributes: Attributes) -> None:
-        assert agent in self.agents
-        self.agents[agent] = total
-
-    def add_used(self, agent: AgentId, framework: FrameworkId, role: Role, resources: Resources) -> None:
-        assert agent in self.agents and resources
-        key = (framework, agent, role)
-        self.taken[key] = self.taken.get(key, Resources()) + resources
-
-    def remove_agent(self, agent: AgentId) -> None:
-        del self.agents[agent]
-        self.inactive_agents.discard(agent)
-        self.taken = {key: resources for key, resources in self.taken.items() if key[1] != agent}
-
-    def set_agent_active(self, agent: AgentId, active: bool) -> None:
-        assert agent in self.agents
-        (self.inactive_agents.discard if active else self.inactive_agents.add)(agent)
-
-    def recover(
-        self, framework: FrameworkId, agent: AgentId, role: Role, resources: Resources, refuse_until_us: int = 0
-    ) -> None:
-        if agent in self.agents:
-            key = (framework, agent, role)
-            rest = self.taken[key] - resources  # raises when it was not taken
-            if rest:
-                self.taken[key] = rest
-            else:
-                del self.taken[key]
-            if refuse_until_us:
-                self.filters[key] = refuse_until_us
-
-    def accepted(self, framework: FrameworkId, agent: AgentId, role: Role, resources: Resources) -> None:
-        assert self.taken[framework, agent, role].contains(resources)
-
-    def set_weight(self, role: Role, weight_milli: int) -> None:
-        self.weights[role] = weight_milli
-
-    def free(self, agent: AgentId) -> Resources:
-        taken = total(resources for key, resources in self.taken.items() if key[1] == agent)
-        return self.agents[agent] - taken if self.agents[agent].contains(taken) else Resources()
-
-    def allocate(self, now_us: int, rng: random.Random) -> list[Allocation]:
-        self.filters = {key: us for key, us in self.filters.items() if us > now_us}
-        found = []
-        for agent in self.agents:
-            free = self.free(agent)
-            for framework, roles in self.frameworks.items():
-                for role in roles:
-                    key = (framework, agent, role)
-                    may = framework in self.active and agent not in self.inactive_agents
-                    if free and may and (framework, role) not in self.suppressed and key not in self.filters:
-                        self.add_used(agent, framework, role, free)
-                        found.append(Allocation(framework, agent, role, free))
-                        free = Resources()
-        return found
-
-    def allocate_all(self, now_us: int, rng: random.Random) -> list[Allocation]:
-        return self.allocate(now_us, rng)
-
-    def next_expiry_us(self) -> int | None:
-        return min(self.filters.values(), default=None)
-
-    def shares(self, top_roles: tuple[str, ...] | None = None) -> list[tuple[Role, FrameworkId | None, int]]:
-        return [(role, framework, 0) for framework, roles in self.frameworks.items() for role in roles]
-
-    def explain(self, framework: FrameworkId, now_us: int) -> list[Refusal]:
-        return [Refusal(agent, Role("*"), "taken", "Nothing is free") for agent in self.agents]
-
-
 class World:
     """`deliver` gives the master a message and lets it and the registry finish; `advance` lets time pass."""
 
-    def __init__(self, settings: MasterSettings | None = None, allocator: Any = None, seed: int = 0) -> None:
+    def __init__(self, settings: MasterSettings | None = None, seed: int = 0) -> None:
         self.settings = settings or MasterSettings()
         self.now_us = 1_700_000_000_000_000
         self.rng = random.Random(seed)
@@ -198,12 +68,10 @@ class World:
         self.inbox: dict[Address, list[Message]] = defaultdict(list)
         self.logs: list[Log] = []
         self.registry_answers = True
-        self.strict = allocator is None
-        self._make_allocator = allocator or GreedyAllocator
         self.start()
 
     def make_master(self) -> Master:
-        return Master(self.settings, self._make_allocator, extensions=MASTER_EXTENSIONS)
+        return Master(self.settings, SchedulerCore, extensions=MASTER_EXTENSIONS)
 
     def start(self, ahead_us: int = 0) -> None:
         """Master and registry begin (again) with what was kept, as after a kill -9. `ahead_us`: how far their clock is
@@ -215,9 +83,9 @@ class World:
         self._turn(self.master, "on_start")
 
     @property
-    def allocator(self) -> Any:
+    def scheduling(self) -> SchedulerCore:
         """The leader's."""
-        return self.master.allocator
+        return self.master.scheduling
 
     def deliver(self, sender: Address | str, message: Message, principal: str = "cluster") -> None:
         self._turn(self.master, "on_message", Address(sender), message, principal=principal)
@@ -287,7 +155,7 @@ class World:
     def check(self) -> None:
         """The master agrees with itself, and with the allocator about every resource."""
         self.master.check()
-        if not (self.strict and self.master.leading):
+        if not self.master.leading:
             return
         expected: dict[tuple[FrameworkId, AgentId, Role], list[Resources]] = defaultdict(list)
         for agent in self.master.cluster.agents.values():
@@ -297,7 +165,12 @@ class World:
         for outstanding in self.master.offers.all():
             offer = outstanding.offer
             expected[outstanding.framework_id, offer.agent_id, offer.role].append(offer.resources)
-        assert {key: total(bundles) for key, bundles in expected.items()} == self.allocator.taken
+        taken = {
+            (job.framework_id, agent_id, job.role): resources
+            for agent_id, host in self.scheduling.state.hosts.items()
+            for job, (resources, _) in host.taken.items()
+        }
+        assert {key: total(bundles) for key, bundles in expected.items()} == taken
 
     # -- a cluster's life in few words
 

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from typing import cast
 
-import pytest
-
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.conditions import bounded, lasting
 from mesos_actor.apps.cli.views.status_view import problem_lines, summary_lines
 from mesos_actor.apps.terminal.style import PLAIN
@@ -74,9 +71,8 @@ def test_what_was_on_its_way_is_dropped_and_nothing_that_runs_is_touched(bench: 
 # -- the master
 
 
-@pytest.mark.parametrize("allocator", [None, DrfAllocator])
-def test_an_agent_that_launches_nothing_is_not_offered(allocator: type[DrfAllocator] | None) -> None:
-    world = World(allocator=allocator)
+def test_an_agent_that_launches_nothing_is_not_offered() -> None:
+    world = World()
     framework, agent_id = world.framework(), world.agent()
     (offer,) = world.offers()
     assert offer.agent_id == agent_id
@@ -96,7 +92,7 @@ def test_an_agent_that_launches_nothing_is_not_offered(allocator: type[DrfAlloca
 
 
 def test_it_stays_so_when_the_agent_comes_back_or_another_master_leads() -> None:
-    world = World(allocator=DrfAllocator)
+    world = World()
     framework, agent_id = world.framework(), world.agent()
     for _ in range(2):
         world.lose_link("tcp://a:1")
@@ -110,7 +106,7 @@ def test_it_stays_so_when_the_agent_comes_back_or_another_master_leads() -> None
 
 
 def test_operators_see_kind_text_and_age() -> None:
-    world = World(allocator=DrfAllocator)
+    world = World()
     framework, agent_id = world.framework(), world.agent()
     since_us = world.now_us - 90_000_000
     world.deliver("tcp://a:1/agent", Pong(agent_id, conditions=(Condition("disk", "it is full", since_us, True),)))

@@ -6,14 +6,11 @@ After every turn the world compares the master's tables with each other and with
 
 from __future__ import annotations
 
-from typing import Any
-
 import hypothesis.strategies as st
 import pytest
 from hypothesis import given, settings
 from hypothesis.stateful import RuleBasedStateMachine, rule, run_state_machine_as_test
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.master_parts import portions as master_portions
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
@@ -86,11 +83,9 @@ EXECUTOR = ExecutorInfo(ExecutorId("e"), Command(("run",)), Resources.parse("cpu
 class Cluster(RuleBasedStateMachine):
     """Every rule may meet any state of the cluster; what is impossible must be refused, not raise."""
 
-    allocator: Any = None
-
     def __init__(self) -> None:
         super().__init__()
-        self.world = World(QUICK, self.allocator)
+        self.world = World(QUICK)
         self.mirror = Mirror()
         for name in "ab":
             self.world.agent(name)
@@ -298,22 +293,11 @@ class Cluster(RuleBasedStateMachine):
         follow(self.world, self.mirror)
 
 
-class DrfCluster(Cluster):
-    """The same against the allocator that ships."""
-
-    allocator = DrfAllocator
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("tasks_per_portion", [1, 2_000])
 def test_any_order_with_strict_accounting(tasks_per_portion: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(master_portions, "TASKS_PER_PORTION", tasks_per_portion)
     run_state_machine_as_test(Cluster, settings=settings(max_examples=20, stateful_step_count=25))
-
-
-@pytest.mark.slow
-def test_any_order_with_the_allocator_that_ships() -> None:
-    run_state_machine_as_test(DrfCluster, settings=settings(max_examples=10, stateful_step_count=25))
 
 
 SENDERS = st.sampled_from(["peer:f/framework", "tcp://a:1/agent", "peer:x/y", "/registry", "/master", "", "nonsense"])

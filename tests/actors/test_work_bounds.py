@@ -15,7 +15,6 @@ import pytest
 
 from mesos_actor.actors.actor import ActorLike, Context
 from mesos_actor.actors.agent import Agent
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.executor import ExecutorActor
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.actors.master import Master
@@ -57,7 +56,7 @@ class Stage(NamedTuple):
 
 def master(cls: type[Message]) -> Stage:
     """Leads, with an agent, and a framework of as many roles as one may have that holds an offer."""
-    world = World(allocator=DrfAllocator)
+    world = World()
     world.check = lambda: None  # type: ignore[method-assign]
     agent_id = world.agent("a", Resources.parse("cpus:4000;mem:4096000"))
     roles = tuple(f"r{number:03}" for number in range(MAX_FEW if "oles" in str(cls.__annotations__) else 2))

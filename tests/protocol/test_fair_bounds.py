@@ -8,9 +8,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from mesos_actor.actors.allocator.demand import Suitability, Wanted
-from mesos_actor.actors.allocator.vectors import Kinds
 from mesos_actor.actors.master_parts.kills import MAX_ORDERS, KillOrder, KillOrders
+from mesos_actor.actors.scheduling.queue.demand import Suitability, Wanted
+from mesos_actor.actors.scheduling.vectors import Kinds
 from mesos_actor.isolation.cgroups.isolator import without_other_huge_pages
 from mesos_actor.isolation.cgroups.limits import Limits
 from mesos_actor.protocol.access import Access

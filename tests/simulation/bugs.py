@@ -25,8 +25,6 @@ from mesos_actor.actors.agent_parts.registration import Registration
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.tasks import Tasks
 from mesos_actor.actors.agent_parts.workload import EndedTasks, HostedFramework, TaskRun
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-from mesos_actor.actors.allocator.interface import Allocation
 from mesos_actor.actors.composition import recovers
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
@@ -40,6 +38,8 @@ from mesos_actor.actors.master_parts.membership.agents import Agents
 from mesos_actor.actors.master_parts.offers import ALLOCATION_LATE_US, Offers
 from mesos_actor.actors.master_parts.portions import PortionedWork
 from mesos_actor.actors.master_parts.sessions import Sessions
+from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling.offers.allocation import Allocation
 from mesos_actor.actors.tables.cluster_state import ClusterState, UnreachableTasks
 from mesos_actor.actors.tables.entries import AgentEntry, FrameworkEntry
 from mesos_actor.features.jobs.batch import order as batch_order
@@ -78,10 +78,10 @@ Bug = Callable[[pytest.MonkeyPatch], None]
 def accepted_resources_are_offered_again(patch: pytest.MonkeyPatch) -> None:
     """The allocator takes what was accepted for given back."""
 
-    def accepted(self: DrfAllocator, framework: Any, agent: Any, role: Any, resources: Any) -> None:
+    def accepted(self: SchedulerCore, framework: Any, agent: Any, role: Any, resources: Any) -> None:
         self.recover(framework, agent, role, resources)
 
-    patch.setattr(DrfAllocator, "accepted", accepted)
+    patch.setattr(SchedulerCore, "accepted", accepted)
 
 
 def offers_may_stand_unanswered(patch: pytest.MonkeyPatch) -> None:
@@ -317,16 +317,16 @@ def tasks_of_a_dead_executor_go_on(patch: pytest.MonkeyPatch) -> None:
 
 def the_second_framework_is_passed_over(patch: pytest.MonkeyPatch) -> None:
     """The allocator never offers anything to whoever came second."""
-    allocate, allocate_all = DrfAllocator.allocate, DrfAllocator.allocate_all
+    allocate, allocate_all = SchedulerCore.allocate, SchedulerCore.allocate_all
 
-    def without_second(self: DrfAllocator, found: list[Allocation]) -> list[Allocation]:
+    def without_second(self: SchedulerCore, found: list[Allocation]) -> list[Allocation]:
         for one in [one for one in found if "-0001-" in one.framework_id]:
             self.recover(one.framework_id, one.agent_id, one.role, one.resources)
         return [one for one in found if "-0001-" not in one.framework_id]
 
-    patch.setattr(DrfAllocator, "allocate", lambda self, now, rng: without_second(self, allocate(self, now, rng)))
+    patch.setattr(SchedulerCore, "allocate", lambda self, now, rng: without_second(self, allocate(self, now, rng)))
     patch.setattr(
-        DrfAllocator, "allocate_all", lambda self, now, rng: without_second(self, allocate_all(self, now, rng))
+        SchedulerCore, "allocate_all", lambda self, now, rng: without_second(self, allocate_all(self, now, rng))
     )
 
 

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.agent import Agent
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.actors.master import Master
+from mesos_actor.actors.scheduling.core import SchedulerCore
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
 from mesos_actor.protocol.ids import Address, FrameworkId, Node
 from mesos_actor.protocol.messages.containers import FileData
@@ -37,7 +37,7 @@ class Cluster:
     def __init__(self, agents: int = 2, seed: int = 0, plan: Plan | None = None) -> None:
         self.world = World(plan, seed=seed)
         master = self.world.add_host("master", node="tcp://10.0.0.1:5050")
-        master.spawn("master", lambda: Master(MasterSettings(), DrfAllocator))
+        master.spawn("master", lambda: Master(MasterSettings(), SchedulerCore))
         member = "10.0.0.1:5050"
         master.add_port("registry", lambda: RegistryPort(master.open_files, member, (member,), "trial"))
         master.start()

@@ -246,7 +246,7 @@ class AgentFailures(TermPart):
         self.cluster.changes.note(("agent", entry.agent_id))
         if entry.healthy == was_healthy:
             return
-        self.allocator.set_agent_active(entry.agent_id, entry.ready)
+        self.scheduling.set_agent_active(entry.agent_id, entry.ready)
         if entry.healthy:
             self.journal.add(ctx, "agent-ready", "no condition blocks launches", entry.agent_id)
             ctx.log("agent_ready", agent=entry.agent_id)
@@ -270,7 +270,7 @@ class AgentFailures(TermPart):
         entry.disconnected_us = ctx.now_us
         entry.challenge = None
         self.cluster.changes.note(("agent", entry.agent_id))
-        self.allocator.set_agent_active(entry.agent_id, active=False)
+        self.scheduling.set_agent_active(entry.agent_id, active=False)
         self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "disconnected")
         self.await_registration(ctx, entry)
         ctx.log("agent_disconnected", agent=entry.agent_id)
@@ -438,7 +438,7 @@ class AgentFailures(TermPart):
         if entry.connected:
             entry.connected = False
             self.cluster.changes.note(("agent", agent_id))
-            self.allocator.set_agent_active(agent_id, active=False)
+            self.scheduling.set_agent_active(agent_id, active=False)
         since_us = 0 if record is None else record.since_us
         size = self.portions.portion_of(ctx)
         while entry.tasks:

@@ -613,7 +613,7 @@ class Agents(TermPart):
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
         if entry.registered:
             for (framework_id, role), resources in held.items():
-                self.allocator.add_used(entry.agent_id, framework_id, role, resources)
+                self.scheduling.add_used(entry.agent_id, framework_id, role, resources)
 
     def _update_allocator(self, entry: AgentEntry) -> None:
         agent_id = entry.agent_id
@@ -621,13 +621,13 @@ class Agents(TermPart):
         if not entry.registered:
             entry.registered = True
             self.cluster.not_reregistered.pop(agent_id, None)
-            self.allocator.add_agent(agent_id, entry.total, info.attributes, dict(entry.used))
+            self.scheduling.add_agent(agent_id, entry.total, info.attributes, dict(entry.used))
             if not entry.ready:
-                self.allocator.set_agent_active(agent_id, active=False)
+                self.scheduling.set_agent_active(agent_id, active=False)
             return
-        self.allocator.update_agent(agent_id, entry.total, info.attributes)
+        self.scheduling.update_agent(agent_id, entry.total, info.attributes)
         if not entry.connected:
-            self.allocator.set_agent_active(agent_id, entry.ready)
+            self.scheduling.set_agent_active(agent_id, entry.ready)
 
 
 class RegistrationParts(TermPart):

@@ -284,7 +284,7 @@ class Hosts(TermPart):
         self.cluster.changes.note(("agent", agent.agent_id))
         self.timers.reset(ctx, "drains", 0)
         if agent.connected:
-            self.allocator.set_agent_active(agent.agent_id, agent.ready)
+            self.scheduling.set_agent_active(agent.agent_id, agent.ready)
             self.offers.rescind(ctx, self.outstanding.of_agent(agent.agent_id), "maintenance")
             self.offers.schedule_allocation(ctx)
 

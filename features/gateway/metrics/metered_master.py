@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 
 from ....actors.actor import SECOND_US, Context
-from ....actors.allocator.interface import Allocator
 from ....actors.inspection.demand import demand_series
 from ....actors.leader_term import LeaderTerm
 from ....actors.master import Master
@@ -16,6 +15,7 @@ from ....actors.metrics.series import Histogram, Metrics, series
 from ....actors.problems.listing import problems
 from ....actors.problems.problem import Problem
 from ....actors.registry_client import MAX_SAMPLES
+from ....actors.scheduling.core import SchedulerCore
 from ....actors.settings import MasterSettings
 from ....protocol.ids import Address, Node
 from ....protocol.messages.base import Message
@@ -91,12 +91,12 @@ class MeteredMaster(Master):
     def __init__(
         self,
         settings: MasterSettings,
-        make_allocator: Callable[[], Allocator],
+        make_core: Callable[[], SchedulerCore],
         measure_process: Callable[[], Metrics],
         keeps_history: bool = False,
         extensions: Sequence[Callable[[LeaderTerm], object]] = (),
     ) -> None:
-        super().__init__(settings, make_allocator, keeps_history, extensions)
+        super().__init__(settings, make_core, keeps_history, extensions)
         self._measure_process = measure_process
         self._meter: TermMeter | None = None
 

@@ -15,9 +15,9 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any, ClassVar
 
-from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
+from ....actors.scheduling.queue.demand import MAX_SHAPES_PER_ROLE
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes

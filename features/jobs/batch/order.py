@@ -14,7 +14,7 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
+from ....actors.scheduling.queue.demand import MAX_SHAPES_PER_ROLE
 from ....protocol.ids import FrameworkId, TaskId, id_number
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec

@@ -20,7 +20,7 @@ from ....protocol.messages.jobs import JobWait, ReportWait, is_batch
 from ....protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, SetJobWait
 from ....protocol.senders import Sender
 from ....protocol.validation.rules import demands_error
-from .pools import SchedulerPools
+from .processes import SchedulerProcesses
 from .requests import Jobs
 
 MAX_WRITES = 32
@@ -39,7 +39,7 @@ class DormantJobs:
         self._cluster = term.cluster
         self._timers = term.tables.timers
         self._registry = term.registry
-        self._pools = term.extensions.get(SchedulerPools)
+        self._processes = term.extensions.get(SchedulerProcesses)
         self._jobs = term.extensions.get(Jobs)
         self.waits: dict[FrameworkId, JobWait] = {}
         """Of the dormant jobs that nothing has woken."""
@@ -59,7 +59,7 @@ class DormantJobs:
             self._make_dormant(ctx, framework, job.wait)
             return
 
-        self._pools.add(ctx, framework)
+        self._processes.add(ctx, framework)
         if is_batch(job):
             self._term.offers.await_demand(ctx, framework)
 
@@ -74,7 +74,7 @@ class DormantJobs:
         if message.next_index != job.next_index or self._is_busy(framework) or not self._is_unmet(ctx, framework, wait):
             return
 
-        self._pools.remove(ctx, framework)
+        self._processes.remove(ctx, framework)
         self._make_dormant(ctx, framework, wait)
         if wait != job.wait:
             self._unstored[framework.framework_id] = None
@@ -133,7 +133,7 @@ class DormantJobs:
 
     def _wake(self, ctx: Context, framework: FrameworkEntry) -> None:
         self._forget_wait(ctx, framework)
-        self._pools.add(ctx, framework)
+        self._processes.add(ctx, framework)
 
     def _forget_wait(self, ctx: Context, framework: FrameworkEntry) -> None:
         wait = self.waits.pop(framework.framework_id, None)

@@ -8,11 +8,11 @@
 from __future__ import annotations
 
 from ....actors.actor import Context
-from ....actors.allocator.state import AllocatorState, state_of
-from ....actors.allocator.workers import workers_of
 from ....actors.composition import on_event, timer
 from ....actors.leader_term import LeaderTerm
-from ....actors.sharing.victims import is_ending
+from ....actors.scheduling.offers.workers import workers_of
+from ....actors.scheduling.preemption.victims import is_ending
+from ....actors.scheduling.state import SchedulingState
 from ....actors.tables.entries import FrameworkEntry
 from ....protocol.ids import FrameworkId, id_number
 from ....protocol.messages.jobs import PARENT_LABEL
@@ -30,7 +30,7 @@ class Parents:
     def __init__(self, term: LeaderTerm) -> None:
         self._term = term
         self._cluster = term.cluster
-        self._state = state_of(term.tables.allocator)
+        self._state = term.tables.scheduling.state
         self._parents: dict[FrameworkEntry, FrameworkId] = {}
 
     @on_event("framework_loaded")
@@ -52,10 +52,9 @@ class Parents:
             if parent_id not in self._cluster.frameworks:
                 self._cancel(ctx, child, parent_id)
 
-        if self._state is not None:
-            self._cluster.flush()
-            for driver in filter(None, map(self._cluster.frameworks.get, self._state.workers)):
-                self._follow_driver(ctx, self._state, driver)
+        self._cluster.flush()
+        for driver in filter(None, map(self._cluster.frameworks.get, self._state.workers)):
+            self._follow_driver(ctx, self._state, driver)
         if self._parents:
             self._term.tables.timers.arm(ctx, "parents", CHECK_US)
 
@@ -66,15 +65,15 @@ class Parents:
             outcome = f"{CANCELLED}: job {id_number(parent_id)} has ended"
             registry.propose(ctx, subject, RemoveFramework(child.framework_id, ctx.now_us, outcome))
 
-    def _follow_driver(self, ctx: Context, state: AllocatorState, driver: FrameworkEntry) -> None:
+    def _follow_driver(self, ctx: Context, state: SchedulingState, driver: FrameworkEntry) -> None:
         is_running = any(task.held for task in driver.tasks.values())
-        for client in state.frameworks[driver.framework_id].clients.values():
+        for job in state.frameworks[driver.framework_id].jobs.values():
             # Its task may be on an agent that has not reported to this leader, unless it asks for room again.
-            has_ended = not client.holds and (client in state.waiting or not self._cluster.not_reregistered)
-            for workers in workers_of(state, client):
+            has_ended = not job.holds and (job in state.waiting or not self._cluster.not_reregistered)
+            for workers in workers_of(state, job):
                 if workers.has_driver != is_running:
                     workers.has_driver = is_running
-                    state.update_client(workers)
+                    state.update_job(workers)
                     self._term.offers.schedule_allocation(ctx)
                 if has_ended:
                     self._kill_tasks(ctx, self._cluster.frameworks[workers.framework_id])

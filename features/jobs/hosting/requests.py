@@ -16,7 +16,7 @@ from ....protocol.messages.scheduler import OperationResult
 from ....protocol.ownership import TRUSTED, id_token
 from ....protocol.senders import Sender
 from ....protocol.validation.rules import framework_error
-from .pools import SchedulerPools
+from .processes import SchedulerProcesses
 
 OPERATOR_FACTOR = 4
 """The jobs of the cluster key may use this multiple of `max_registry_bytes_per_principal`."""
@@ -35,7 +35,7 @@ class Jobs:
         self.replies = term.tables.replies
         self.registry = term.registry
         self.frameworks = term.frameworks
-        self.pools = term.extensions.get(SchedulerPools)
+        self.processes = term.extensions.get(SchedulerProcesses)
 
     @handles(SubmitJob, sender=Sender.ANYBODY)
     def on_submit(self, ctx: Context, sender: Address, message: SubmitJob) -> None:
@@ -115,7 +115,7 @@ class Jobs:
             framework = self.cluster.frameworks[record.framework_id]
             framework.job = record.job
             if not framework.is_dormant:  # a submission may be repeated at any time
-                self.pools.add(ctx, framework)
+                self.processes.add(ctx, framework)
 
         for request in operation.requests:
             if isinstance(request.message, SubmitJob):

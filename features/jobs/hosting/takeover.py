@@ -12,7 +12,7 @@ from ....protocol.messages.clients import TakeOverJob
 from ....protocol.messages.registry import Committed, FrameworkRecord, TransferJob
 from ....protocol.messages.values import FrameworkInfo
 from ....protocol.senders import Sender
-from .pools import SchedulerPools
+from .processes import SchedulerProcesses
 from .requests import Jobs
 
 
@@ -22,7 +22,7 @@ class Takeovers:
     def __init__(self, term: LeaderTerm) -> None:
         self._term = term
         self._cluster = term.cluster
-        self._pools = term.extensions.get(SchedulerPools)
+        self._processes = term.extensions.get(SchedulerProcesses)
         self._jobs = term.extensions.get(Jobs)
 
     @handles(TakeOverJob, sender=Sender.OWNER)
@@ -45,11 +45,11 @@ class Takeovers:
         ctx.log("job_taken_over", framework=framework.framework_id, former=framework.info.principal, by=info.principal)
 
         # A scheduler has the rights of the owner for whom it was started.
-        self._pools.remove(ctx, framework)
+        self._processes.remove(ctx, framework)
         if framework.is_active:
             self._term.frameworks.disconnect(ctx, framework)
         self._cluster.change_owner(framework, info)
-        self._pools.add(ctx, framework)
+        self._processes.add(ctx, framework)
 
         for agent in self._cluster.agents_of(framework):
             if agent.connected:

@@ -29,13 +29,13 @@ AREAS = {
     " actors/master_parts/tasks.py actors/framework_parts/update_dedup.py",
     "batch state": "features/jobs/batch/state.py features/jobs/batch/records.py features/jobs/batch/attempts.py",
     "service state": "features/jobs/service/state.py features/jobs/service/desired.py features/jobs/service/copies.py",
-    "queue": "actors/allocator/backfill.py actors/allocator/placement.py actors/allocator/planning.py"
-    " actors/allocator/plans.py actors/allocator/usage.py actors/sharing/host_facts.py actors/sharing/past_use.py"
+    "queue": "actors/scheduling/offers/backfill.py actors/scheduling/offers/placement.py actors/scheduling/planning.py"
+    " actors/scheduling/plans.py actors/scheduling/queue/usage.py actors/sharing/host_facts.py actors/sharing/past_use.py"
     " actors/forecast/*.py",
     "reuse": "isolation/reuse/*.py",
     "scaling": "features/jobs/service/autoscaler.py features/jobs/service/probe_task.py features/jobs/specs/scale.py"
-    " features/jobs/hosting/sampling.py actors/agent_parts/samples.py actors/allocator/elastic.py"
-    " actors/sharing/elastic_victims.py",
+    " features/jobs/hosting/sampling.py actors/agent_parts/samples.py actors/scheduling/elastic.py"
+    " actors/scheduling/preemption/elastic_victims.py",
     "pools": "features/pools/*.py",
     "steps": "features/slurm/link.py features/slurm/step_log.py features/slurm/shell/steps/*.py"
     " features/slurm/shell/nodes/bridge.py features/slurm/shell/nodes/keeper.py features/slurm/shell/nodes/step.py",

@@ -29,7 +29,7 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.kernel import WorldSettings
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Run
-from tests.actors.allocator.quotas import quota
+from tests.actors.scheduling.quotas import quota
 from tests.features.mesos_api.agent.http_scene import Owner, on_executor
 from tests.simulation.checks.sharing_scene import outcome, set_quotas, submit
 from tests.simulation.cluster.competing_teams import among_teams

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.master_parts.membership.agent_failures import GONE
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.actors.tables.failure_detector import FailureDetector
@@ -245,9 +244,8 @@ def test_agents_are_pinged_and_stay_as_long_as_they_answer() -> None:
     assert kept(world, agent_id).state == "admitted"
 
 
-@pytest.mark.parametrize("allocator", [None, DrfAllocator])
-def test_an_agent_that_misses_its_pings_is_unreachable_and_its_tasks_with_it(allocator: Any) -> None:
-    world = World(QUICK, allocator)
+def test_an_agent_that_misses_its_pings_is_unreachable_and_its_tasks_with_it() -> None:
+    world = World(QUICK)
     framework, agent_id = world.run()
     [_rest] = world.offers()
 
@@ -315,9 +313,8 @@ def test_an_agent_that_answers_pings_but_never_registers_again_runs_out_of_time(
     assert kept(world, agent_id).state == "unreachable"
 
 
-@pytest.mark.parametrize("allocator", [None, DrfAllocator])
-def test_an_unreachable_agent_returns_with_its_tasks(allocator: Any) -> None:
-    world = World(QUICK, allocator)
+def test_an_unreachable_agent_returns_with_its_tasks() -> None:
+    world = World(QUICK)
     framework, agent_id = world.run()
     world.advance(4_100)
     world.updates()
@@ -482,7 +479,7 @@ def test_a_task_whose_id_runs_elsewhere_by_now_is_killed_and_its_news_silenced()
 
 def test_a_port_that_an_agent_reports_for_two_tasks_is_freed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(World, "check", lambda _: None)  # the second task has a port that is no longer counted
-    world, port = World(allocator=DrfAllocator), Resources.parse("ports:[31000-31000]")
+    world, port = World(), Resources.parse("ports:[31000-31000]")
     agent_id, framework = world.agent(resources=FOUR + port), world.framework()
     tasks = [replace(report(framework, name), resources=held) for name, held in (("t", ONE + port), ("u", port))]
     world.agent(agent_id=agent_id, resources=FOUR + port, tasks=tasks)
@@ -497,9 +494,8 @@ def test_a_port_that_an_agent_reports_for_two_tasks_is_freed_once(monkeypatch: p
 # -- the master's restart
 
 
-@pytest.mark.parametrize("allocator", [None, DrfAllocator])
-def test_a_killed_master_finds_its_cluster_again_and_tasks_run_on(allocator: Any) -> None:
-    world = World(QUICK, allocator)
+def test_a_killed_master_finds_its_cluster_again_and_tasks_run_on() -> None:
+    world = World(QUICK)
     framework, agent_id = world.run()
     cluster = world.master.led.facts.cluster_id
 

@@ -9,7 +9,6 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.agents import ShutdownFramework
@@ -152,9 +151,8 @@ def test_suppressed_roles_get_no_offers() -> None:
 # -- takeover
 
 
-@pytest.mark.parametrize("allocator", [None, DrfAllocator])
-def test_the_newest_connection_wins_and_keeps_the_tasks(allocator: Any) -> None:
-    world = World(allocator=allocator)
+def test_the_newest_connection_wins_and_keeps_the_tasks() -> None:
+    world = World()
     framework, _ = world.run()
     [old_offer] = world.offers()
 
@@ -207,7 +205,7 @@ def test_a_changed_info_is_written_down_first_and_the_user_stays() -> None:
 
     info = kept(world, framework).info
     assert (info.roles, info.user, info.failover_timeout_ms) == (("ads",), "", 5)
-    assert world.allocator.frameworks[framework] == ("ads",)
+    assert world.scheduling.state.frameworks[framework].roles == {"ads"}
 
 
 def test_another_framework_at_the_same_address_replaces_the_former() -> None:
@@ -240,9 +238,8 @@ def test_a_framework_that_goes_away_has_its_failover_timeout_to_come_back(how: s
     assert [agent_id] == [task.agent_id for task in world.master.cluster.frameworks[framework].tasks.values()]
 
 
-@pytest.mark.parametrize("allocator", [None, DrfAllocator])
-def test_a_framework_that_does_not_come_back_is_removed_with_its_tasks(allocator: Any) -> None:
-    world = World(PATIENT, allocator)
+def test_a_framework_that_does_not_come_back_is_removed_with_its_tasks() -> None:
+    world = World(PATIENT)
     framework, agent_id = world.run()
     world.lose_link("peer:f")
 
@@ -305,9 +302,8 @@ def test_a_return_that_is_cut_short_starts_the_failover_timeout_again(timeout_ms
 # -- the master's restart
 
 
-@pytest.mark.parametrize("allocator", [None, DrfAllocator])
-def test_a_failover_deadline_survives_the_master(allocator: Any) -> None:
-    world = World(PATIENT, allocator)
+def test_a_failover_deadline_survives_the_master() -> None:
+    world = World(PATIENT)
     framework, agent_id = world.run()
     world.lose_link("peer:f")
     world.advance(30_000)

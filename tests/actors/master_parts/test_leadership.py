@@ -102,7 +102,7 @@ def test_a_deposed_master_forgets_and_a_new_term_starts_afresh() -> None:
     records = world.registry.state.records()
     world.deliver(REGISTRY, Leading(Term(3), world.registry.state.cluster.cluster_id, records), "local")  # type: ignore[union-attr]
     assert (agent_id, 3) == (next(iter(world.master.cluster.agents)), world.master.term)
-    assert framework in world.allocator.frameworks
+    assert framework in world.scheduling.state.frameworks
 
 
 def test_a_stale_term_deposes() -> None:
@@ -237,11 +237,11 @@ def test_a_weight_is_written_down_and_offers_of_the_role_are_made_again() -> Non
     world.deliver(CLI, SetRoleWeight(OperationId("w"), Role("ads"), 2_000))
 
     assert world.one(CLI, OperationResult).ok
-    assert world.allocator.weights["ads"] == 2_000
+    assert world.scheduling.state.tree.weights["ads"] == 2_000
     assert WeightRecord(Role("ads"), 2_000) == world.kept["weight/ads"]
     assert len(world.one(F, Rescind).offer_ids) == 1
     world.start()
-    assert world.allocator.weights["ads"] == 2_000
+    assert world.scheduling.state.tree.weights["ads"] == 2_000
 
 
 @pytest.mark.parametrize(("role", "weight"), [("a//b", 1_000), ("a", 0), ("a", 10**12)])

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-from mesos_actor.actors.allocator.offer_backoff import FREE_RETURNS, OfferBackoff
+from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling.offers.backoff import FREE_RETURNS, OfferBackoff
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.scheduler import Decline
@@ -15,7 +15,7 @@ from tests.actors.master_world import World, task
 
 @pytest.fixture
 def world() -> World:
-    made = World(MasterSettings(max_missed_pings=100), DrfAllocator)
+    made = World(MasterSettings(max_missed_pings=100), SchedulerCore)
     made.agent()
     return made
 

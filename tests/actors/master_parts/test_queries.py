@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.inspection import queries
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.actors.tables.entries import MAX_WHY
@@ -39,9 +38,8 @@ def test_amounts_for_people_and_programs() -> None:
     } == {"cpus": 1.5, "cpus(ads)": 2, "ports": "[1-2, 5-5]", "zones": "{a, b}"}
 
 
-@pytest.mark.parametrize("allocator", [None, DrfAllocator])
-def test_status_in_one_row(allocator: Any) -> None:
-    world = World(allocator=allocator)
+def test_status_in_one_row() -> None:
+    world = World()
     framework, agent_id = world.run()
     world.update(framework, agent_id, TaskState.RUNNING)
 
@@ -294,7 +292,7 @@ def test_why_tells_what_stands_in_a_frameworks_way() -> None:
 
 
 def test_why_tells_why_a_framework_declined() -> None:
-    world = World(allocator=DrfAllocator)
+    world = World()
     framework = world.framework()
     world.agent()
 

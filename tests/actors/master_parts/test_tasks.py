@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.agents import (
@@ -56,9 +55,8 @@ from tests.actors.master_world import FOUR, ONE, World, status_of, task
 # -- the whole way
 
 
-@pytest.mark.parametrize("allocator", [None, DrfAllocator])
-def test_a_task_lives_from_offer_to_acknowledged_end(allocator: Any) -> None:
-    world = World(allocator=allocator)
+def test_a_task_lives_from_offer_to_acknowledged_end() -> None:
+    world = World()
     agent_id = world.agent()
     framework = world.framework()
     [offer] = world.offers()
@@ -179,7 +177,8 @@ def test_demand_reaches_the_allocator_or_is_refused_by_name() -> None:
     framework = world.framework()
     good = Demand(Role("*"), ONE, 3)
     world.deliver(F, RequestDemand(framework, (good,)))
-    assert (good,) == world.allocator.demands[framework]
+    pending = world.scheduling.state.frameworks[framework].jobs[good.role].pending
+    assert pending is not None and pending.demands == [good]
 
     world.deliver(F, RequestDemand(framework, (Demand(Role("*"), ONE, -1),)))
 
@@ -285,7 +284,7 @@ def test_offers_of_one_agent_are_used_together() -> None:
     framework = world.framework()
     [first] = world.offers()
     bigger = Resources.parse("cpus:3;mem:384")
-    world.master.allocator.update_agent(first.agent_id, bigger, None)  # type: ignore[arg-type]
+    world.master.scheduling.update_agent(first.agent_id, bigger, None)  # type: ignore[arg-type]
     world.advance(1_100)
     [second] = world.offers()
 

@@ -8,7 +8,7 @@ import pytest
 from mesos_actor.actors.sharing.past_use import MAX_RECORD_BYTES, largest_averages
 from mesos_actor.protocol.messages.registry import Command, SetPastUse
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.forecast.waiting import batch, queue
+from tests.actors.scheduling.waiting import batch, queue
 from tests.features.jobs.job_cluster import rows
 
 

@@ -6,13 +6,12 @@ import json
 
 import pytest
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.protocol.ids import Address, OperationId, Role
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.actors.allocator.quotas import quota
 from tests.actors.master_world import World, report, task
+from tests.actors.scheduling.quotas import quota
 from tests.features.gateway.gateway_cluster import Cluster
 
 CLIENT = Address("peer:cli/client")
@@ -27,7 +26,7 @@ def update(world: World, *quotas: Quota, force: bool = False, principal: str = "
 
 
 def test_a_limit_replaces_the_offers_and_is_listed_and_explained() -> None:
-    world = World(allocator=DrfAllocator)
+    world = World()
     world.agent()
     framework = world.framework(roles=("eng/web",))
     assert update(world, quota("eng", "cpus:0.5", "cpus:1")) == ""
@@ -62,22 +61,21 @@ def test_a_limit_replaces_the_offers_and_is_listed_and_explained() -> None:
     ],
 )
 def test_an_invalid_order_changes_nothing(quotas: list[Quota], text: str) -> None:
-    world = World(allocator=DrfAllocator)
+    world = World()
     world.agent()
     assert text in update(world, *quotas)
     assert world.ask("quotas") == []
 
 
 def test_who_and_what_may_set_quotas() -> None:
-    world = World(allocator=DrfAllocator)
+    world = World()
     assert update(world, quota("a", limits="cpus:1"), principal="mallory")
     assert update(world, quota("a", "cpus:9"), force=True) == update(world, quota("a", "cpus:8")) == ""
-    assert "allocator has no quotas" in update(World(), quota("a", limits="cpus:1"))
 
 
 @pytest.mark.parametrize("returns", [True, False])
 def test_a_new_leader_offers_nothing_under_a_limit_until_it_knows_what_is_consumed(returns: bool) -> None:
-    world = World(allocator=DrfAllocator)
+    world = World()
     framework, busy = world.run()
     idle = world.agent("b")
     update(world, quota("*", limits="cpus:2"))
@@ -94,7 +92,7 @@ def test_a_new_leader_offers_nothing_under_a_limit_until_it_knows_what_is_consum
 
 
 def test_mesos_calls() -> None:
-    cluster = Cluster(World(allocator=DrfAllocator))
+    cluster = Cluster(World())
     cluster.world.agent(resources=Resources.parse("cpus:4;cpus(q):1;mem:64"))
     config = {"role": "q", "guarantees": {"cpus": {"value": 1.0}}, "limits": {"cpus": {"value": 2.0}}}
     assert cluster.call("UPDATE_QUOTA", {"quota_configs": [config]}, "mallory").status == 403

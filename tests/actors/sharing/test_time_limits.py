@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.allocator.state import state_of
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import FrameworkId, OperationId, Role
@@ -126,8 +125,7 @@ def test_waiting_jobs_follow_new_limits_and_hosts_also_after_a_failover() -> Non
     next(master for master in sim.masters if master.leads).crash()
     sim.run(10)
 
-    state = state_of(sim.leader.cluster.allocator)
-    assert state is not None
+    state = sim.leader.cluster.scheduling.state
     wanted = state.frameworks[wide].clients[Role("lab/x")].wanted
     assert wanted is not None and wanted.demands[0].time_limit_ms == 100_000
     assert limits_by_host(sim, long) == {}

@@ -16,7 +16,7 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invaria
 from mesos_actor.isolation.cgroups.cpu_sets import (
     NotEnoughProcessors,
     Processor,
-    ProcessorPool,
+    ProcessorInventory,
     ProcessorsIsolator,
     choose,
     discover,
@@ -300,7 +300,7 @@ class Pool(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.pool = ProcessorPool(TWO_NODES)
+        self.pool = ProcessorInventory(TWO_NODES)
         self.model: dict[str, tuple[int, ...]] = {}
 
     @rule(target=owners, name=st.sampled_from("abcdefgh"))
@@ -326,7 +326,7 @@ class Pool(RuleBasedStateMachine):
 
     @rule()
     def restart(self) -> None:
-        self.pool = ProcessorPool(TWO_NODES)
+        self.pool = ProcessorInventory(TWO_NODES)
         assert self.pool.recover(self.model) == {}
 
     @invariant()
@@ -341,7 +341,7 @@ TestPool = Pool.TestCase
 
 
 def test_refusal_counts_the_processors_and_names_no_container() -> None:
-    pool = ProcessorPool(TWO_NODES[:4])
+    pool = ProcessorInventory(TWO_NODES[:4])
     pool.assign("a", 2)
 
     with pytest.raises(NotEnoughProcessors, match=r"^3 processors wanted, 2 of 4 can be had$"):
@@ -351,12 +351,12 @@ def test_refusal_counts_the_processors_and_names_no_container() -> None:
     ):
         pool.assign("b", 2, keep=1)
     with pytest.raises(NotEnoughProcessors, match=r"^1 processors wanted, 0 of 0 can be had$"):
-        ProcessorPool(()).assign("a", 1)
+        ProcessorInventory(()).assign("a", 1)
     assert (pool.units_of("a"), pool.unassigned) == ((0, 1), (2, 3))
 
 
 def test_processor_that_is_gone_or_anothers_is_lost() -> None:
-    pool = ProcessorPool(TWO_NODES[:2])
+    pool = ProcessorInventory(TWO_NODES[:2])
 
     assert pool.recover({"a": (0, 5), "b": (0, 1)}) == {"a": (5,), "b": (0,)}
     assert (pool.units_of("a"), pool.units_of("b")) == ((0,), (1,))

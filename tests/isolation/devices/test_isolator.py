@@ -17,7 +17,7 @@ from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.devices import discovery as gpus
 from mesos_actor.isolation.devices.discovery import Gpu, Node, allowed_nodes, discover
 from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule
-from mesos_actor.isolation.devices.isolator import GPU_VARIABLE, DevicesIsolator, GpuPool, NotEnoughGpus
+from mesos_actor.isolation.devices.isolator import GPU_VARIABLE, DevicesIsolator, GpuInventory, NotEnoughGpus
 from mesos_actor.isolation.docker.spec import engine_limits
 from mesos_actor.isolation.pipeline.command import CommandError
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError, Limitation
@@ -123,8 +123,8 @@ def test_host_without_pci_has_none(tmp_path: Path) -> None:
     assert discover(str(tmp_path)) == ()
 
 
-def pool_of(count: int) -> GpuPool:
-    return GpuPool(Gpu(f"0000:{n:02x}:00.0", "v", "d", (Node(f"/dev/dri/card{n}", 226, n),)) for n in range(count))
+def pool_of(count: int) -> GpuInventory:
+    return GpuInventory(Gpu(f"0000:{n:02x}:00.0", "v", "d", (Node(f"/dev/dri/card{n}", 226, n),)) for n in range(count))
 
 
 def addresses(found: tuple[Gpu, ...]) -> list[int]:
@@ -317,7 +317,7 @@ def test_only_cards_that_compute_are_given_and_integrated_graphics_last(host: Ho
 
     assert addresses(found) == [5, 4, 0]
     assert [gpu.shared for gpu in found] == [(Node("/dev/kfd", 1, 3),), (), ()]
-    assert addresses(GpuPool(found).assign("a", 1)) == [5]
+    assert addresses(GpuInventory(found).assign("a", 1)) == [5]
 
 
 IMAGE = ContainerSpec("cuda")

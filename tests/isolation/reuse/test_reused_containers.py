@@ -19,7 +19,7 @@ from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution
-from mesos_actor.isolation.reuse.pool import PRICE
+from mesos_actor.isolation.reuse.cache import PRICE
 from mesos_actor.isolation.reuse.terms import MAX_REQUEST_BYTES
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.messages.containers import (

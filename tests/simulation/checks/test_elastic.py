@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from mesos_actor import Framework, Resources
-from mesos_actor.actors.sharing.elastic_victims import ElasticPlanner, ElasticTasks
+from mesos_actor.actors.scheduling.preemption.elastic_victims import ElasticPlanner, ElasticTasks
 from mesos_actor.actors.sharing.host_facts import MasterFacts
 from mesos_actor.actors.tables import cluster_state
 from mesos_actor.protocol.ids import Role
 from mesos_actor.testing import InvariantViolation
-from tests.actors.allocator.quotas import quota
+from tests.actors.scheduling.quotas import quota
 from tests.features.jobs.job_cluster import instruct, submit
 from tests.repetitions import seeds
 from tests.simulation.checks.elastic_scene import GRACE_S, MIN_AGE_S, Scene, task
@@ -85,7 +85,7 @@ def test_an_unanswered_offer_makes_nobody_richer() -> None:
 
 def test_weights_and_limits_count() -> None:
     scene = Scene(8)
-    scene.sim.leader.allocator.set_weight(Role("b"), 3_000)
+    scene.sim.leader.scheduling.set_weight(Role("b"), 3_000)
     set_quotas(scene.sim, quota("b", "", "cpus:2"))
     scene.job("ann", 20, role="a", preemptible=True)
     scene.job("bob", 20, role="b")

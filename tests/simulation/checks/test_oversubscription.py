@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.allocator.agent_pool import AgentPool
+from mesos_actor.actors.scheduling.host import Host
 from mesos_actor.actors.sharing.oversubscription import Oversubscription
 from mesos_actor.features.mesos_api.conversion.translation import resources_of
 from mesos_actor.isolation.cgroups.isolator import limits_of
@@ -15,8 +15,8 @@ from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import MIB, Resources
 from mesos_actor.protocol.validation.rules import task_error
 from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
-from tests.actors.allocator.quotas import quota
 from tests.actors.master_world import task
+from tests.actors.scheduling.quotas import quota
 from tests.simulation.checks.sharing_scene import outcome, preempted, running, set_quotas, submit
 
 IDLE, BUSY, LARGE = 1_001, 1_002, 1_003
@@ -106,7 +106,7 @@ def test_an_agent_that_takes_nothing_back_is_found(monkeypatch: pytest.MonkeyPat
 
 
 def test_revocable_resources_offered_to_everybody_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(AgentPool, "offerable", lambda self, client: (self.free, self.free_vector))
+    monkeypatch.setattr(Host, "offerable", lambda self, client: (self.free, self.free_vector))
     sim = lending()
     sim.run(5)
     submit(sim, 1, 1, placement="spread")

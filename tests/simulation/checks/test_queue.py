@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.allocator.placement import Placer
-from mesos_actor.actors.allocator.plans import PlannedStart
-from mesos_actor.actors.allocator.state import AllocatorState, state_of
+from mesos_actor.actors.scheduling.offers.placement import Placer
+from mesos_actor.actors.scheduling.plans import PlannedStart
+from mesos_actor.actors.scheduling.state import SchedulingState
 from mesos_actor.features.jobs.batch.group import Group
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.hosts import ChangeMaintenance, MachineId, MaintenanceWindow
 from mesos_actor.protocol.messages.values import Unavailability
 from mesos_actor.testing import InvariantViolation, Run, cluster
-from tests.actors.allocator.quotas import quota
+from tests.actors.scheduling.quotas import quota
 from tests.features.jobs.job_cluster import ask, data_of, submit
 from tests.repetitions import thorough
 from tests.simulation.checks.sharing_scene import set_quotas
@@ -201,7 +201,7 @@ def test_a_task_without_a_limit_idles_the_cluster_only_for_minutes() -> None:
 
 
 def test_a_task_without_a_limit_is_awaited_if_its_owners_tasks_run_that_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesos_actor.actors.allocator.planning.MIN_DOUBTFUL_US", 1_000_000)
+    monkeypatch.setattr("mesos_actor.actors.scheduling.planning.MIN_DOUBTFUL_US", 1_000_000)
     queue = Queue("cpus:2")
     queue.job("usual", 20, instances=2, max_running=1)
     queue.sim.run(25)
@@ -274,8 +274,7 @@ def test_room_in_a_quota_is_kept_too_and_costs_other_roles_nothing(limit_s: int)
 @pytest.mark.slow
 def test_no_job_runs_into_a_maintenance() -> None:
     queue = Queue("cpus:3")
-    state = state_of(queue.sim.leader.allocator)
-    assert state is not None
+    state = queue.sim.leader.scheduling.state
     now_ns = state.now_us * 1_000
     window = MaintenanceWindow((MachineId("host0"),), Unavailability(now_ns + 25 * 10**9, 10 * 10**9))
     data_of(ask(queue.sim, ChangeMaintenance(OperationId("window"), "add", (window,)), "cluster"))
@@ -374,7 +373,7 @@ def test_a_planted_bug_is_found(
 
 
 def test_an_exclusive_task_beside_another_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(AllocatorState, "offer_for", lambda _state, client, pool: pool.offerable(client))
+    monkeypatch.setattr(SchedulingState, "offer_for", lambda _state, client, pool: pool.offerable(client))
     monkeypatch.setattr(Group, "refusal", lambda *_: None)
     queue = Queue("cpus:4")
     queue.job("other", 10)

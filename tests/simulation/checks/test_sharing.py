@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.allocator.demand import Wanted
-from mesos_actor.actors.allocator.quota_book import Meter
-from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.framework import Framework, command_task, executor_task
+from mesos_actor.actors.scheduling.preemption.victims import VictimPlanner
+from mesos_actor.actors.scheduling.queue.demand import Wanted
+from mesos_actor.actors.scheduling.queue.quota_book import Meter
+from mesos_actor.actors.scheduling.state import SchedulingState
 from mesos_actor.actors.sharing import gang_launches as gang_ranks
 from mesos_actor.actors.sharing.gang_launches import GangLaunches
 from mesos_actor.actors.sharing.preemption import Preemption
-from mesos_actor.actors.sharing.victims import VictimPlanner
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import ExecutorId, Role
@@ -26,7 +26,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
-from tests.actors.allocator.quotas import quota
+from tests.actors.scheduling.quotas import quota
 from tests.repetitions import thorough
 from tests.simulation.checks.sharing_scene import Stubborn, outcome, preempted, running, set_quotas, submit
 from tests.simulation.judge.scenes import promises_broken_in
@@ -441,8 +441,8 @@ AGAINST_PROMISES: list[tuple[Callable[[], None], str, object, str, object]] = [
         "_is_victim",
         lambda self, holder, by_use=False: True,
     ),
-    (a_priority_counts_only_in_its_team, "kills-have-causes", AllocatorState, "priority_group", lambda *_: 0),
-    (a_large_share_is_not_starved, "turns-are-kept", AllocatorState, "preferred", lambda state: ()),
+    (a_priority_counts_only_in_its_team, "kills-have-causes", SchedulingState, "priority_group", lambda *_: 0),
+    (a_large_share_is_not_starved, "turns-are-kept", SchedulingState, "preferred", lambda state: ()),
 ]
 
 

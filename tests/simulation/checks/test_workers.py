@@ -14,7 +14,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.testing import InvariantViolation
-from tests.actors.allocator.quotas import quota
+from tests.actors.scheduling.quotas import quota
 from tests.features.jobs.job_cluster import ask, outcome, rows, submission
 from tests.repetitions import seeds
 from tests.simulation.checks.elastic_scene import Scene, task

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.allocator.state import state_of
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.master_parts import offers as offers_part
 from mesos_actor.actors.sharing import preemption
@@ -18,7 +17,7 @@ from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.allocator.quotas import build, quota
+from tests.actors.scheduling.quotas import build, quota
 from tests.simulation.checks.sharing_scene import outcome, preempted, running, set_quotas, submit
 from tests.simulation.cluster.competing_teams import among_teams
 
@@ -40,8 +39,7 @@ def test_a_guarantee_that_is_used_again_and_again_is_served_at_once_beside_a_flo
 
 
 def planned_roles(sim: SimCluster) -> list[str]:
-    state = state_of(sim.leader.allocator)
-    assert state is not None
+    state = sim.leader.scheduling.state
     return sorted(client.role for client in state.firm)
 
 
@@ -188,14 +186,14 @@ def wishes(sim: SimCluster, roles: int, shapes: int, shape: str) -> None:
 
 
 def test_costly_searches_for_gangs_rest_and_shut_out_nobody() -> None:
-    allocator, shape = build(["cpus:4;mem:400"] * 40, ["first", "second", "third"]), Resources.of(cpus=1)
-    state, patterns = allocator.state, tuple(f"a~{n}" for n in range(30))
+    core, shape = build(["cpus:4;mem:400"] * 40, ["first", "second", "third"]), Resources.of(cpus=1)
+    state, patterns = core.state, tuple(f"a~{n}" for n in range(30))
     state.suitability.unmet = lambda demand, _agent: "unmet" if demand.constraints else None
     for name, constraints in (("first", patterns), ("second", patterns), ("third", ())):
-        allocator.set_demand(FrameworkId(name), [Demand(Role(name), shape, 2, gang=True, constraints=constraints)])
+        core.set_demand(FrameworkId(name), [Demand(Role(name), shape, 2, gang=True, constraints=constraints)])
 
     def served(now_us: int) -> set[str]:
-        return {one.role for _ in range(4) for one in allocator.allocate_all(now_us, random.Random(1))}
+        return {one.role for _ in range(4) for one in core.allocate_all(now_us, random.Random(1))}
 
     assert served(0) == {"third"}
     state.suitability.unmet = lambda _demand, _agent: None

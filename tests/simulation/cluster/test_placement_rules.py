@@ -122,7 +122,7 @@ def test_a_task_for_one_host_is_offered_only_that_host(monkeypatch: pytest.Monke
 def test_why_names_the_constraint_also_for_a_host_that_is_too_small() -> None:
     sim, mine = serving(constraints=["zone==b"], cpus=99)
 
-    refusals = sorted(sim.leader.allocator.explain(mine.framework_id, 0), key=lambda one: one.reason)
+    refusals = sorted(sim.leader.scheduling.explain(mine.framework_id, 0), key=lambda one: one.reason)
 
     assert [(one.reason, one.text) for one in refusals[:3]] == [("constraint", "zone==b: the host has zone a")] * 3
     assert refusals[3].reason == "too-small"

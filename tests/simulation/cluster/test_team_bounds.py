@@ -31,7 +31,7 @@ from mesos_actor.protocol.resources.operations import reserve
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.allocator.quotas import quota
+from tests.actors.scheduling.quotas import quota
 from tests.protocol.access_rules import rule
 from tests.simulation.checks.sharing_scene import Stubborn, preempted, running, set_quotas, submit
 from tests.simulation.cluster.competing_teams import among_teams, set_teams

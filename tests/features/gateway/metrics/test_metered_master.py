@@ -7,9 +7,9 @@ from collections import defaultdict
 import pytest
 
 from mesos_actor import command_task
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.metrics.series import Histogram, series
+from mesos_actor.actors.scheduling.core import SchedulerCore
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.gateway.metrics.metered_master import MeteredMaster
 from mesos_actor.features.mesos_api.master import metrics
@@ -33,7 +33,7 @@ class MeteredWorld(World):
     def make_master(self) -> Master:
         return MeteredMaster(
             self.settings,
-            DrfAllocator,
+            SchedulerCore,
             lambda: {"master/event_queue_messages": 7.0},
             self.keeps_history,
             MASTER_EXTENSIONS,
@@ -47,7 +47,7 @@ def samples(cluster: Cluster) -> dict[str, float]:
 
 
 def test_calls_events_offers_and_filters_of_a_framework_are_counted() -> None:
-    cluster = Cluster(world := MeteredWorld(allocator=DrfAllocator))
+    cluster = Cluster(world := MeteredWorld())
     framework, agent_id = world.run()
     world.update(framework, agent_id, TaskState.RUNNING)
     world.advance(6_000)
@@ -81,7 +81,7 @@ def test_calls_events_offers_and_filters_of_a_framework_are_counted() -> None:
 
 
 def test_tasks_and_resources_have_series_by_role_and_a_failover_counts_no_end_twice() -> None:
-    cluster = Cluster(world := MeteredWorld(allocator=DrfAllocator))
+    cluster = Cluster(world := MeteredWorld())
     framework, agent_id = world.run()
     cluster.settle()
     world.advance(200)
@@ -113,7 +113,7 @@ def test_label_values_are_escaped_and_buckets_are_cumulative() -> None:
 
 
 def test_a_quota_is_reported_with_its_consumption() -> None:
-    cluster = Cluster(world := MeteredWorld(allocator=DrfAllocator))
+    cluster = Cluster(world := MeteredWorld())
     world.run()
     limits = {"cpus": {"value": 2}, "mem": {"value": 1}}
     cluster.call("UPDATE_QUOTA", {"force": True, "quota_configs": [{"role": "*", "limits": limits}]})
@@ -128,7 +128,7 @@ def test_a_quota_is_reported_with_its_consumption() -> None:
 
 def test_the_launches_of_a_gang_count_as_accepts_and_share_one_cause(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(MeteredWorld, "keeps_history", True)
-    cluster = Cluster(world := MeteredWorld(allocator=DrfAllocator))
+    cluster = Cluster(world := MeteredWorld())
     world.agent("a")
     world.agent("b")
     framework = world.framework()
@@ -143,7 +143,7 @@ def test_the_launches_of_a_gang_count_as_accepts_and_share_one_cause(monkeypatch
 
 def test_the_metrics_of_frameworks_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(metrics, "MAX_FRAMEWORKS_BYTES", 50_000)
-    world = MeteredWorld(allocator=DrfAllocator)
+    world = MeteredWorld()
     for number in range(10):
         world.framework(f"{number}" + "x" * 200)
 
@@ -154,7 +154,7 @@ def test_the_metrics_of_frameworks_are_bounded(monkeypatch: pytest.MonkeyPatch) 
 
 def test_the_roles_in_the_metric_of_ended_tasks_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_series, "MAX_ROLES", 2)
-    world = MeteredWorld(allocator=DrfAllocator)
+    world = MeteredWorld()
     cluster = Cluster(world)
     for number, role in enumerate(("lab/a", "lab/b", "ads")):
         framework = world.framework(name := f"f{number}", roles=(role,))

@@ -12,7 +12,7 @@ from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.problems.listing import MAX_EQUAL_JOBS
 from mesos_actor.actors.tables.cluster_state import ClusterState
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
-from mesos_actor.features.jobs.hosting.pools import SchedulerPools
+from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.jobs import ReadJob
@@ -47,7 +47,7 @@ class Queue:
 
     def with_scheduler(self) -> list[FrameworkId]:
         self.sim.run(4)
-        return list(self.sim.leader.led.extensions.get(SchedulerPools).assignments)
+        return list(self.sim.leader.led.extensions.get(SchedulerProcesses).assignments)
 
     def restart_leader(self) -> None:
         leader = self.sim.leading_host()

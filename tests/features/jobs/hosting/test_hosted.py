@@ -13,7 +13,7 @@ from mesos_actor.actors.actor import Context
 from mesos_actor.actors.tables.entries import FrameworkEntry
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
-from mesos_actor.features.jobs.hosting.pools import MAX_STARTING, SHARED_POOLS, SchedulerPools
+from mesos_actor.features.jobs.hosting.processes import MAX_STARTING, SHARED_POOLS, SchedulerProcesses
 from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
@@ -283,7 +283,7 @@ def test_a_new_leader_starts_a_few_scheduler_processes_at_a_time() -> None:
     assert old is not None
     old.crash()
     sim.until(lambda: sim.leading() is not None)
-    pools, starting = sim.leader.led.extensions.get(SchedulerPools).pools.values(), set()
+    pools, starting = sim.leader.led.extensions.get(SchedulerProcesses).pools.values(), set()
 
     def have_all_started() -> bool:
         starting.add(sum(bool(pool.token and not pool.address) for pool in pools))

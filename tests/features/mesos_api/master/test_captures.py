@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, OperationId, TaskId, UpdateId
 from mesos_actor.protocol.messages.scheduler import Subscribe, Subscribed, Update
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Status
@@ -144,7 +143,7 @@ def plain_framework(world: World, name: str, framework_id: str = "") -> Framewor
 
 def idle() -> Cluster:
     """Nothing runs; a framework has come twice, and gone."""
-    cluster = Cluster(World(allocator=DrfAllocator))
+    cluster = Cluster(World())
     framework = plain_framework(cluster.world, "t2g")
     cluster.world.advance(1_000)
     plain_framework(cluster.world, "t2g", framework)

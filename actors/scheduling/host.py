@@ -1,0 +1,306 @@
+"""Resource accounting for one agent: its total, each job's allocation, and the free resources.
+
+While nothing is allocated, `free` is the same object as `total`, and an offer of everything reuses the `free` object:
+making such an offer copies nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from operator import add, sub
+from typing import TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from ...protocol.errors import InternalError
+from ...protocol.ids import AgentId
+from ...protocol.resources.bundle import Attributes, Resource, Resources
+from ...protocol.resources.bundle import total as sum_of
+from ...protocol.resources.details import REVOCABLE
+from .queue.nodes import QueueEntry
+from .vectors import Kinds, Vector
+
+Bundle: TypeAlias = tuple[Resources, Vector]
+NOTHING = Resources()
+
+
+class Host:
+    """The resources of one agent. `free` and `taken` add up to `total`. If they cannot, because the agent shrank or its
+    reports overlap, `is_short` is set and `free` is the part of `total` that is not in `taken`."""
+
+    __slots__ = (
+        "_kinds",
+        "active",
+        "agent_id",
+        "attributes",
+        "free",
+        "free_vector",
+        "is_plain",
+        "is_short",
+        "revocable",
+        "taken",
+        "total",
+        "total_vector",
+        "version",
+    )
+
+    def __init__(self, agent_id: AgentId, total: Resources, attributes: Attributes, kinds: Kinds) -> None:
+        self._kinds = kinds
+        self.agent_id = agent_id
+        self.attributes = attributes
+        self.active = True
+        self.version = 0
+        """Counts changes of `free`."""
+        self.taken: dict[QueueEntry, Bundle] = {}
+        self.total = self.free = total
+        self.total_vector = self.free_vector = kinds.vector(total)
+        self.is_plain = _is_plain(total)
+        """True if nothing is reserved, so that every role may use the free resources."""
+        self.is_short = False
+        self.revocable = NOTHING
+        """The part of `total` that is lent."""
+
+    def offerable(self, job: QueueEntry) -> Bundle:
+        """The free resources that `job` may use: unreserved, or reserved for its role or an ancestor. A shared
+        volume is never allocated: the master adds it to the offers."""
+        if self.is_plain:
+            return self.free, self.free_vector
+        entries = self.free.entries
+        kept = tuple(entry for entry in entries if entry.role in job.scopes and not entry.is_shared)
+        if len(kept) == len(entries):
+            return self.free, self.free_vector
+        resources = Resources(kept)
+        return resources, self._kinds.vector(resources)
+
+    def whole(self, vector: Vector) -> Vector:
+        """`vector` with at least all of the agent's cpus and memory, which are the first two kinds."""
+        return (*map(max, vector[:2], self.total_vector), *vector[2:])
+
+    def has_unneeded_gpus(self, shape: Vector) -> bool:
+        """Whether the agent has GPUs, and a task of this shape would only take the cpus and memory that they need."""
+        resource_index = self._kinds.index.get("gpus")
+        return resource_index is not None and self.total_vector[resource_index] > 0 and not shape[resource_index]
+
+    def fit_key(self, shape: Vector) -> tuple[bool, int, Vector]:
+        """The order of best fit, lowest first: no unneeded GPUs, the fewest free GPUs, the fewest free cpus."""
+        resource_index = self._kinds.index.get("gpus")
+        if resource_index is None:
+            return False, 0, self.free_vector
+        return self.has_unneeded_gpus(shape), self.free_vector[resource_index], self.free_vector
+
+    def unreserved_vector(self) -> Vector:
+        """The free, unreserved scalars."""
+        return self._kinds.vector(self.free.unreserved())
+
+    def split(self) -> tuple[str, Bundle, Bundle] | None:
+        """(role, unreserved, reserved): the two parts of the free resources, if exactly one role has a reservation in
+        them. None otherwise, or if any are revocable or shared."""
+        role = ""
+        unreserved = []
+        reserved = []
+        for entry in self.free.entries:
+            if entry.details is not None and entry.is_shared:
+                return None
+            if entry.role == "*":
+                unreserved.append(entry)
+            elif entry.role == role or not (role or entry.role == REVOCABLE):
+                role = entry.role
+                reserved.append(entry)
+            else:
+                return None
+        if not role:
+            return None
+        resources = Resources(tuple(reserved))
+        vector = self._kinds.vector(resources)
+        return role, (Resources(tuple(unreserved)), tuple(map(sub, self.free_vector, vector))), (resources, vector)
+
+    def take_part(self, job: QueueEntry, part: Bundle, rest: Bundle) -> None:
+        """Allocate `part` to `job`. `part` and `rest` must add up to the free resources."""
+        self.free, self.free_vector = rest
+        self.version += 1
+        self._hold(job, *part)
+
+    def take_all(self, job: QueueEntry) -> Bundle:
+        """Allocate all free resources to `job`, and return them."""
+        bundle = (self.free, self.free_vector)
+        self.free = NOTHING
+        self.free_vector = self._kinds.zero
+        self.version += 1
+        if job in self.taken:
+            self._hold(job, *bundle)
+        else:
+            self.taken[job] = bundle
+            job.holds += 1
+        return bundle
+
+    def take(self, job: QueueEntry, resources: Resources, vector: Vector) -> None:
+        """Allocate `resources`, which must be free, to `job`."""
+        if resources is self.free:
+            self.take_all(job)
+        else:
+            rest = self.free - resources, tuple(map(sub, self.free_vector, vector))
+            self.take_part(job, (resources, vector), rest)
+
+    def use(self, job: QueueEntry, resources: Resources) -> Vector:
+        """Record that `job` uses `resources`, whether or not they were free. Returns their scalars."""
+        job.has_run = True
+        vector = self._kinds.vector(resources)
+        self._hold(job, resources, vector)
+        if not self.is_short and self.free.contains(resources):
+            self.free = self.free - resources
+            self.free_vector = tuple(map(sub, self.free_vector, vector))
+            self.version += 1
+        else:
+            self.is_short = True
+            self._recompute_free()
+        return vector
+
+    def give_back(self, job: QueueEntry, resources: Resources) -> Vector:
+        """Release `resources` from `job`. Returns the released scalars.
+
+        Raises InternalError if the job did not hold them: the master's accounting differs from ours.
+        """
+        held = self.taken.get(job)
+        if held is None:
+            raise self._never_given(job, resources, NOTHING)
+        if resources == held[0]:
+            vector = held[1]
+            del self.taken[job]
+            job.holds -= 1
+        else:
+            vector = self._kinds.vector(resources)
+            rest = tuple(map(sub, held[1], vector))
+            if min(rest) < 0 or not (self.is_short or held[0].contains(resources)):
+                raise self._never_given(job, resources, held[0])
+            left = held[0].without(resources)
+            if left or any(rest):
+                self.taken[job] = (left, rest)
+            else:
+                del self.taken[job]
+                job.holds -= 1
+        if self.is_short or not self.taken:
+            self._recompute_free()
+        else:
+            self.free = self.free + resources
+            self.free_vector = tuple(map(add, self.free_vector, vector))
+            self.version += 1
+        return vector
+
+    def release(self) -> dict[QueueEntry, Bundle]:
+        """Release all allocations. Returns what each job held."""
+        taken, self.taken = self.taken, {}
+        for job in taken:
+            job.holds -= 1
+        self._recompute_free()
+        return taken
+
+    def resize(self, total: Resources, attributes: Attributes) -> None:
+        """Set the agent's total resources and its attributes."""
+        self.total = total
+        self.attributes = attributes
+        self.is_plain = _is_plain(total)
+        self.remeasure()
+        if self.taken and not self.is_short:
+            self.is_short = not total.contains(sum_of(resources for resources, _ in self.taken.values()))
+        self._recompute_free()
+
+    def remeasure(self) -> None:
+        """Rebuild all vectors, after new scalar kinds appeared or the total changed."""
+        vector = self._kinds.vector
+        self.total_vector = vector(self.total)
+        self.free_vector = vector(self.free)
+        self.taken = {job: (resources, vector(resources)) for job, (resources, _) in self.taken.items()}
+
+    def _hold(self, job: QueueEntry, resources: Resources, vector: Vector) -> None:
+        held = self.taken.get(job)
+        if held is None:
+            self.taken[job] = (resources, vector)
+            job.holds += 1
+        else:
+            self.taken[job] = (held[0] + resources, tuple(map(add, held[1], vector)))
+
+    def _never_given(self, job: QueueEntry, resources: Resources, held: Resources) -> InternalError:
+        return InternalError(
+            f"{job.framework_id} gives back {resources} of {self.agent_id} in {job.role}, "
+            f"where it holds {held or 'nothing'}"
+        )
+
+    def _recompute_free(self) -> None:
+        """Recompute the free resources from `total` and `taken`."""
+        self.version += 1
+        if self.taken:
+            left = self.total
+            for resources, _ in self.taken.values():
+                left = left.without(resources)
+            self.free = left
+            self.free_vector = self._kinds.vector(left)
+        else:
+            self.is_short = False
+            self.free = self.total
+            self.free_vector = self.total_vector
+
+
+def _is_plain(total: Resources) -> bool:
+    return all(entry.role == "*" for entry in total.entries)
+
+
+# Claims, and the cutting of offers.
+#
+# A **claim** keeps resources of one agent for one job as they become free. The master makes claims when it preempts
+# tasks (sharing/preemption.py).
+
+
+class Claim(msgspec.Struct, eq=False):
+    """Resources that are kept for `job` on one agent, until it has launched tasks on them."""
+
+    job: QueueEntry
+    vector: Vector
+    is_exact: bool = False
+    """Whether only `vector` is exempt from the planned starts of others."""
+
+    def beside(self, host: Host, bundle: Bundle, kinds: Kinds) -> Bundle:
+        """The part of `bundle` that leaves the claim's job its part of the free resources."""
+        spare = tuple(map(sub, host.offerable(self.job)[1], self.vector))
+        return within_spare(host, bundle, spare, self.job, kinds)
+
+
+def within_spare(host: Host, bundle: Bundle, spare: Vector, owner: QueueEntry, kinds: Kinds) -> Bundle:
+    """The part of `bundle` that has at most `spare` of what `owner` may use. Other roles' reservations are of no use
+    to the owner, and so are neither counted nor cut."""
+    if host.is_plain and not bundle[0].has_details:
+        return trimmed(bundle, spare, kinds)
+
+    common = tuple(entry for entry in bundle[0].entries if entry.role in owner.scopes)
+    uncut = kinds.vector(Resources(tuple(entry for entry in common if not entry.is_general)))
+    amounts = _amounts(common, tuple(map(sub, spare, uncut)), kinds)
+    if all(amount == entry.scalar for entry, amount in amounts.items()):
+        return bundle
+    return with_amounts(bundle[0], amounts, kinds)
+
+
+def trimmed(bundle: Bundle, most: Sequence[int], kinds: Kinds) -> Bundle:
+    """`bundle` with at most `most` of each scalar kind. Reserved resources are kept before unreserved ones, and
+    volumes and additional disks are kept whole."""
+    resources, vector = bundle
+    if all(amount <= bound for amount, bound in zip(vector, most, strict=True)):
+        return bundle
+    return with_amounts(resources, _amounts(resources.entries, most, kinds), kinds)
+
+
+def _amounts(entries: Sequence[Resource], most: Sequence[int], kinds: Kinds) -> dict[Resource, int]:
+    """How much of each divisible entry fits in `most`, reserved ones first."""
+    left = [max(0, bound) for bound in most]
+    kept = {}
+    for entry in sorted(entries, key=lambda entry: entry.role == "*"):
+        if entry.is_general and (resource_index := kinds.index_of(entry)) is not None:
+            kept[entry] = min(entry.scalar, left[resource_index])
+            left[resource_index] -= kept[entry]
+    return kept
+
+
+def with_amounts(resources: Resources, amounts: dict[Resource, int], kinds: Kinds) -> Bundle:
+    """`resources` with these entries reduced to these amounts."""
+    entries = (replace(entry, scalar=amounts[entry]) if entry in amounts else entry for entry in resources.entries)
+    cut = Resources(tuple(entry for entry in entries if entry.scalar or entry.ranges or entry.items))
+    return cut, kinds.vector(cut)

@@ -1,0 +1,424 @@
+"""One allocation run: assigns free resources to jobs, in this order.
+
+1. On an agent with a claim, the job that has preempted there.
+2. The roles below their guarantee.
+3. The jobs with a firm planned start (backfill.py), and then the overdue ones.
+4. Everybody, by fair share (role_tree.py).
+
+A job's turn goes first to the higher priorities of its group, and to the jobs before it in its user's queue. That of
+elastic work goes first to those who could take the room back (elastic.py).
+
+Agents are visited in random order. A job without declared demand gets all that it may use on the visited agent
+(Mesos: hierarchical.cpp `__generateOffers`). One with demand gets the agent that suits it best (placement.py). If none
+does, it is passed over, and those after it must not delay it (backfill.py).
+"""
+
+from __future__ import annotations
+
+import random
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterator
+from functools import partial
+from itertools import takewhile
+
+from ....protocol.resources.details import REVOCABLE
+from ..elastic import is_owed, poorer_rivals, share_with_next
+from ..host import Host
+from ..queue.demand import PendingDemand
+from ..queue.nodes import Group, JobQueue, Node, QueueEntry, UserNode
+from ..quota_rules import OwedRoles, counts_towards_guarantee
+from ..state import SchedulingState
+from .allocation import Allocation
+from .backfill import Backfill
+from .placement import Part, Placer
+from .workers import awaits_workers, divide
+
+WORK_PER_EVENT = 200
+WORK_PER_BATCH = 20_000
+WORK_PER_AGENT = 4
+"""How much one user's searches may examine in a run after an event, or in a batch run; and more for each agent.
+Thousands of different jobs that do not fit must not slow down every start. (Slurm: default_queue_depth)"""
+FULL_BUDGETS = 5
+"""All users together may examine as much as this many of them."""
+DEEP_RUN_US = 1_000_000
+"""A batch run follows this long after a run that has not reached everybody."""
+WORKERS_PATIENCE_US = 60_000_000
+"""How long room is kept for a driver whose workers are not ready for it."""
+PARK_FROM_AGENTS = 8
+"""In a run with at least this many agents, jobs that can use none of them are removed from the order."""
+LARGE_RUN_AGENTS = 100
+"""A run with at least this many agents does not shuffle them if no job can use any."""
+Selection = Callable[[QueueEntry], bool] | None
+_UNRESERVED = frozenset("*")
+
+
+def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budget: int) -> list[Allocation]:
+    """Make all possible offers on `candidates`, which are open agents. Reorders `candidates`."""
+    if not state.tree.root.order:
+        return []
+
+    current = _Run(state, candidates, budget)
+    if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
+        rng.shuffle(candidates)
+
+    # The loop runs for every agent, so what it needs is looked up once.
+    offers = current.offers
+    first = state.tree.first
+    owed = current.owed
+    move = state.tree.move
+    still_open = state.open
+    has_rules = bool(state.offer_limit.is_set or state.waiting or state.claims or state.borrowers or state.kept_for)
+    has_rules |= bool(state.facts.ephemeral_hosts())
+    for host in candidates:
+        job = owed.first() if owed is not None and owed.order else first()
+        if job is None:
+            break
+        if job.filters or has_rules:
+            if current.is_over():
+                break
+            current.visit(host)
+        elif not host.is_plain:
+            if not current.offer_both_parts(host, job):
+                current.visit(host)
+        elif job.account is None or job.account.consume(host.free_vector):
+            # Fast path: the result of `visit` for nearly every agent of a large run, without its checks.
+            resources, vector = host.take_all(job)
+            move(job, vector, 1)
+            del still_open[host]
+            offers.append(Allocation(job.framework_id, host.agent_id, job.role, resources))
+        else:  # the quotas may leave less than all of it
+            job.account.charge(host.free_vector, -1)
+            current.visit(host)
+    current.finish(candidates)
+    return offers
+
+
+class _Run:
+    """The state of one run."""
+
+    def __init__(self, state: SchedulingState, candidates: list[Host], budget: int) -> None:
+        self.state = state
+        self.offers: list[Allocation] = []
+        self.owed: OwedRoles | None = None
+        """The roles below their guarantee; None if no role has one."""
+        self._backfill = Backfill(state)
+        self._placer = Placer(state, candidates, self._backfill)
+        self._budget = budget + WORK_PER_AGENT * len(state.hosts)
+        self._work: defaultdict[str, int] = defaultdict(int)
+        self._is_cut_short = False
+        self._failed: set[str] = set()
+        """The signatures of the searches that have found nothing."""
+        self._served_priorities: set[tuple[Hashable, int]] = set()
+        """The priority groups, each with a priority above which nothing fits."""
+        self._blocked_ahead: dict[QueueEntry, int] = {}
+        """For a job without demand, how many had been passed over when its turn came."""
+        self._may_park = len(candidates) >= PARK_FROM_AGENTS
+        self._to_park: list[Node] = []
+        self._parked: list[Node] = []
+        """Jobs and queues that can use none of the agents. They are out of the order until the end of the run."""
+        self._has_parked_for_quota = False
+
+        if self._may_park:
+            filtered = (job for job in state.undeclared if len(job.filters) >= len(candidates))
+            self._to_park += [job for job in filtered if _all_filtered(state, job, candidates)]
+            self._park()
+        if state.book is not None and state.book.guaranteed:
+            self.owed = OwedRoles(state.book, state.tree)
+
+    def is_over(self) -> bool:
+        """Whether nobody is left who could get an offer."""
+        state = self.state
+        return not state.undeclared and (state.signatures.keys() <= self._failed or self._is_out_of_work())
+
+    def visit(self, host: Host, only_reserved: bool = False) -> None:
+        """Make offers, in order, until nobody can use what is free on this agent."""
+        is_served = True
+        while is_served and host in self.state.open:
+            is_served = self._serve_next(host, only_reserved)
+            if self._to_park:
+                self._park()
+
+    def offer_both_parts(self, host: Host, job: QueueEntry) -> bool:
+        """The fast path for an agent with one role's reservation, in a run without further rules: `job`, who is next
+        and has no filters or demand, gets the unreserved part, and the next job of that role gets the rest.
+        Returns False at the first step that needs the checks of `visit`, which must then continue."""
+        state = self.state
+        tree = self.state.tree
+        parts = host.split()
+        if parts is None:
+            return False
+
+        role, unreserved, reserved = parts
+        resources, vector = unreserved
+        if role in job.scopes or not (state.is_allocatable(vector) and state.is_allocatable(reserved[1])):
+            return False
+        if job.account is not None and not job.account.consume(vector):
+            job.account.charge(vector, -1)
+            return False
+
+        host.take_part(job, unreserved, reserved)
+        tree.move(job, vector, 1)
+        self.offers.append(Allocation(job.framework_id, host.agent_id, job.role, resources))
+
+        resources, vector = reserved
+        node = tree.roles.get(role)
+        if node is None or node.sort_key is None:
+            return False
+
+        owner = tree.first(node)
+        if owner is None or owner.filters:
+            return False
+
+        account = owner.account
+        if state.book is not None and account is not None:
+            is_own = owner.role == account.role == role and vector[0] and vector[1]  # `within_quota` never cuts it
+            if not (is_own and state.book.hand_over(host.agent_id, account, vector)):
+                return False
+
+        host.take_all(owner)
+        tree.move(owner, vector, 1)
+        del state.open[host]
+        self.offers.append(Allocation(owner.framework_id, host.agent_id, owner.role, resources))
+        return True
+
+    def finish(self, candidates: list[Host]) -> None:
+        """Put the parked jobs back. Those without room in their quota may still get their reservations."""
+        state = self.state
+        for node in self._parked:
+            if (isinstance(node, Group) and node.order) or (isinstance(node, QueueEntry) and state.may_compete(node)):
+                state.tree.enter(node)
+
+        self._may_park = False
+        if self._has_parked_for_quota:
+            for host in candidates:
+                if host in state.open and not host.is_plain:
+                    self.visit(host, only_reserved=True)
+
+        if self._is_cut_short:
+            state.dirty.update(dict.fromkeys(candidates))
+            state.wake_at(state.now_us + DEEP_RUN_US)
+
+    def _park(self) -> None:
+        """Call this between two walks, because the order must not change during one."""
+        if self._may_park:
+            for node in self._to_park:
+                self.state.tree.leave(node)
+            self._parked += self._to_park
+        self._to_park = []
+
+    # -- serving
+
+    def _serve_next(self, host: Host, only_reserved: bool) -> bool:
+        """Make an offer to the first job that can have one. Returns whether there was any."""
+        for turn in self._turns(host, only_reserved):
+            for job in self._takers_of(turn):
+                if job.pending is None:
+                    parts = self._all_of(job, host)
+                else:
+                    parts = self._search(job, job.pending)
+                self._backfill.end_search(is_served=bool(parts))
+                if parts:
+                    self._grant(turn, job, parts)
+                    return True
+            if self.is_over():
+                break
+        return False
+
+    def _grant(self, turn: QueueEntry, job: QueueEntry, parts: list[Part]) -> None:
+        state = self.state
+        self._blocked_ahead.pop(job, None)
+        if turn in state.firm or turn in state.overdue:
+            state.end_wait(turn)  # or its owner could send any number of jobs ahead in its name
+
+        shares = [(job, part) for part in parts]
+        if job.pending is not None and job.pending.has_workers:
+            shares = [share for part in parts for share in divide(state, job, part)]
+            self._failed.add(state.search_signature(job))  # once a run, even if no part is its own
+
+        for taker, part in shares:
+            if taker.borrows_guarantees and taker.account is not None:
+                with taker.account.counting_as_reclaimable():
+                    self._offer(taker, part)
+            else:
+                self._offer(taker, part)
+
+    def _offer(self, job: QueueEntry, part: Part) -> None:
+        self.state.grant(part.host, job, part.bundle, part.counts)
+        resources, _ = part.bundle
+        self.offers.append(Allocation(job.framework_id, part.host.agent_id, job.role, resources))
+
+    def _all_of(self, job: QueueEntry, host: Host) -> list[Part]:
+        """The offer for a job without declared demand."""
+        state = self.state
+        if job.preferences.is_service and host.agent_id in state.facts.ephemeral_hosts():
+            return []  # its demand follows at once, and lasting hosts may meet it
+
+        ahead = self._blocked_ahead.setdefault(job, len(self._backfill.blocked))
+        offer = state.offer_for(job, host)
+        if isinstance(offer, str):
+            if offer == "quota" and self._may_park and state.has_no_room(job):
+                self._to_park.append(job)
+                self._has_parked_for_quota = True
+            return []
+
+        bundle = self._backfill.cut(job, host, offer, ahead, state.kinds.zero)
+        if bundle is None or (bundle is not offer and job.has_declined(host.agent_id, bundle[0])):
+            return []
+        return [Part(host, bundle)]
+
+    def _search(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
+        """The offers for declared demand."""
+        signature = self.state.search_signature(job)
+        if awaits_workers(self.state, job):
+            keeps_place = self.state.now_us - job.waits_since_us < WORKERS_PATIENCE_US
+            if keeps_place and job not in self._backfill.blocked:
+                self._backfill.blocked.append(job)
+        elif signature not in self._failed and not self._is_out_of_work(job.user):
+            work_before = self._placer.work
+            parts = self._placer.place(job, pending)
+            if parts:
+                return parts
+
+            self._work[job.user.principal] += self._placer.work - work_before
+            self._failed.add(signature)
+            self._backfill.blocked.append(job)
+
+        if not job.preferences.is_queued:
+            self._to_park.append(job)
+        return []
+
+    def _is_out_of_work(self, user: UserNode | None = None) -> bool:
+        is_out = self._placer.work > FULL_BUDGETS * self._budget
+        if user is not None:
+            is_out |= self._work[user.principal] > self._budget
+        self._is_cut_short |= is_out
+        return is_out
+
+    # -- the order
+
+    def _turns(self, host: Host, only_reserved: bool) -> Iterator[QueueEntry]:
+        """Yield the jobs in allocation order. The state must not change during the iteration."""
+        state = self.state
+        claim = state.claims.get(host)
+        if claim is not None and claim.job.sort_key is not None:
+            yield claim.job
+
+        roles = _UNRESERVED if host.is_plain else host.free.roles()
+        has_unreserved = host.is_plain or ("*" in roles and state.is_allocatable(host.unreserved_vector()))
+        if state.waiting or (has_unreserved and not only_reserved):  # a search is not confined to this agent
+            yield from self._owed_turns()
+            yield from state.preferred()
+            yield from self._walk(state.tree.root)
+            return
+
+        roles -= _UNRESERVED
+        if REVOCABLE in roles:
+            roles |= {role for framework in state.borrowers for role in state.frameworks[framework].roles}
+        for role in state.tree.outermost(roles):
+            yield from self._walk(role)
+
+    def _owed_turns(self) -> Iterator[QueueEntry]:
+        state = self.state
+        if self.owed is None or state.book is None:
+            return
+
+        for role in self.owed.roles():
+            counts = partial(counts_towards_guarantee, state.book.account_of(role.path))
+            yield from (job for job in state.preferred() if role.path in job.scopes and counts(job))
+            yield from self._walk(role, counts)
+
+    def _walk(self, group: Group, selects: Selection = None) -> Iterator[QueueEntry]:
+        for _, _, _, node in group.order:
+            if isinstance(node, JobQueue):
+                yield from self._walk_queue(node, selects)
+            elif isinstance(node, Group):
+                yield from self._walk(node, selects)
+            elif isinstance(node, QueueEntry) and (selects is None or selects(node)):
+                yield node
+
+    def _walk_queue(self, queue: JobQueue, selects: Selection = None) -> Iterator[QueueEntry]:
+        """Yield the jobs of a queue, as long as one is left that differs from all that have failed."""
+        settled: set[str] = set()
+        for _, _, _, job in queue.order:
+            assert isinstance(job, QueueEntry)
+            signature = self.state.waiting[job].signature
+            if signature in settled:
+                continue
+
+            is_selected = selects is None or selects(job)
+            if is_selected and signature not in self._failed:
+                yield job
+            if not is_selected or signature in self._failed:
+                settled.add(signature)
+            if len(settled) == len(queue.signatures) or self._is_out_of_work(job.user):
+                break
+
+        if selects is None:
+            self._to_park.append(queue)
+
+    def _takers_of(self, turn: QueueEntry) -> Iterator[QueueEntry]:
+        """Yield those who may use this job's turn, in order."""
+        state = self.state
+        if turn.is_elastic and not is_owed(turn):
+            for rival, share in poorer_rivals(state.tree, turn):
+                yield from self._walk(rival, partial(self._could_reclaim, turn, rival, share))
+
+        # These are all of its role, so that gains nothing.
+        priority = turn.preferences.priority
+        if state.prioritized and priority < max(state.priorities, default=priority):
+            level = (state.priority_group(turn), priority)
+            if level not in self._served_priorities:
+                yield from self._outranking(turn)
+                self._served_priorities.add(level)
+
+        if turn.preferences.is_queued and (turn in state.firm or turn in state.overdue):
+            place = state.tree.sort_key_of(turn)
+            yield from takewhile(lambda job: state.tree.sort_key_of(job) < place, self._walk_queue(turn.user.queue))
+        yield turn
+
+    def _could_reclaim(self, elastic: QueueEntry, owner: Group, share: int, job: QueueEntry) -> bool:
+        """Whether `job`, of the role or user `owner`, could preempt elastic work whose own has `share`."""
+        if job.pending is None or self.state.outranks(elastic, job):
+            return False
+        return share_with_next(self.state.tree, owner, job) < share
+
+    def _outranking(self, job: QueueEntry) -> list[QueueEntry]:
+        """The waiting jobs of higher priority in the job's group, highest first."""
+        state = self.state
+        group: Group = job.user
+        if state.priority_group(job) == job.role:
+            group = job.user.role.own
+
+        priority = job.preferences.priority
+        peers = [peer for peer in _above_priority(group, priority) if peer.pending is not None]
+        return sorted(peers, key=state.priority_of, reverse=True)
+
+
+def _above_priority(group: Group, priority: int) -> Iterator[QueueEntry]:
+    for _, _, _, node in group.order:
+        if isinstance(node, Group):
+            yield from _above_priority(node, priority)
+        elif isinstance(node, QueueEntry) and node.preferences.priority > priority:
+            yield node
+        elif isinstance(group, JobQueue):  # it is sorted by priority
+            return
+
+
+def _all_filtered(state: SchedulingState, job: QueueEntry, candidates: list[Host]) -> bool:
+    """Whether filters block all these agents. This holds for the whole run, because free resources only shrink."""
+    if job.all_filtered_at == state.growth:
+        return True
+
+    filters = job.filters
+    for host in candidates:
+        agent_filters = filters.get(host.agent_id)
+        if agent_filters is None:
+            return False
+        if agent_filters[0].seen != host.version:
+            resources, _ = host.offerable(job)
+            if not any(offer_filter.blocks(resources, host.version) for offer_filter in agent_filters):
+                return False
+
+    if len(candidates) == len(state.open):
+        job.all_filtered_at = state.growth
+    return True

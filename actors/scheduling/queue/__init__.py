@@ -1,0 +1,1 @@
+"""Who goes next: the tree of roles, users and jobs, with their demands, past use, quotas and offer filters."""

@@ -1,0 +1,244 @@
+"""Nodes of the role tree (role_tree.py): roles, their virtual leaves, users, and frameworks with their filters."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TypeAlias
+
+import msgspec
+
+from ....protocol.ids import AgentId, FrameworkId, Role, id_number
+from ....protocol.resources.bundle import Resources
+from ..vectors import Vector
+from .demand import PendingDemand
+from .quota_book import Account
+
+DEFAULT_WEIGHT_MILLI = 1_000
+
+SortKey: TypeAlias = "tuple[int, int, str, Node]"
+"""(weighted share, times chosen, name, node): how siblings are sorted. Names differ, so nodes are never compared.
+In a job queue the first two are the negative priority and the nice value."""
+
+
+class Preferences(msgspec.Struct, frozen=True):
+    """Whose a framework is, and how it takes its turns."""
+
+    principal: str = ""
+    priority: int = 0
+    nice: int = 0
+    takes_revocable: bool = False
+    is_queued: bool = False
+    """Whether it waits in its user's job queue. Any other framework shares with that queue by DRF."""
+    always_declares: bool = False
+    """Whether it is of a kind that declares its demand, and so needs no offer before."""
+    is_service: bool = False
+    min_tasks: int | None = None
+    """If it is preemptible, how many of its tasks never yield."""
+    driver: FrameworkId = FrameworkId("")
+    """The framework whose workers it runs (workers.py)."""
+
+
+class Node:
+    """A tree node, which competes with its siblings for resources."""
+
+    __slots__ = ("amounts", "name", "parent", "past", "picks", "sort_key", "weight_milli")
+
+    def __init__(self, name: str, parent: Group | None, amounts: Vector) -> None:
+        self.name = name
+        self.parent = parent
+        self.amounts = amounts
+        """Resources held by the node and its descendants, including unanswered offers."""
+        self.past = 0
+        """The past use of a role or a user, in the unit of the tree's shares."""
+        self.picks = 0
+        """How often it was chosen."""
+        self.weight_milli = DEFAULT_WEIGHT_MILLI
+        self.sort_key: SortKey | None = None
+        """Its entry in `parent.order`; None while no job below it can receive offers."""
+
+
+class Group(Node):
+    """An inner node. `order` lists its live children in allocation order."""
+
+    __slots__ = ("order",)
+
+    def __init__(self, name: str, parent: Group | None, amounts: Vector) -> None:
+        super().__init__(name, parent, amounts)
+        self.order: list[SortKey] = []
+
+
+class RoleNode(Group):
+    """A role. `own` is the parent of its users: the role itself, or its virtual leaf if it has child roles."""
+
+    __slots__ = ("children", "jobs", "own", "path", "users")
+
+    def __init__(self, path: str, parent: Group | None, amounts: Vector) -> None:
+        super().__init__(path.rpartition("/")[2], parent, amounts)
+        self.path = path
+        self.children: dict[str, RoleNode] = {}
+        self.jobs: dict[FrameworkId, QueueEntry] = {}
+        self.users: dict[str, UserNode] = {}
+        self.own: Group = self
+
+
+class UserNode(Group):
+    """A principal in one role. Its children are its job queue and its other frameworks."""
+
+    __slots__ = ("job_count", "principal", "queue", "role")
+
+    def __init__(self, name: str, principal: str, role: RoleNode, amounts: Vector) -> None:
+        super().__init__(name, role.own, amounts)
+        self.principal = principal
+        self.role = role
+        self.job_count = 0
+        self.queue = JobQueue(self, amounts)
+
+
+class JobQueue(Group):
+    """One user's batches in one role. What each of them holds does not change their order."""
+
+    __slots__ = ("advanced_us", "signatures")
+
+    def __init__(self, user: UserNode, amounts: Vector) -> None:
+        super().__init__("", user, amounts)
+        self.signatures = Counter[str]()
+        """How many of its waiting jobs have each `Waiting.signature`."""
+        self.advanced_us = 0
+        """When its head was last offered anything."""
+
+    def head(self) -> QueueEntry | None:
+        """Return the first waiting job, apart from those that are known to fit at no time."""
+        for _, _, _, job in self.order:
+            if isinstance(job, QueueEntry) and not job.is_unplaceable:
+                return job
+        return None
+
+
+class Waiting(msgspec.Struct, frozen=True):
+    """How a job with unmet demand is counted."""
+
+    signature: str
+    """Equal for jobs that need the same, so that one failed search stands for them all."""
+    priority: int
+    queue: JobQueue | None
+
+
+def name_by_age(framework_id: FrameworkId) -> str:
+    """Return a name that sorts by the job's number. As text, 10000 is less than 9999."""
+    return f"{id_number(framework_id):016} {framework_id}"
+
+
+class QueueEntry(Node):
+    """A framework in one of its roles."""
+
+    __slots__ = (
+        "accepts",
+        "account",
+        "all_filtered_at",
+        "borrows_guarantees",
+        "filters",
+        "framework_id",
+        "has_driver",
+        "has_run",
+        "holds",
+        "is_elastic",
+        "is_unplaceable",
+        "pending",
+        "preferences",
+        "rests_until_us",
+        "role",
+        "scopes",
+        "unanswered",
+        "user",
+        "waits_since_us",
+    )
+
+    def __init__(self, framework_id: FrameworkId, role: Role, user: UserNode, amounts: Vector) -> None:
+        super().__init__(name_by_age(framework_id), user, amounts)
+        self.user = user
+        self.preferences = Preferences()
+        self.framework_id = framework_id
+        self.role = role
+        parts = role.split("/")
+        self.scopes = frozenset(["*", *("/".join(parts[:n]) for n in range(1, len(parts) + 1))])
+        """The roles whose reservations it may use, and REVOCABLE if it takes such resources."""
+        self.account: Account | None = None
+        """The quota account that its holdings are charged to; None while no role has a quota."""
+        self.holds = 0
+        """The number of agents on which it holds resources; changed only by Host."""
+        self.filters: dict[AgentId, list[Filter]] = {}
+        """Its filters, by agent; changed only by FilterBook."""
+        self.pending: PendingDemand | None = None
+        """Its declared demand, if any."""
+        self.unanswered: dict[AgentId, Vector] = {}
+        """Resources in its unanswered offers; tracked only if such offers are limited."""
+        self.accepts = 0
+        """How many offers it has used while it had declared demand."""
+        self.has_run = False
+        """Whether it has had a task under this leader."""
+        self.has_driver = False
+        """Whether the driver of its preferences runs."""
+        self.is_elastic = False
+        self.borrows_guarantees = False
+        """Whether it is preemptible and has its minimum, and whether it may use idle guarantees now (elastic.py)."""
+        self.waits_since_us = 0
+        """When it was last offered anything, or began to wait."""
+        self.is_unplaceable = False
+        """Whether the last attempt to plan its start found that no waiting would help."""
+        self.rests_until_us = 0
+        """Until then, a costly search for its gang is not repeated."""
+        self.all_filtered_at = -1
+        """The value of `SchedulingState.growth` when filters blocked every agent; valid until `growth` changes."""
+
+    def charge_quota(self, vector: Vector, sign: int) -> None:
+        """For planning: count tasks of this job in the quotas, or with `sign` -1 as ended."""
+        if self.account is None:
+            return
+        if self.borrows_guarantees:
+            with self.account.counting_as_reclaimable():
+                self.account.charge(vector, sign)
+        else:
+            self.account.charge(vector, sign)
+
+    def has_declined(self, agent: AgentId, resources: Resources) -> bool:
+        """Whether one of its filters covers these resources."""
+        return any(offer_filter.resources.contains(resources) for offer_filter in self.filters.get(agent, ()))
+
+
+class Filter(msgspec.Struct, eq=False):
+    """The resources that a job declined on an agent."""
+
+    job: QueueEntry
+    agent: AgentId
+    resources: Resources
+    until_us: int
+    is_dropped: bool = False
+    seen: int = -1
+    """The agent's version at which the filter was last found to block an offer."""
+
+    def blocks(self, resources: Resources, version: int) -> bool:
+        """Whether the filter blocks `resources`: all that the agent, at `version`, can offer to the job."""
+        if self.seen != version:
+            if not self.resources.contains(resources):
+                return False
+            self.seen = version
+        return True
+
+
+class FrameworkState(msgspec.Struct, eq=False):
+    """The state of a framework, or of an unknown framework that holds resources."""
+
+    outstanding: Vector
+    """Resources in its unanswered offers; tracked only if such offers are limited."""
+    is_known: bool = False
+    is_active: bool = False
+    preferences: Preferences = Preferences()
+    has_declared: bool = False
+    roles: frozenset[Role] = frozenset()
+    suppressed: set[Role] = set()
+    jobs: dict[Role, QueueEntry] = {}
+    """One for each of its roles, and for former ones in which it still holds something."""
+    is_full: bool = False
+    """Whether its unanswered offers have reached the limit."""
+    held_back: bool = False
+    """Whether an agent was withheld because of that limit."""

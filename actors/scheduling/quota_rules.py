@@ -1,0 +1,138 @@
+"""Applies quotas to offers: cuts an offer to a role's room, and puts roles below their guarantee first."""
+
+from __future__ import annotations
+
+from bisect import insort
+from collections.abc import Iterable
+
+from ...protocol.resources.bundle import Resource, Resources
+from ...protocol.resources.details import REVOCABLE
+from ...protocol.resources.text import scalar_text
+from .host import Bundle, Host, with_amounts
+from .queue.nodes import QueueEntry, RoleNode
+from .queue.quota_book import Account, Charges, Meter, QuotaBook
+from .queue.role_tree import RoleTree
+from .vectors import Kinds, Vector
+
+ESSENTIAL = (0, 1)
+"""The places of cpus and mem. An offer that a quota leaves without one of them is not made: no task could use it."""
+KEPT_FOR = "are kept for the guarantees of"
+
+
+def idle_charges(book: QuotaBook, host: Host, kinds: Kinds) -> Charges:
+    """The consumption on the agent that no framework holds; see `QuotaBook.set_idle`."""
+    if host.is_plain:
+        return () if host.active else ((book.root, host.free_vector),)
+    by_role: dict[str, list[Resource]] = {}
+    for entry in host.free.entries:
+        role = "*" if entry.role == REVOCABLE else entry.role
+        if role != "*" or not host.active:
+            by_role.setdefault(role, []).append(entry)
+    return tuple(
+        (book.root if role == "*" else book.account_of(role), kinds.vector(Resources(tuple(entries))))
+        for role, entries in by_role.items()
+    )
+
+
+def within_quota(account: Account, bundle: Bundle, kinds: Kinds, *, borrows: bool) -> Bundle | None:
+    """The part of `bundle` for which the account has room: `bundle` itself if that is all, None if it is useless."""
+    resources, vector = bundle
+    is_reserved = vector[0] and vector[1] and resources.entries[0].role == account.role != "*"
+    if (is_reserved and len(resources.roles()) == 1) or account.admits(vector):  # own reservations count already
+        return bundle
+    rooms = {role: account.room(kinds.zero, role, borrows=borrows) for role in {"*", *resources.roles()}}
+    if len(rooms) == 1 and not all(
+        rooms["*"][resource_index] for resource_index in ESSENTIAL
+    ):  # a role at its limit: no need to cut
+        return None
+    kept = {}
+    for entry in sorted(resources.entries, key=lambda entry: (entry.role == "*", -len(entry.role))):
+        resource_index = kinds.index_of(entry)
+        if resource_index is not None:
+            amount = min(entry.scalar, rooms[entry.role][resource_index])
+            if entry.details is not None and amount < entry.details.size_milli:
+                amount = 0  # a volume or a mount disk cannot be divided
+            kept[entry] = amount
+            if len(entry.role) < len(account.role):  # an ancestor's reservation is new to this account
+                for room in rooms.values():
+                    room[resource_index] = max(0, room[resource_index] - amount)
+            elif entry.role == "*":
+                rooms["*"][resource_index] -= amount
+    cut = resources
+    if any(amount < entry.scalar for entry, amount in kept.items()):
+        cut, vector = with_amounts(resources, kept, kinds)
+    if is_useless((cut, vector), (resource_index for resource_index in ESSENTIAL if not rooms["*"][resource_index])):
+        return None
+    return bundle if cut is resources else (cut, vector)
+
+
+def is_useless(bundle: Bundle, withheld: Iterable[int]) -> bool:
+    """Whether an offer has nothing of an essential kind that was withheld, and no revocable resources instead."""
+    return any(not bundle[1][resource_index] for resource_index in withheld) and not bundle[0].revocable()
+
+
+def quota_text(book: QuotaBook, account: Account, pending: Vector) -> str:
+    """Which limit or headroom leaves the account less than `pending`, in words."""
+    names = {resource_index: name for name, resource_index in book.indexes.items()}
+    at = min(range(len(account.meters)), key=lambda at: _room_millionths(account.meters[at], pending))
+    meter = account.meters[at]
+    name = names[account.meters[at].resource_index]
+    room = meter.room()
+    for holder in reversed(account.chain[1:]):
+        limit = holder.meters[at].limit
+        consumed = holder.meters[at].consumed
+        if limit - consumed <= room:
+            if book.is_paused:
+                return f"role '{holder.role}' has a limit, and not all agents have told the new leader what it consumes"
+            return f"role '{holder.role}' consumes {name}:{scalar_text(consumed)} of its limit of {scalar_text(limit)}"
+    others = [other for other in book.guaranteed if other not in account.chain and other.meters[at].headroom]
+    kept = ", ".join(f"'{other.role}' ({name}:{scalar_text(other.meters[at].headroom)})" for other in others[:3])
+    if not kept:
+        return f"the cluster has only {name}:{scalar_text(room)} left"
+    return f"free {name} {KEPT_FOR} {kept}" + (" and others" if len(others) > 3 else "")
+
+
+def _room_millionths(meter: Meter, pending: Vector) -> int:
+    amount = pending[meter.resource_index] or meter.resource_index in ESSENTIAL
+    return meter.room() * 1_000_000 // amount if amount else 1 << 100
+
+
+def counts_towards_guarantee(account: Account, job: QueueEntry) -> bool:
+    """Whether the job may want a guaranteed kind. Unused GPUs must not put a role's other work first for ever."""
+    if job.pending is None:
+        return True
+    size = job.pending.size_of(job.pending.missing_counts)
+    return any(size[meter.resource_index] for meter in account.guaranteed)
+
+
+class OwedRoles:
+    """The roles that go first in one run, by weighted share: those below their guarantee with a competing job."""
+
+    def __init__(self, book: QuotaBook, tree: RoleTree) -> None:
+        self._tree = tree
+        self.order: list[tuple[int, str, RoleNode, Account]] = sorted(
+            (node.sort_key[0], node.path, node, account)
+            for account in book.guaranteed
+            if (node := tree.roles.get(account.role)) is not None and node.sort_key is not None and account.is_owed()
+        )
+
+    def first(self) -> QueueEntry | None:
+        """The job who is next: of an owed role if there is one. Positions that offers changed are corrected here."""
+        order = self.order
+        while order:
+            key, path, node, account = order[0]
+            entry = node.sort_key
+            if entry is not None and entry[0] != key:
+                del order[0]
+                insort(order, (entry[0], path, node, account))
+            elif entry is not None and account.is_owed():
+                job = node.order[0][3]
+                return job if isinstance(job, QueueEntry) else self._tree.first(node)
+            else:
+                del order[0]
+        return self._tree.first()
+
+    def roles(self) -> list[RoleNode]:
+        """Return the roles that are still owed, in order."""
+        self.first()
+        return [node for _, _, node, account in self.order if account.is_owed()]

@@ -1,0 +1,126 @@
+"""Keeps a host that has just opened for the services with `every_host`, until their copies there are ready.
+
+Hosts are added because work waits. That work would fill them before a service has heard of them, and may need the
+service from its first second. A hold is bounded, so a broken service only delays a host. (Kubernetes: startup taints)
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import NamedTuple
+
+from ...protocol.ids import AgentId, FrameworkId
+from ...protocol.messages.jobs import Pending
+from ..actor import SECOND_US, Context
+from ..composition import timer
+from ..constraints import first_unmet, parse_constraint
+from ..inspection.endpoints import is_ready
+from ..master_parts.offers import Offers
+from ..problems.obstacles import whole_offer
+from ..scheduling.state import SchedulingState
+from ..scheduling.vectors import contains
+from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..tables.term_tables import TermPart, TermTables
+
+MAX_HOLD_US = 30 * SECOND_US
+PASS_US = 250_000
+
+
+class _Hold(NamedTuple):
+    awaited: list[FrameworkId]
+    deadline_us: int
+
+
+class StartupGate(TermPart):
+    """Maintains `SchedulingState.kept_for`."""
+
+    def __init__(self, tables: TermTables, offers: Offers, state: SchedulingState) -> None:
+        super().__init__(tables)
+        self._offers = offers
+        self._state = state
+        self._holds: dict[AgentId, _Hold] = {}
+
+    @cached_property
+    def _services(self) -> dict[FrameworkId, None]:
+        """The jobs with `every_host`. It is first needed when the registry has been read."""
+        jobs = (framework for framework in self.cluster.frameworks.values() if framework.job is not None)
+        return {job.framework_id: None for job in jobs if job.is_on_every_host}
+
+    def note_report(self, job: FrameworkEntry) -> None:
+        """Take note of a job whose progress has changed."""
+        if job.progress is None or job.progress.per_host is None:
+            self._services.pop(job.framework_id, None)
+        elif job.framework_id not in self._services:
+            for ended in self._services.keys() - self.cluster.frameworks.keys():
+                del self._services[ended]
+            self._services[job.framework_id] = None
+            self._state.all_dirty = True
+
+    def hold_opened_hosts(self, ctx: Context) -> None:
+        """Call this before each allocation."""
+        while self._state.opened:
+            agent_id, _ = self._state.opened.popitem()
+            agent = self.cluster.agents.get(agent_id)
+            if agent is None:
+                continue
+
+            services = filter(None, map(self.cluster.frameworks.get, self._services))
+            absent = (service for service in services if not _tasks_on(agent, service))
+            awaited = [service.framework_id for service in absent if self._is_awaited(agent, service)]
+            if awaited:
+                self._state.kept_for[agent_id] = self._services  # also for those that are applied meanwhile
+                self._holds[agent_id] = _Hold(awaited, ctx.now_us + MAX_HOLD_US)
+                self.timers.arm(ctx, "first-in", PASS_US)
+
+    @timer("first-in")
+    def release_hosts(self, ctx: Context, _rest: str) -> None:
+        for agent_id, hold in list(self._holds.items()):
+            agent = self.cluster.agents.get(agent_id)
+            services = filter(None, map(self.cluster.frameworks.get, hold.awaited))
+            is_in_time = ctx.now_us < hold.deadline_us
+            if agent is not None and is_in_time and any(self._is_awaited(agent, service) for service in services):
+                continue
+
+            del self._state.kept_for[agent_id]
+            del self._holds[agent_id]
+            self._state.all_dirty = True
+            self._offers.schedule_allocation(ctx)
+
+        if self._holds:
+            self.timers.arm(ctx, "first-in", PASS_US)
+
+    def _is_awaited(self, agent: AgentEntry, service: FrameworkEntry) -> bool:
+        is_broken = "failing" in service.faults_since_us and not (service.progress and service.progress.ready)
+        if not agent.ready or service.lost_roles or is_broken:
+            return False
+
+        tasks = _tasks_on(agent, service)
+        if tasks:
+            return not any(is_ready(self.cluster, task) for task in tasks)
+        if service.progress is None:  # a new leader has not heard yet where it belongs
+            return True
+        return service.progress.per_host is not None and self._could_start(agent, service, service.progress.per_host)
+
+    def _could_start(self, agent: AgentEntry, service: FrameworkEntry, copy: Pending) -> bool:
+        role = service.info.roles[0]
+        offer = whole_offer(agent, role)
+        if first_unmet(map(parse_constraint, copy.constraints), offer):
+            return False
+
+        used = self.cluster.in_use(agent).for_role(role)
+        needs = copy.resources.scalars().items()
+        if any(milli > offer.resources.scalar(name) - used.scalar(name) for name, milli in needs):
+            return False
+
+        # Its unanswered offers count against its quota too.
+        book = self._state.book
+        if book is None or self.outstanding.count_of(service.framework_id):
+            return True
+        room = book.account_of(role).room(self._state.kinds.zero)
+        return contains(tuple(room), self._state.kinds.vector(copy.resources))
+
+
+def _tasks_on(agent: AgentEntry, service: FrameworkEntry) -> list[TaskEntry]:
+    if (service.framework_id, service.info.roles[0]) not in agent.used:
+        return []
+    return [task for task in agent.tasks if task.framework_id == service.framework_id and task.is_live]

@@ -246,7 +246,7 @@ def exit_outcome(exited: ContainerExited, killed: bool, started: bool, overdue: 
     cleanly when asked to terminate has not completed its work. (Mesos: src/launcher/executor.cpp `reaped`)
     """
     text = exit_text(exited)
-    if exited.exit_status == 0 and not (exited.killed or exited.limitation or overdue):
+    if exited.exit_status == 0 and not (exited.killed or exited.limitation):
         return TaskOutcome(TaskState.FINISHED, Reason.NONE, text, 0, statistics=exited.statistics)
     if exited.limitation and not killed:
         reason = limitation_reason(exited.limitation)

@@ -103,7 +103,16 @@ def test_a_task_that_exits_well_after_its_time_limit_has_failed() -> None:
     container = start(bench, command("t", max_completion_ms=1_000))
     bench.fire(f"completion:{container}")
 
-    assert updates(bench.port(ContainerExited(container, 0))) == [("t", "FAILED", "MAX_COMPLETION_TIME_REACHED")]
+    exited = ContainerExited(container, 0, killed=True)
+    assert updates(bench.port(exited)) == [("t", "FAILED", "MAX_COMPLETION_TIME_REACHED")]
+
+
+def test_a_task_that_has_ended_before_the_kill_at_its_time_limit_has_finished() -> None:
+    bench = agent()
+    container = start(bench, command("t", max_completion_ms=1_000))
+    bench.fire(f"completion:{container}")
+
+    assert updates(bench.port(ContainerExited(container, 0))) == [("t", "FINISHED", "")]
 
 
 def test_a_repeated_order_does_not_start_a_task_that_was_reported_as_dropped() -> None:

@@ -44,23 +44,32 @@ WAITS = "waits"
 """Name of the timer and of the query to the master."""
 POOLS = "pools"
 POOLS_LOOK_S = 1.0
+BACKLOG = "backlog"
+BACKLOG_S = 15.0
+"""Calls that queue behind running ones for this long ask for more room. A short burst must not preempt anything."""
+ANY_NUMBER = 1_000_000
 FIRST_LOOK_S = 4.0
 NEXT_LOOK_S = 30.0
 """Interval between checks after the first. The reason is reported again only if it changes."""
 
 
 class CallWaits:
-    """Finds out why the calls of `framework` wait. They need `wanted` on one agent; `tell` reports the reason."""
+    """Finds out why the calls of `framework` wait, and asks for room for them. A call needs `share`, and a new worker
+    `overhead`. `tell` reports the reason."""
 
-    def __init__(self, framework: Framework, wanted: Resources, masters: str, tell: Callable[[str], None]) -> None:
+    def __init__(
+        self, framework: Framework, overhead: Resources, share: Resources, masters: str, tell: Callable[[str], None]
+    ) -> None:
         self._framework = framework
-        self._wanted = wanted
+        self._share = share
+        self._wanted = overhead + share
         self.constraints: Sequence[Constraint] = ()
         #: Whether the submitter is itself a task.
         self.is_nested = False
         self._masters = masters
         self._tell = tell
         self._waiting = False
+        self._has_backlog = False
         #: Why the latest agent that could not run our workers was given up.
         self.refusal = ""
         #: Whether the cluster starts hosts by demand.
@@ -80,6 +89,16 @@ class CallWaits:
                 self._framework.cancel_timer(WAITS)
                 self._withdraw_demand()
 
+    def set_backlog(self, has_backlog: bool) -> None:
+        """Record whether more calls could run than do, while some do."""
+        if has_backlog != self._has_backlog:
+            self._has_backlog = has_backlog
+            if has_backlog:
+                self._framework.set_timer(BACKLOG, BACKLOG_S)
+            else:
+                self._framework.cancel_timer(BACKLOG)
+                self._withdraw_demand()
+
     def look_for_pools(self) -> None:
         """Ask whether the cluster starts hosts by demand."""
         if self._waiting:
@@ -87,12 +106,17 @@ class CallWaits:
             self._framework.query("pools/list", {}, POOLS)
 
     def declare_demand(self, count: int) -> None:
-        """Ask for room for so many calls with new workers: elastic work yields, and pools start hosts.
-        The demand lasts only until a call runs, since it would limit the offers."""
-        if self._waiting:
-            self._has_demand = True
-            demand = Demand(Role(self._framework.roles[0]), self._wanted, count)
-            self._framework.request_demand(with_constraints([(demand, self.constraints)]))
+        """Ask for room for so many further calls with new workers: elastic work yields, and pools start hosts."""
+        if not (self._waiting or self._has_backlog):
+            return
+
+        # A call in a worker that exists needs less. Without the spare demand, no such room would be offered.
+        role = Role(self._framework.roles[0])
+        demands = (Demand(role, self._wanted, count), Demand(role, self._share, ANY_NUMBER, spare=ANY_NUMBER))
+        self._framework.request_demand(with_constraints([(demand, self.constraints) for demand in demands]))
+        self._has_demand = True
+        if self._has_backlog:
+            self._framework.set_timer(BACKLOG, BACKLOG_S)
 
     def _withdraw_demand(self) -> None:
         if self._has_demand:
@@ -231,7 +255,7 @@ class CallableFramework(Framework):
         #: Agent with a different Python version -> its error message.
         self.refused: dict[AgentId, str] = {}
         self.reads = CallReads(self)
-        self.waits = CallWaits(self, worker.resources + share, masters, submitter.tell)
+        self.waits = CallWaits(self, worker.resources, share, masters, submitter.tell)
         self.closing = False
         #: Whether calls that have not started are cancelled, and whether running calls were terminated.
         self.dropping = self.terminated = False
@@ -317,7 +341,9 @@ class CallableFramework(Framework):
         if not self.ticking and (self.workers or self.leases.live or self.leases.ended):
             self.ticking = True
             self.set_timer(TICK, TICK_S)
-        self.waits.set_waiting(bool(self.waiting) and not self.launched and not self.leases.live)
+        is_running = bool(self.launched or self.leases.live)
+        self.waits.set_waiting(bool(self.waiting) and not is_running)
+        self.waits.set_backlog(is_running and not self.is_suppressed and self._needs_offers())
         if (
             self.closing
             and not (self.waiting or self.launched or self.lost_calls or self.reads.busy() or self.leases.busy())
@@ -612,6 +638,8 @@ class CallableFramework(Framework):
             self.waits.on_timer()
         elif name == POOLS:
             self.waits.look_for_pools()
+        elif name == BACKLOG:
+            self._declare_demand()
 
     def on_rows(self, result: QueryResult) -> None:
         if result.operation_id != POOLS:
@@ -619,6 +647,8 @@ class CallableFramework(Framework):
             return
 
         self.waits.has_pools = bool(result.rows)
-        # An idle worker needs less than a new one, and the demand would hide such offers. It retires soon.
-        if self.waits.has_pools or not self.workers:
-            self.waits.declare_demand(min(len(self.waiting), self.max_workers))
+        self._declare_demand()
+
+    def _declare_demand(self) -> None:
+        free_slots = self.max_workers - len(self.launched) - self.leases.count()
+        self.waits.declare_demand(max(1, min(len(self.waiting), free_slots)))

@@ -22,9 +22,10 @@ if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
 
 
-MAX_LISTED = 10
-EXAMPLES = 2
-"""With more refusals than the first, only so many are shown for each reason."""
+MAX_NAMED = 3
+"""The hosts that are named for one reason."""
+MAX_TEXTS = 3
+"""The different texts that are shown for one kind of reason."""
 
 
 def print_answer(
@@ -48,10 +49,11 @@ def print_answer(
             indent = " " * (len(text) - len(text.lstrip(" ")))
             print(indent + f"\n{indent}  ".join(style.wrap(printable(text.strip()), len(indent) + 2)))
     if first["kind"] == "framework" and first["state"] != "removed" and not is_content:
-        if in_full or len(refusals) <= MAX_LISTED:
+        if in_full or not refusals:
             print_rows(refusals, REFUSALS, as_json=False, empty="no host refuses it now")
         else:
-            _print_by_reason(refusals, style)
+            for line in _reasons_with_hosts(refusals):
+                print(*style.wrap(printable(line)), sep="\n  ")
     if recent := [event for row in rows for event in _events_of(row)]:
         print("recent events:", *event_texts(recent, style, names, sums_up=not in_full), sep="\n")
 
@@ -62,15 +64,28 @@ def _events_of(row: Explanation) -> list[JsonObject]:
     return []
 
 
-def _print_by_reason(refusals: Sequence[HostRefusal], style: Style) -> None:
-    """Print how many hosts have each reason, and those that lack the least. Excluded hosts come last."""
-    groups: dict[str, list[HostRefusal]] = {}
-    for row in sorted(refusals, key=_lack):
-        groups.setdefault(row["reason"], []).append(row)
-    reasons = sorted(groups, key=lambda reason: (reason == "constraint", -len(groups[reason])))
-    counts = ", ".join(f"{len(groups[reason]):,} {reason}" for reason in reasons)
-    print(*style.wrap(printable(f"Hosts by reason: {counts}. Examples (--all lists every host):")), sep="\n")
-    print_rows([row for reason in reasons for row in groups[reason][:EXAMPLES]], REFUSALS, as_json=False, empty="")
+def _reasons_with_hosts(refusals: Sequence[HostRefusal]) -> Iterator[str]:
+    """Yield each reason once, with its hosts. The hosts that lack least come first, and excluded hosts last."""
+    has_roles = len({row["role"] for row in refusals}) > 1
+    by_reason: dict[str, dict[str, list[str]]] = {}
+    for row in sorted(sorted(refusals, key=_lack), key=lambda row: row["reason"] == "constraint"):
+        text = row["text"] + (f". To fix: {row['advice']}" if "advice" in row else "")
+        if has_roles:
+            text = f"in role '{row['role']}', {text}"
+        by_reason.setdefault(row["reason"], {}).setdefault(text, []).append(row["hostname"])
+
+    for reason, hosts_by_text in by_reason.items():
+        groups = list(hosts_by_text.items())
+        for text, hosts in groups[:MAX_TEXTS]:
+            yield f"On {_name_hosts(hosts)} ({reason}): {text}"
+        others = [host for _, hosts in groups[MAX_TEXTS:] for host in hosts]
+        if others:
+            yield f"On {_name_hosts(others)} ({reason}): likewise; --all lists every host"
+
+
+def _name_hosts(hosts: Sequence[str]) -> str:
+    named = ", ".join(hosts[:MAX_NAMED])
+    return named if len(hosts) <= MAX_NAMED else f"{named} and {len(hosts) - MAX_NAMED:,} more"
 
 
 def _lack(row: HostRefusal) -> tuple[float, ...]:
@@ -100,6 +115,8 @@ def _job_sentences(job: ExplainedJob, is_content: bool, quota: str) -> Iterator[
     if "queue" in job:
         yield f"It has {queue_text(job['queue'], time.time())}."
     yield from _progress(job, is_content)
+    if hosts := job.get("kept_on"):
+        yield f"Room is kept for its copies that are down or being updated, on {_name_hosts(hosts)}."
     if quota:
         yield f"A quota holds it back: {quota}."
     if away := away_text(job):

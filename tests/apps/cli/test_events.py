@@ -48,7 +48,7 @@ def test_only_a_terminal_gets_a_long_run_of_events_summed_up() -> None:
     assert len(list(event_texts(rows, PLAIN, {}, True))) == len(list(event_texts(rows, Style(100), {}, False))) == 10
 
 
-def test_why_counts_many_hosts_by_reason_and_shows_the_closest(capsys: pytest.CaptureFixture[str]) -> None:
+def test_why_gives_each_reason_once_with_the_closest_of_its_hosts(capsys: pytest.CaptureFixture[str]) -> None:
     host: dict[str, object] = {"kind": "agent", "holders": [{}]}
     host |= {"agent_id": "S", "role": "*", "text": "no", "reason": "too-small"}
     rows: list[Any] = [
@@ -58,9 +58,11 @@ def test_why_counts_many_hosts_by_reason_and_shows_the_closest(capsys: pytest.Ca
     ]
 
     print_answer(rows, (), {}, in_full=False)
-    _, counts, _, *examples = capsys.readouterr().out.splitlines()
+    _, *reasons = capsys.readouterr().out.splitlines()
     print_answer(rows, (), {}, in_full=True)
 
-    assert counts.startswith("Hosts by reason: 4 too-small, 30 constraint.")
-    assert [line.split()[0] for line in examples] == ["lacks2", "lacks8", "far0", "far1"]
+    assert reasons == [
+        "On lacks2, lacks8, lacks16 and 1 more (too-small): no",
+        "On far0, far1, far2 and 27 more (constraint): no",
+    ]
     assert len(capsys.readouterr().out.splitlines()) == len(rows) + 1

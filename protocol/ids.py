@@ -169,11 +169,18 @@ def role_error(role: str) -> str | None:
 
 SIDECAR_NAME = r"[A-Za-z][A-Za-z0-9_-]{0,63}"
 _SIDECAR_ID = re.compile(rf"\.\d+:{SIDECAR_NAME}\Z").search
+_GROUP_OF_ID = re.compile(r"(.+?)\.\d+(?:\.\d+)?").fullmatch
 
 
 def is_sidecar(task_id: TaskId) -> bool:
     """Return whether a built-in scheduler's task is a sidecar."""
     return ":" in task_id and _SIDECAR_ID(task_id) is not None
+
+
+def group_of(task_id: TaskId) -> str:
+    """Return GROUP of a built-in scheduler's task `GROUP.INDEX` or `GROUP.INDEX.ATTEMPT`; otherwise an empty string."""
+    match = _GROUP_OF_ID(task_id)
+    return "" if match is None else match[1]
 
 
 def dns_name(name: str) -> str:

@@ -38,6 +38,8 @@ MAX_GANG_TASKS = 500
 """Tasks of one gang, including sidecars. The offers for this many fit in one message."""
 MAX_DEMAND_CONSTRAINTS = 100
 """Different constraints in all demands of a framework."""
+MAX_SHAPES_PER_ROLE = 100
+"""The demands of one framework in one role that the leader considers. Further ones are ignored."""
 MAX_CONDITIONS = 16
 """Conditions kept per agent; further ones are dropped."""
 MAX_CONDITION_TEXT = 500

@@ -4,7 +4,7 @@ Replies are paged: no query makes the master serialise more than `MAX_PAGE` rows
 JSON text, because people and programs of other versions read them.
 """
 
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, Self
 
 import msgspec
 
@@ -22,7 +22,7 @@ from .questions import QueryResult as QueryResult
 from .questions import WhoLeads as WhoLeads
 from .quotas import UpdateQuotas, UpdateTimeLimit
 from .scheduler import Teardown
-from .values import ContainerSpec
+from .values import ContainerSpec, Demand
 
 
 class Needs(msgspec.Struct, frozen=True):
@@ -39,6 +39,25 @@ class Needs(msgspec.Struct, frozen=True):
     """How many such tasks must run at once, as a gang."""
     needs_lasting_host: bool = False
     """As in Demand."""
+
+    @classmethod
+    def of(cls, demand: Demand) -> Self:
+        """Return what one task of the demand needs, or its whole gang."""
+        together = demand.count if demand.gang else 1
+        return cls(
+            demand.role, demand.shape, demand.constraints, demand.picked_ports, (), together, demand.needs_lasting_host
+        )
+
+    def demand(self) -> Demand:
+        """Return the demand for `together` such tasks."""
+        return Demand(
+            self.role,
+            self.resources,
+            self.together,
+            constraints=self.constraints,
+            picked_ports=max(0, self.ports),
+            needs_lasting_host=self.needs_lasting_host,
+        )
 
     def match(self) -> dict[str, str]:
         """Return the `match` of the query `fit`."""

@@ -22,7 +22,7 @@ from .questions import ASK_ELSEWHERE as ASK_ELSEWHERE
 from .questions import OTHER_TERM as OTHER_TERM
 from .questions import OperationResult as OperationResult
 from .questions import Refused as Refused
-from .values import ArrayName, Demand, Filters, FrameworkInfo, InstanceEnd, Launch, Offer, Status
+from .values import ArrayName, Demand, Filters, FrameworkInfo, InstanceEnd, KeptRoom, Launch, Offer, Status
 
 EXPIRED = "Framework has been removed: it was disconnected for longer than its failover timeout"
 """The text of the refusal `removed` for a Subscribe that comes too late."""
@@ -94,11 +94,13 @@ class Suppress(Message, frozen=True):
 
 
 class RequestDemand(Message, frozen=True):
-    """Replaces the framework's declared demand, so that the allocator can limit its waiting time. Empty: no demand."""
+    """Replaces the framework's declared demand, so that the master can limit its waiting time. Empty: no demand."""
 
     framework_id: Id[FrameworkId]
     demands: Few[Demand] = ()
     operation_id: Id[OperationId] = OperationId("")
+    kept_rooms: Many[KeptRoom] = ()
+    """Replaces the rooms that are kept for the copies of a submitted service. Ignored for other frameworks."""
 
 
 class Kill(Message, frozen=True):

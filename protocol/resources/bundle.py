@@ -446,6 +446,12 @@ MAX_SHARED_ENTRIES = 1_024
 """Limit on the entries that `shared` remembers; the least recently used is evicted."""
 
 
+def port_resources(numbers: Iterable[int]) -> Resources:
+    """The ports with these numbers, reserved for no role."""
+    ports = resource_ranges.canonical((number, number) for number in numbers)
+    return Resources((Resource("ports", ranges=ports),) if ports else ())
+
+
 def shared(bundle: Resources) -> Resources:
     """Return an equal bundle whose small entries are shared with earlier results, to save memory."""
     return Resources(tuple([e if e.items or len(e.ranges) > 1 else _first_equal(e) for e in bundle.entries]))

@@ -19,9 +19,9 @@ from ....protocol.backoff import Backoff
 from ....protocol.durations import duration_ms
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.messages.values import Status, Task
-from ....protocol.ownership import DRAIN
+from ....protocol.ownership import DRAIN, PREEMPTION
 from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import Reason, TaskState, is_terminal
+from ....protocol.task_state import NEVER_RAN, Reason, TaskState, is_terminal
 from ..batch.attempts import agents_lost
 from ..batch.state import remember
 from ..scoring import Sites
@@ -37,6 +37,8 @@ OWN_FAULT = frozenset({TaskState.FAILED, TaskState.FINISHED, TaskState.ERROR})
 """States that count as the copy's own failure, including FINISHED: a service's task must not exit."""
 HARMLESS_US = 24 * 3_600 * 1_000_000
 """A copy that has run this long on an agent is not blamed for the loss of that agent."""
+MAX_FAILING_US = 10 * 60 * 1_000_000
+"""A copy that keeps failing gives up its room at its first failure after this time."""
 
 
 def is_own_fault(status: Status) -> bool:
@@ -66,6 +68,19 @@ class Successor(msgspec.Struct, array_like=True):
     is_alone: bool = False
     """The slot was emptied for it, and no other task may fill it meanwhile."""
     unready_parts: tuple[str, ...] = ()
+
+
+class OwnRoom(msgspec.Struct, array_like=True):
+    """What a slot has earned by having run: its next task goes before the queue, in the room of its last one."""
+
+    agent_id: AgentId = AgentId("")
+    """Where the room is; empty if the cluster has taken it away."""
+    ports: tuple[int, ...] = ()
+    failing_since_us: int = 0
+    """The first of the slot's consecutive failures; 0 if its last task did not fail."""
+    is_given_up: bool = False
+    """Whether the slot has failed for MAX_FAILING_US, and so waits its turn like a new one."""
+    ended_task: TaskId = TaskId("")
 
 
 class Copy(msgspec.Struct, array_like=True):
@@ -98,6 +113,12 @@ class Copy(msgspec.Struct, array_like=True):
     """The sidecars that are not ready, by name, and MAIN. `running_since_us` starts when none is left."""
     is_skipped: bool = False
     """Scaling down has chosen this slot. The wanted slots are the first `instances` that are not skipped."""
+    room: OwnRoom | None = None
+    """None until a task of the slot has ended or been moved."""
+    size: Resources = Resources()
+    """The scalars that the slot has really been given: for its last task or, in an update, for the one before."""
+    last_size: Resources = Resources()
+    """The scalars of its last task."""
 
 
 def is_ready(copy: Copy) -> bool:
@@ -332,6 +353,13 @@ class ServiceCopies:
             return self.wanted
         return self.former
 
+    def earned_size(self, copy: Copy) -> Resources:
+        """The scalars that the slot may keep: no more than it has had, nor than its next task or a rollback needs."""
+        needed = self.version_for(copy).resources
+        if self.former is not None and not self.is_proven:
+            needed += self.former.resources.without(needed)
+        return needed.without(needed.without(copy.size)) if copy.size else needed
+
     def is_behind(self, copy: Copy) -> bool:
         """Whether the slot's task must be replaced, because of an update or a restart."""
         if self.spec.every_host and copy.agent_id in self.closed_hosts:
@@ -414,14 +442,15 @@ class ServiceCopies:
         copy.is_stale = False
         copy.given_up = ""
         copy.successor = None
+        copy.room = None
         copy.version = self.version
         self._persist(copy)
 
     # -- launching --------------------------------------------------------------------------------------------------
 
     def empty_slots(self, now_us: int) -> list[Copy]:
-        """Slots that may be filled now."""
-        return [
+        """Slots that may be filled now, first those that have had a task."""
+        empty = [
             copy
             for copy in self.watched()
             if not copy.task_id
@@ -429,6 +458,7 @@ class ServiceCopies:
             and not copy.given_up
             and not (copy.successor is not None and copy.successor.is_alone)
         ]
+        return sorted(empty, key=lambda copy: copy.room is None)
 
     def _launch(self, copy: Copy, version: Version, resources: Resources, agent_id: AgentId) -> Task:
         """Fill an empty slot."""
@@ -444,6 +474,9 @@ class ServiceCopies:
         return task
 
     def _next_task(self, copy: Copy, version: Version, resources: Resources) -> tuple[Task, tuple[int, ...]]:
+        earned = self.earned_size(copy) if copy.size else version.resources
+        copy.size = version.resources + earned.without(version.resources)
+        copy.last_size = version.resources
         copy.generation += 1
         self.launches += 1
         task_id = self.last_task_id(copy)
@@ -479,9 +512,34 @@ class ServiceCopies:
         """The back-off after this many consecutive failures, in microseconds."""
         return Backoff(self.backoff_us, self.backoff_max_us, failures).wait
 
+    def _keep_room(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
+        """Give the slot the room of its task that has ended."""
+        has_run = status.state not in (TaskState.DROPPED, TaskState.ERROR) and status.reason not in NEVER_RAN
+        if copy.room is None and not has_run:
+            return
+
+        room = copy.room or OwnRoom()
+        if holder.agent_id in self.draining or status.killed_by in (DRAIN, PREEMPTION):
+            if room.agent_id == holder.agent_id:  # on another host, it is the room to which the copy is moving
+                room.agent_id = AgentId("")
+        else:
+            room.agent_id = holder.agent_id
+            room.ports = holder.ports
+            room.ended_task = holder.task_id
+
+        is_failure = is_own_fault(status) and not (holder is copy and copy.ending)
+        was_stable = 0 < holder.running_since_us < now_us - self.backoff_max_us
+        if not is_failure:
+            room.failing_since_us = 0
+        elif was_stable or not room.failing_since_us:
+            room.failing_since_us = now_us
+        room.is_given_up = is_failure and now_us - room.failing_since_us >= MAX_FAILING_US
+        copy.room = room
+
     def _task_ended(self, copy: Copy, status: Status, now_us: int) -> None:
         """Empty the slot, and decide when it may be refilled."""
         earlier_failures = self.failures(copy, now_us)
+        self._keep_room(copy, copy, status, now_us)
         copy.failures = 0
         copy.not_before_us = 0
         if is_own_fault(status) and not copy.ending:

@@ -329,13 +329,14 @@ class DesiredService(ServiceCopies):
         last = max(chosen, default=0)
         for index in sorted(chosen | self.copies.keys()):
             copy = self.copies.setdefault(index, Copy(index, version=self.version))
-            before = (copy.is_skipped, copy.version, copy.failures, copy.not_before_us)
+            before = _settings_of(copy)
             copy.is_skipped = index < last and index not in chosen
             if index in chosen and not copy.task_id and (index not in staying or not copy.generation):
                 copy.version = initial_version.number
                 copy.failures = 0
                 copy.not_before_us = 0
-            if not copy.generation or before != (copy.is_skipped, copy.version, copy.failures, copy.not_before_us):
+                copy.room = None  # an added copy waits its turn
+            if not copy.generation or before != _settings_of(copy):
                 self._persist(copy)
         self._apply_settings(self.spec)
         self._persist_desired()
@@ -382,6 +383,11 @@ class DesiredService(ServiceCopies):
             raise InvalidInput(f"{self.spec.name} has no copy left to update; see: mesos-actor service list")
         self.trial.is_paused = is_paused
         self._persist_trial()
+
+
+def _settings_of(copy: Copy) -> tuple[object, ...]:
+    """What a change of the number of copies may change in a slot."""
+    return copy.is_skipped, copy.version, copy.failures, copy.not_before_us, copy.room
 
 
 def differences(old: ServiceSpec, new: ServiceSpec) -> list[tuple[str, Any, Any]]:

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.messages.values import Status
 from ..specs.services import ServiceSpec
-from .copies import Copy, is_over, is_ready
+from .copies import Copy, OwnRoom, is_over, is_ready
 from .state import Missing, ServiceState, part_of
 from .version import MAIN
 
@@ -63,6 +63,12 @@ class MovableService(ServiceState):
             return []
         return [Missing(self.version_for(seekers[0]), seekers[:1], self._launch)]
 
+    def note_room(self, copy: Copy, agent_id: AgentId) -> None:
+        """An offer has shown room for a `stop-first` copy. That room is kept while the copy stops."""
+        self.has_room = copy.task_id
+        copy.room = OwnRoom(agent_id)
+        self._persist(copy)
+
     def _step(self, now_us: int) -> None:
         super()._step(now_us)
         if self.draining and self.spec.every_host and not self.moving:
@@ -104,6 +110,7 @@ class MovableService(ServiceState):
         elif copy.predecessor is None and self._replaces_first():
             predecessor = Copy(copy.index, not_before_us=now_us + PLACEMENT_US)
             copy.predecessor = predecessor
+            copy.room = OwnRoom()
             copy.failures = self.failures(copy, now_us)
             _move_task(copy, predecessor)
             del self.by_task[predecessor.task_id]

@@ -10,15 +10,13 @@ from __future__ import annotations
 
 import json
 import math
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import islice
 from typing import Any
 
 import msgspec
 
-from ....actors.constraints import Constraint, Site, parse_constraint, site_of, with_constraints
+from ....actors.constraints import Constraint, Site, site_of, with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
 from ....actors.reservations.plans import creation
 from ....protocol.durations import duration_ms
@@ -29,15 +27,16 @@ from ....protocol.messages.containers import SampleJob
 from ....protocol.messages.hosts import EVERY_HOST, InverseOffer
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.scheduler import Instruction, OperationResult
-from ....protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status, Task
+from ....protocol.messages.values import Demand, FrameworkInfo, KeptRoom, Launch, Offer, Status, Task
 from ....protocol.priorities import PREEMPTIBLE_LABEL
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from ..placement import HostPorts, lowest_ports, named_ports, take_from
-from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, has_zone
+from ..scoring import SPREAD, Placement, has_zone
 from ..specs.services import ServiceSpec, service_spec
 from ..specs.sidecars import launches
 from .autoscaler import Autoscaler, Reading
 from .copies import Copy, is_over
+from .demands import ServiceDemands
 from .desired import differences
 from .drain import MovableService
 from .hosts import MatchingHosts
@@ -194,6 +193,27 @@ class ServicePlan:
             self.refusals[position] = "it has too few free ports"
         return False
 
+    def _match(self, copies: list[Copy], positions: list[int]) -> list[tuple[Copy, int]]:
+        """Give each of the chosen offers to a copy, if possible to one whose room is on that host. If another copy took
+        that room, the master would free the other's room for the queue, and keep one that is in use."""
+        owners: dict[AgentId, list[Copy]] = {}
+        for copy in reversed(copies):
+            if copy.room is not None:
+                owners.setdefault(copy.room.agent_id, []).append(copy)
+
+        matched: dict[int, tuple[Copy, int]] = {}
+        elsewhere = []
+        for position in positions:
+            at_home = owners.get(self._offers[position].agent_id)
+            if at_home:
+                copy = at_home.pop()
+                matched[copy.index] = (copy, position)
+            else:
+                elsewhere.append(position)
+
+        others = (copy for copy in copies if copy.index not in matched)
+        return [*matched.values(), *zip(others, elsewhere, strict=False)]
+
     def _plan(self, missing: Missing, placement: Placement) -> None:
         version = missing.version
         offers = self._offers
@@ -207,7 +227,7 @@ class ServicePlan:
             key = f"{copies[0].index}.0"
             present_site = placement.remove(key)
             positions = placement.choose(offers, len(copies), take)
-            for copy, position in zip(copies, positions, strict=False):
+            for copy, position in self._match(copies, positions):
                 site = site_of(offers[position])
                 chosen.setdefault(position, []).append(copy)
                 placement.add(f"{copy.index}.{int(copy.successor is not None)}", site)
@@ -229,8 +249,6 @@ class ServicePlan:
 
 _WAKE = "wake"
 _SAMPLE = "sample-"
-MAX_DEMAND_HOMES = 10
-"""Agents of volumes that one demand names. The other copies follow once those run."""
 TOGETHER_US = 10_000
 """Copies that end within this interval are handled together."""
 
@@ -262,6 +280,9 @@ class Service(Framework):
         self.state = MovableService(spec)
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
+        self._declared_demands: list[Demand] = []
+        #: None: declare them again, because the master keeps the room of an ended task until it hears of them.
+        self._declared_rooms: list[KeptRoom] | None = []
         #: The `_spec_labels` that the master was told last.
         self._announced_labels: dict[str, str] = {}
         #: The deadline of the wake-up timer; 0 if it is not set.
@@ -297,7 +318,7 @@ class Service(Framework):
         if spec.every_host:
             return {EVERY_HOST: "true"}
         if spec.scale is not None:  # so many copies never yield for fair share
-            return {PREEMPTIBLE_LABEL: str(max(spec.scale.min, spec.min_instances or 0))}
+            return {PREEMPTIBLE_LABEL: str(spec.firm_copies)}
         return {}
 
     def on_start(self) -> None:
@@ -314,6 +335,7 @@ class Service(Framework):
         if launched:
             self.reconcile(launched)
         self.declared = None
+        self._declared_rooms = None
         self.volumes.ask_at_us = self.hosts.ask_at_us = 0
         self._proceed()
 
@@ -404,8 +426,9 @@ class Service(Framework):
         """Try whether a `stop-first` copy on a draining agent would fit elsewhere, so that it may be stopped."""
         for seeker in self.state.seeking_room():
             plan = ServicePlan(self.counts, offers, max_per_agent=0, missing=[seeker])
-            if any(plan.shares):
-                self.state.has_room = seeker.copies[0].task_id
+            for offer, share in zip(offers, plan.shares, strict=True):
+                if share:
+                    self.state.note_room(seeker.copies[0], offer.agent_id)
 
     def _place(self, offer: Offer, share: Sequence[Missing], now_us: int) -> list[Launch]:
         if self.state.spec.volumes:
@@ -438,6 +461,9 @@ class Service(Framework):
             self._replace_outdated(status)
         if status.predates_restore:
             self.state.adopt_newer_task(status)
+
+        if is_over(status):
+            self._declared_rooms = None
 
         was_in_doubt = bool(self.state.unconfirmed)
         known = self.state.apply_status(status, self._now_us())
@@ -671,15 +697,24 @@ class Service(Framework):
         if probe is not None:
             summary.append((probe.number, 0))
 
-        if summary != self.declared:
-            demands = [demand for group in groups for demand in self._demands(group)]
-            if probe is not None:
-                demands.append((Demand(Role(self.spec.role), probe.resources, 1), probe.constraints))
-            if demands:
-                self.request_demand(with_constraints(demands))
-                self.revive()
-            else:
-                self.suppress()
+        wishes = ServiceDemands(self.state, self.volumes.homes)
+        pairs = wishes.demands(groups)
+        if probe is not None:
+            pairs.append((Demand(Role(self.spec.role), probe.resources, 1), probe.constraints))
+        demands = with_constraints(pairs)
+        rooms = wishes.kept_rooms(missing)
+
+        # Offers stop before the demand is withdrawn, because a framework without demand is offered everything.
+        is_new = summary != self.declared or demands != self._declared_demands
+        if is_new and not demands:
+            self.suppress()
+        if (is_new and demands) or rooms != self._declared_rooms:
+            self.request_demand(demands, rooms)
+        if is_new and demands:
+            self.revive()
+
+        self._declared_demands = demands
+        self._declared_rooms = rooms
         self.declared = summary
         return bool(groups)
 
@@ -711,33 +746,6 @@ class Service(Framework):
         self.send_order(
             SampleJob(operation_id, self.framework_id, table.to_gauge(), table.combination, table.job, task_id)
         )
-
-    def _demands(self, missing: Missing) -> Iterator[tuple[Demand, Iterable[Constraint]]]:
-        """The demands for the missing copies of one version. A copy with a volume preempts only on that agent."""
-        spec = self.state.spec
-        version = missing.version
-        anywhere = len(missing.copies)
-        role = Role(self.spec.role)
-        count = anywhere
-        if spec.instances > 1:
-            count += EXTRA_CANDIDATES
-
-        if spec.volumes:
-            homes = Counter(self.volumes.homes.get(copy.index) for copy in missing.copies)
-            anywhere = homes.pop(None, 0)
-            for home, copies in islice(homes.items(), MAX_DEMAND_HOMES):
-                count -= copies
-                yield Demand(role, version.resources, copies), (parse_constraint(f"agent=={home}"),)
-        if count:
-            demand = Demand(
-                role,
-                version.resources,
-                count,
-                spread=True,
-                spare=count - anywhere,
-                needs_lasting_host=bool(spec.volumes),
-            )
-            yield demand, version.constraints
 
     def _wake_by(self, at_us: int) -> None:
         if not self.wake_us or at_us < self.wake_us:

@@ -570,6 +570,8 @@ class ServiceState(DesiredService):
 
     def _successor_ended(self, copy: Copy, successor: Successor, status: Status, now_us: int) -> None:
         """Relaunch an ended successor. If it exited or lost its agent, it failed to start, so back off first."""
+        if successor.is_alone:
+            self._keep_room(copy, successor, status, now_us)
         copy.successor = Successor(since_us=successor.since_us, is_alone=successor.is_alone)
         self._persist(copy)
         if is_refused(status):

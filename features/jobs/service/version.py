@@ -13,7 +13,7 @@ from ....protocol.environment import INDEX, LAUNCH
 from ....protocol.ids import TaskId
 from ....protocol.message_sizes import task_bytes
 from ....protocol.messages.values import Offer, Task
-from ....protocol.resources.bundle import Resources
+from ....protocol.resources.bundle import Resources, port_resources
 from ..placement import fill, listed
 from ..specs.services import ServiceSpec
 from ..specs.sidecars import MAX_GROUPS_PER_VERSION
@@ -37,6 +37,8 @@ class Version:
         self.shutdown_delay_ms = spec.shutdown_delay_ms(where)
         self.command = spec.to_command()
         self.resources = spec.total_resources(where)
+        #: What a demand says of one copy: its scalars and fixed ports.
+        self.shape = self.resources + port_resources(spec.fixed_ports())
         self.constraints = spec.parsed_constraints(where)
         if spec.every_host:
             self.constraints += (ONE_PER_AGENT,)

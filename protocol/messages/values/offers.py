@@ -1,6 +1,6 @@
 """Resource offers, the agents and frameworks between which they are made, and how a framework asks and answers."""
 
-from ...ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Principal, Role
+from ...ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Principal, Role, TaskId
 from ...resources.bundle import Attributes, Resources
 from ...resources.operations import ResourceOperation
 from ..base import Value
@@ -70,12 +70,12 @@ MAX_REFUSE_MS = 365 * 24 * 3600 * 1000
 
 
 class Demand(Value, frozen=True):
-    """The number and size of tasks that a framework is waiting to launch. An allocator may ignore it."""
+    """The number and size of tasks that a framework is waiting to launch."""
 
     role: Id[Role]
     """The role in which the tasks will run."""
     shape: Resources
-    """The resources of one task."""
+    """The resources of one task. Ports in it are fixed ones: the task needs exactly these numbers."""
     count: int
     """The number of such tasks."""
     spread: bool = False
@@ -103,6 +103,26 @@ class Demand(Value, frozen=True):
     """In the gang of a batch with services: the service that is offered this part."""
     needs_lasting_host: bool = False
     """True: no ephemeral host will do, as for a task with a volume."""
+    group: Id[str] = ""
+    """Relations such as `rack:UNIQUE` count the framework's running tasks whose ids are `GROUP.INDEX` or
+    `GROUP.INDEX.ATTEMPT`. Empty: relations hold only among the tasks of this demand."""
+    ignored_tasks: Few[Id[TaskId]] = ()
+    """The running tasks that relations do not count, because these tasks will replace them."""
+    is_replacement: bool = False
+    """True: the tasks replace copies of a submitted service, and go before the queue. Ignored for other frameworks."""
+
+
+class KeptRoom(Value, frozen=True):
+    """The room that a copy of a submitted service has had on a host. It stays allocated while the copy is down."""
+
+    agent_id: Id[AgentId]
+    """The agent of that host."""
+    resources: Resources
+    """The copy's scalars and ports, without roles."""
+    is_due: bool = False
+    """Whether the copy may start now. Otherwise it is in its back-off, and its room is not offered."""
+    ended_task: Id[TaskId] = TaskId("")
+    """The task whose room it was. The master has kept that room by itself since the task's end."""
 
 
 class Unavailability(Value, frozen=True):

@@ -1,0 +1,161 @@
+"""What a service asks of the master: offers for its missing copies, and the rooms of those that are down. Pure.
+
+A copy that has run owns its room (copies.py: `OwnRoom`), and its next task is a **replacement**, which goes before the
+queue. So does the successor of a running copy. A new or added copy waits its turn. A service that scales by itself has
+these rights only for its minimum, since its further copies take what room there is.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
+
+from msgspec.structs import replace
+
+from ....actors.constraints import Constraint, Operator, parse_constraint
+from ....protocol.ids import AgentId, Role, TaskId
+from ....protocol.messages.values import Demand, KeptRoom
+from ....protocol.resources.bundle import Resources, port_resources
+from ..scoring import EXTRA_CANDIDATES
+from ..specs.services import STOP_FIRST
+from .copies import Copy
+from .drain import MovableService
+from .state import Missing
+from .version import Version
+
+MAX_DEMAND_HOMES = 10
+"""Agents of volumes that one demand names. The other copies follow once those run."""
+MAX_IGNORED_TASKS = 100
+"""With more tasks being replaced at once, the master does not count the service's relations."""
+
+
+class ServiceDemands:
+    """The demands and kept rooms of one moment. `homes` are the agents of the copies' volumes."""
+
+    def __init__(self, state: MovableService, homes: Mapping[int, AgentId]) -> None:
+        self._state = state
+        self._homes = homes
+        self._watched = state.watched()
+        self._owners = self._find_owners()
+
+    def _find_owners(self) -> dict[int, Copy]:
+        """The slots without a task that are owed their next one."""
+        state = self._state
+        empty = [copy for copy in self._watched if not copy.task_id]
+        owed = [copy for copy in empty if copy.room is not None and not (copy.room.is_given_up or copy.given_up)]
+
+        emptied_for_update = [copy for copy in owed if copy.successor is not None and copy.successor.is_alone]
+        owed = [copy for copy in owed if copy.successor is None or not copy.successor.is_alone]
+        if state.spec.scale is not None:
+            occupied = len(state.members) - len(empty) + len(emptied_for_update)
+            owed = owed[: max(0, state.spec.firm_copies - occupied)]
+
+        waiting = [copy for copy in emptied_for_update if copy.successor is not None and not copy.successor.task_id]
+        return {copy.index: copy for copy in (*waiting, *owed)}
+
+    def kept_rooms(self, missing: Sequence[Missing]) -> list[KeptRoom]:
+        """Return the rooms that the master is to keep. Those of the `missing` copies are due."""
+        state = self._state
+        moving = []
+        if state.draining:  # a copy that has found room elsewhere keeps that room while it stops
+            stopping = (copy for copy in state.slots() if copy.agent_id in state.draining and copy.room is not None)
+            moving = [copy for copy in stopping if copy.task_id == state.has_room or copy.ending]
+
+        due = {copy.index for group in missing for copy in group.copies if not copy.task_id}
+        rooms = []
+        for copy in (*self._owners.values(), *moving):
+            room = copy.room
+            if room is not None and room.agent_id and room.agent_id not in state.draining:
+                resources = state.earned_size(copy) + port_resources(room.ports)
+                rooms.append(KeptRoom(room.agent_id, resources, copy.index in due, room.ended_task))
+        return [*rooms, *self._rooms_for_rollback()]
+
+    def _rooms_for_rollback(self) -> Iterator[KeptRoom]:
+        """While a stop-first update to a smaller version may still fail, the rest of each copy's old room is kept."""
+        state = self._state
+        if not (state.is_updating and state.spec.update.order == STOP_FIRST):
+            return
+
+        ports = Resources()
+        if state.former is not None and not state.is_proven:
+            ports = state.former.shape.without(state.former.resources).without(state.wanted.shape)
+
+        for copy in state.slots():
+            holder = copy if copy.task_id else copy.successor
+            if holder is None or not holder.task_id:
+                continue
+            is_new = holder is not copy or copy.version == state.wanted.number
+            rest = ports if is_new else Resources()
+            if copy.size != copy.last_size:
+                rest += state.earned_size(copy).without(copy.last_size)
+            if rest:
+                yield KeptRoom(holder.agent_id, rest)
+
+    def demands(self, groups: Sequence[Missing]) -> list[tuple[Demand, Sequence[Constraint]]]:
+        """Return the demands for these copies with their constraints, the replacements first."""
+        found: list[tuple[Demand, Sequence[Constraint]]] = []
+        for group in groups:
+            replacing = [copy for copy in group.copies if self._is_replacement(copy)]
+            added = [copy for copy in group.copies if not self._is_replacement(copy)]
+            if replacing:
+                found += self._demands_of(group.version, replacing, is_replacement=True)
+            if added:
+                found += self._demands_of(group.version, added, is_replacement=False)
+        return sorted(found, key=lambda pair: not pair[0].is_replacement)
+
+    def _is_replacement(self, copy: Copy) -> bool:
+        if not copy.task_id:
+            return copy.index in self._owners
+        # A rollback never gives up, and its failing successors must not take others' room again and again.
+        return self._state.trial.failures < self._state.spec.update.max_failures or copy.successor is None
+
+    def _demands_of(
+        self, version: Version, copies: list[Copy], *, is_replacement: bool
+    ) -> Iterator[tuple[Demand, Sequence[Constraint]]]:
+        """A copy with a volume asks only for the host of that volume."""
+        spec = self._state.spec
+        demand = Demand(
+            Role(spec.role), version.shape, 0, picked_ports=version.spec.picked_ports, is_replacement=is_replacement
+        )
+        anywhere = count = len(copies)
+        if spec.instances > 1:
+            count += EXTRA_CANDIDATES
+
+        if spec.volumes:
+            homes = Counter(self._homes.get(copy.index) for copy in copies)
+            anywhere = homes.pop(None, 0)
+            for home, at_home in islice(homes.items(), MAX_DEMAND_HOMES):
+                count -= at_home
+                yield replace(demand, count=at_home), (parse_constraint(f"agent=={home}"),)
+
+        if count:
+            demand = replace(demand, count=count, spread=True, spare=count - anywhere)
+            demand = replace(demand, needs_lasting_host=bool(spec.volumes))
+            yield self._with_peers(demand, version, copies), version.constraints
+
+    def _with_peers(self, demand: Demand, version: Version, copies: list[Copy]) -> Demand:
+        """Tell the master which running tasks count for relations, as in `CopyCounts`.
+
+        The master may count fewer tasks than the scheduler does, and then offers a host in vain. It must never keep a
+        host from the service that the scheduler would take, and under GROUP_BY every miscount could do that.
+        """
+        state = self._state
+        relations = [constraint for constraint in version.constraints if constraint.is_relation]
+        versions = filter(None, (state.wanted, state.former))
+        has_other_constraints = bool(state.behind) and any(
+            other.constraints != version.constraints for other in versions
+        )
+        if not relations or has_other_constraints:
+            return demand
+
+        replaced = [copy.task_id for copy in self._watched if copy.task_id and copy.successor is not None]
+        replaced += [copy.task_id for copy in copies if copy.task_id]
+        ignored: dict[TaskId, None] = dict.fromkeys([*replaced, *state.moving, *state.leaving])
+
+        is_exact = len(set(replaced)) <= 1 and not (state.spec.volumes or state.spec.at_most_one)
+        is_exact = is_exact and not any(copy.successor and copy.successor.task_id for copy in self._watched)
+        has_grouping = any(relation.operator is Operator.GROUP_BY for relation in relations)
+        if len(ignored) > MAX_IGNORED_TASKS or (has_grouping and not is_exact):
+            return demand
+        return replace(demand, group=state.spec.name, ignored_tasks=tuple(ignored))

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from .demand import may_have_failed, possible_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
@@ -268,11 +267,36 @@ def _right_of(room: Room, claimant: Job, victim: Process, from_s: float) -> Exem
     if role != owner.file.role and is_owed and not _is_protected(room, owner, from_s):
         return Exemption.FOR_GUARANTEE
 
+    if not facts.is_elastic(victim, room.time_s):
+        return None
+    if _may_replace_a_copy(facts, claimant, room.time_s):
+        return Exemption.FOR_REPLACEMENT
     is_old = room.time_s - victim.start_s >= facts.record.preemption_min_age_s * CLOCK_TOLERANCE
-    is_other = (role, claimant.user) != (owner.file.role, owner.user)
-    if is_other and (is_old or facts.has_wrong_clock()) and facts.is_elastic(victim, room.time_s):
-        return Exemption.FOR_FAIR_SHARE if _may_hold_less(room, claimant, owner, from_s) else None
-    return None
+    if not (is_old or facts.has_wrong_clock()):
+        return None
+
+    if room.time_s - claimant.submitted_s >= facts.record.overdue_after_s * CLOCK_TOLERANCE:
+        return Exemption.FOR_OVERDUE
+    if (role, claimant.user) == (owner.file.role, owner.user):
+        return Exemption.FOR_OWN_JOB if isinstance(owner.file, ServiceFile) else None
+    return Exemption.FOR_FAIR_SHARE if _may_hold_less(room, claimant, owner, from_s) else None
+
+
+def _may_replace_a_copy(facts: Facts, job: Job, time_s: float) -> bool:
+    """Whether it is a service with a copy that has ended, may be lost, must leave its host, or is to be updated."""
+    if not isinstance(job.file, ServiceFile):
+        return False
+    if not facts.of_job[job]:
+        return not facts.is_calm(job.submitted_s, time_s)  # a copy that a host has spoilt leaves no line in the ledger
+
+    orders = (*job.versions[1:], *(order for order in job.orders if order.verb in UPDATING))
+    if any(order.sent_s <= time_s for order in orders) or job.file.names_services:
+        return True
+    for copy in facts.of_job[job]:
+        must_move = facts.cordons(copy.host, copy.start_s, time_s) or facts.hosts[copy.host].is_ephemeral
+        if copy.works_until_s <= time_s or must_move or facts.may_be_given_up(copy, time_s):
+            return True
+    return False
 
 
 def _is_protected(room: Room, owner: Job, from_s: float) -> bool:
@@ -293,19 +317,11 @@ def _may_hold_less(room: Room, claimant: Job, owner: Job, from_s: float) -> bool
     if facts.record.has_weights or has_subroles or not facts.is_calm(from_s, room.time_s):
         return True
 
-    def share(job: Job, processes: list[Process]) -> float:
-        held: Counter[str] = Counter()
-        for process in processes:
-            other = facts.job_of(process)
-            is_same_user = other is not None and (other.user == job.user or claimant.file.role != owner.file.role)
-            if other is not None and other.file.role == job.file.role and is_same_user:
-                held.update(process.amounts)
-        return max(held[name] / amount for name, amount in capacity.items())
-
-    hosts = (host for host in facts.record.hosts if host.since_s <= room.time_s < host.gone_s)
-    capacity = sum((Counter(host.amounts) for host in hosts), Counter[str]())
-    lasting = [process for process in room.processes if process.works_at(from_s) and process.works_at(room.time_s)]
-    return not capacity or share(claimant, lasting) < share(owner, room.processes)
+    by_user = claimant.file.role == owner.file.role
+    passing = (
+        process for process in room.processes if not (process.works_at(from_s) and process.works_at(room.time_s))
+    )
+    return room.without(passing).share_of(claimant, by_user=by_user) < room.share_of(owner, by_user=by_user)
 
 
 def _check_benefit(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
@@ -322,12 +338,7 @@ def _check_benefit(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
         return
     names = " or ".join(dict.fromkeys(request.job.name for request in requests))
     text = f"{facts.instance_of[victim]} was preempted for {names}, which did not start in the next {PATIENCE_S} s"
-    yield Breach(Promise.PREEMPTION_PAYS, from_s, text, _known_of_preemption(requests))
-
-
-def _known_of_preemption(requests: Iterable[Request]) -> KnownFault | None:
-    is_particular = any(request.shape.fixed_ports or request.shape.constraints for request in requests)
-    return KnownFault.PREEMPTION_IN_VAIN if is_particular else None
+    yield Breach(Promise.PREEMPTION_PAYS, from_s, text)
 
 
 def _check_need(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
@@ -346,13 +357,12 @@ def _check_need(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
         return
     left = (process for process in facts.on_host[victim.host] if from_s - IN_FLIGHT_S <= process.end_s <= to_s)
     is_alone = all(process.ended_by is EndedBy.PREEMPTION and abs(process.ordered_s - from_s) < 1 for process in left)
-    others = (process for process in facts.on_host[victim.host] if process.job_id != victim.job_id)
+    claimants = {request.job for request, _ in _claimants(facts, job, victim)}
+    others = (process for process in facts.on_host[victim.host] if facts.job_of(process) in claimants)
     newcomers = [process for process in others if from_s <= process.start_s <= to_s]
     if is_alone and newcomers:
         text = f"{facts.instance_of[victim]} was preempted, and fits on {victim.host} beside what it made room for"
-        requests = (request for request, _ in _claimants(facts, job, victim))
-        known = KnownFault.NEEDLESS_VICTIM if len(newcomers) > 1 else _known_of_preemption(requests)
-        yield Breach(Promise.PREEMPTION_PAYS, from_s, text, known)
+        yield Breach(Promise.PREEMPTION_PAYS, from_s, text)
 
 
 def _has_gone_on(facts: Facts, request: Request, from_s: float, to_s: float) -> bool:

@@ -38,6 +38,9 @@ class Exemption(enum.Enum):
 
     # Why work may wait beside free room.
     PLANNED_START = "work/queue.md", "Later jobs may pass it only if they end before that time, or fit beside it."
+    ROOM_IS_KEPT = "work/services.md", "A copy that has run **owns its room**"
+    GOES_BEFORE_REPLACEMENTS = "work/services.md", "Only a role below its guarantee, or a higher priority, goes earlier"
+    HAS_MORE = "work/elastic.md", "If fair share does not put you first, that happens when your job is overdue"
     GUARANTEE_IS_KEPT = "operate/quotas.md", "An unused guarantee stays idle"
     QUOTA_LIMIT = "operate/quotas.md", "The role just gets no more until it is below the limit."
     CORDON = "operate/maintenance.md", "A **cordon** keeps new tasks off a host."
@@ -46,6 +49,7 @@ class Exemption(enum.Enum):
     MAXIMUM_TIME = "operate/quotas.md", "A waiting job above a new maximum waits until you `update` it"
     FAILING_HOST = "operate/monitoring.md", "keeps that job away from it"
     AWAITS_LOST_COPY = "work/services.md", "With this key it is replaced only when the host is back"
+    KEEPS_FAILING = "work/services.md", "A copy that has kept failing for ten minutes gives its room up"
     LOST_TOO_OFTEN = "work/batches.md", "unless three hosts in a row were lost under it"
 
     # Why a process may be killed.
@@ -71,6 +75,9 @@ class Exemption(enum.Enum):
     FOR_GUARANTEE = "operate/quotas.md", "The waiting task is within its role's guarantee but fits nowhere."
     FOR_PRIORITY = "operate/quotas.md", "The victim has a lower priority in the same role"
     FOR_FAIR_SHARE = "work/elastic.md", "A task yields to another role, or another user of its role"
+    FOR_REPLACEMENT = "work/services.md", "may take the room of [preemptible work](elastic.md) at once"
+    FOR_OWN_JOB = "work/elastic.md", "A service also yields in this way to the other jobs of its own user."
+    FOR_OVERDUE = "work/elastic.md", "Any such work yields room for one task or gang of a job that is overdue"
     REVOKED = "operate/quotas.md", "When the regular tasks need their share back, the agent kills revocable ones"
     SCHEDULER_GAVE_UP = "reference/job-files.md", "How long the tasks keep running if its scheduler keeps failing."
 
@@ -91,18 +98,10 @@ class KnownFault(enum.StrEnum):
     """
 
     OUTAGE_RESTARTS_WORK = "outage-restarts-work"
-    COPY_LOSES_ITS_ROOM = "copy-loses-its-room"
     HOST_LOST_WITH_LEADER = "host-lost-with-leader"
     TWO_COPIES_ON_EPHEMERAL_HOST = "two-copies-on-ephemeral-host"
-    UPDATE_STARVES = "update-starves"
-    WAITS_BESIDE_ELASTIC_WORK = "waits-beside-elastic-work"
-    EXCLUSIVE_BESIDE_EVERY_HOST = "exclusive-beside-every-host"
     TASK_OUTLIVES_EVERY_HOST = "task-outlives-every-host"
     POOL_REPLACES_DYING_HOSTS = "pool-replaces-dying-hosts"
-    PREEMPTION_IN_VAIN = "preemption-in-vain"
-    NEEDLESS_VICTIM = "needless-victim"
-    NO_PLAN_FOR_A_PORT = "no-plan-for-a-port"
-    PREEMPTS_PAST_A_PLAN = "preempts-past-a-plan"
 
 
 class Breach(msgspec.Struct, frozen=True):

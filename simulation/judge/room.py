@@ -4,16 +4,24 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from functools import reduce
+from itertools import takewhile
+from operator import or_
 from typing import NamedTuple
 
 from .facts import Facts, is_within
 from .files import Group, ServiceFile, Shape, seconds
 from .promises import Exemption
-from .record import Host, Job, Process, TroubleKind
+from .record import EndedBy, Host, Job, Process, TroubleKind
 
 JOINING_S = 10
 LEAVING_S = 60
 """An ephemeral host takes no work in its last half minute, and the judge expects none in twice that time."""
+MAX_FAILING_S = 600
+"""For this long, a copy that keeps failing owns its room."""
+QUICK_FAILURE_S = 5
+"""Copies that have run for less than this have certainly failed in a row."""
+TAKEN_AWAY = (EndedBy.PREEMPTION, EndedBy.DRAIN)
 MAX_TASKS = 1_000
 """More tasks of one shape on one host make no difference to any promise."""
 
@@ -49,7 +57,8 @@ class Room:
             if process.host in self._free:
                 self._free[process.host].subtract(process.amounts)
                 self._taken_ports[process.host].update(process.ports)
-                self._in_use.add(process.host)
+                if not facts.is_daemon(process):
+                    self._in_use.add(process.host)
 
     @classmethod
     def during(cls, facts: Facts, from_s: float, to_s: float) -> Room:
@@ -65,6 +74,18 @@ class Room:
         return Room(
             self.facts, self.hosts, (process for process in self.processes if process not in ended), self.time_s
         )
+
+    def beside_kept_rooms(self, job: Job, since_s: float) -> Room:
+        """The room that is left for this job, if other services' copies that were down since then still hold theirs."""
+        kept = []
+        for instance, copies in self.facts.attempts.items():
+            if not instance.group and instance.job is not job and self.facts.is_wanted(instance.job, since_s):
+                earlier = [copy for copy in copies if copy.start_s <= self.time_s]
+                is_down = bool(earlier) and not any(copy.overlaps(since_s, self.time_s) for copy in earlier)
+                if is_down and right_to_room(self.facts, earlier, since_s) is Exemption.ROOM_IS_KEPT:
+                    kept.append(earlier[-1])
+                kept += _kept_for_rollback(self.facts, earlier, since_s)
+        return Room(self.facts, self.hosts, [*self.processes, *kept], self.time_s)
 
     def with_hosts(self, hosts: Sequence[Host]) -> Room:
         """The same processes, and these hosts in place of the present ones."""
@@ -150,6 +171,32 @@ class Room:
                 held.update(process.amounts)
         return held
 
+    def share_of(self, job: Job, *, by_user: bool) -> float:
+        """The dominant share of the job's role, or of the job's user in that role."""
+        held: Counter[str] = Counter()
+        for process in self.processes:
+            other = self.facts.job_of(process)
+            if other is not None and other.file.role == job.file.role and (other.user == job.user or not by_user):
+                held.update(process.amounts)
+
+        hosts = (host for host in self.facts.record.hosts if host.since_s <= self.time_s < host.gone_s)
+        capacity = sum((Counter(host.amounts) for host in hosts), Counter[str]())
+        return max((held[name] / amount for name, amount in capacity.items()), default=0)
+
+    def right_before(self, job: Job, service: ServiceFile) -> Exemption | None:
+        """Why the job may take the room that a copy of the service owns, or needs for its replacement."""
+        role = job.file.role
+        priority = max(file.priority for file in self.facts.files(job, 0, self.time_s))
+        if role == service.role and priority > service.priority:
+            return Exemption.GOES_BEFORE_REPLACEMENTS
+
+        for quota in self.facts.quotas(self.time_s, self.time_s):
+            held = self.held_by(quota.role)
+            is_owed = any(held[name] < amount for name, amount in quota.guarantees.items())
+            if is_owed and is_within(role, quota.role) and not is_within(service.role, quota.role):
+                return Exemption.GOES_BEFORE_REPLACEMENTS
+        return None
+
     def cost_of(self, request: Request) -> Counter[str]:
         """What the request would hold at most."""
         each = Counter(request.shape.amounts)
@@ -182,6 +229,41 @@ class Room:
             if cost[name] and cost[name] + amount > sum(max(0, free[name]) for free in self._free.values()):
                 return Exemption.GUARANTEE_IS_KEPT
         return None
+
+
+def right_to_room(facts: Facts, copies: list[Process], time_s: float) -> Exemption | None:
+    """Whether the last of one index's copies has left its room to the next, or has given that room up. None if the
+    room was taken away, or no next copy is wanted."""
+    last = copies[-1]
+    job = facts.instance_of[last].job
+    running = {copy.index for copy in facts.of_job[job] if copy.start_s <= time_s < copy.works_until_s}
+    files = facts.service_files(job, time_s - JOINING_S, time_s)
+    is_missed = any(file.every_host or len(running) < max(file.fewest, file.firm) for file in files)
+    if last.ended_by in TAKEN_AWAY or not is_missed:
+        return None
+
+    failures = list(takewhile(facts.has_failed, reversed(copies)))
+    is_quick = all(copy.end_s - copy.start_s < QUICK_FAILURE_S for copy in failures[:-1])
+    if failures and is_quick and last.end_s - failures[-1].end_s > MAX_FAILING_S:
+        return Exemption.KEEPS_FAILING
+    return Exemption.ROOM_IS_KEPT
+
+
+def _kept_for_rollback(facts: Facts, copies: list[Process], time_s: float) -> list[Process]:
+    """The part of one index's room that its last copy does not use, while a stop-first update may still fail."""
+    if len(copies) < 2:
+        return []
+    last = copies[-1]
+    rest = reduce(or_, (Counter(copy.amounts) for copy in copies)) - Counter(last.amounts)
+    job = facts.instance_of[last].job
+    files = facts.service_files(job, time_s, time_s) if rest else []
+
+    newest_s = max(copy.start_s for copy in facts.of_job[job] if copy.start_s <= max(time_s, last.start_s))
+    for file in files:
+        is_held = file.update.canary or job.ordered_s("pause") <= time_s
+        if file.stops_first and (is_held or time_s < newest_s + seconds(file.update.start_within)):
+            return [Process(job_id="", task_id="", index=0, host=last.host, command=(), amounts=rest, start_s=0)]
+    return []
 
 
 def is_open(facts: Facts, host: Host, from_s: float, to_s: float) -> bool:

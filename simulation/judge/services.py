@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import combinations, pairwise
 
 from .facts import IN_FLIGHT_S, PATIENCE_S, Facts, Instance
-from .files import BatchFile, Group, ServiceFile, seconds
+from .files import BatchFile, ServiceFile, seconds
 from .promises import Breach, KnownFault, Promise
 from .record import NEVER, EndedBy, Job, Process, Version
 from .room import Request, Room
@@ -106,17 +106,16 @@ def _check_update(facts: Facts, job: Job, version: Version) -> Iterator[Breach]:
     )
     for other in others:
         owner = facts.job_of(other)
-        is_batch = owner is not None and isinstance(owner.file, BatchFile)
-        if is_batch and Room.during(facts, other.start_s, other.start_s).without([other]).fits(request):
+        if owner is None or not isinstance(owner.file, BatchFile):
+            continue
+        room = Room.during(facts, other.start_s, other.start_s).without([other])
+        if room.fits(request) and room.right_before(owner, file) is None:
             text += f", although room for one came free on {other.host} at {other.start_s:.0f} s"
-            yield Breach(Promise.UPDATES_ARRIVE, to_s, text, KnownFault.UPDATE_STARVES)
+            yield Breach(Promise.UPDATES_ARRIVE, to_s, text)
             return
 
-    room = Room.during(facts, from_s, to_s)
-    has_batches = any(isinstance(facts.shape_of(process), Group) for process in room.processes)
-    if room.fits(request):
-        known = KnownFault.UPDATE_STARVES if has_batches else None
-        yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was room for one", known)
+    if Room.during(facts, from_s, to_s).beside_kept_rooms(job, from_s).fits(request):
+        yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was room for one")
 
 
 def _is_plain_update(job: Job, version: Version, to_s: float) -> bool:

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from .demand import possible_requests, sure_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Facts
 from .files import BatchFile, Group, seconds
-from .promises import Breach, KnownFault, Promise
-from .record import NEVER, EndedBy, Job, Process
+from .promises import Breach, Promise
+from .record import NEVER, Job, Process
 from .room import Request, Room
 
 MAX_CHECKED = 20
@@ -21,6 +21,7 @@ SOMEDAY = 1e9
 """The end of a task without a time limit. Room is kept for that end, and nobody can say until when."""
 NOTEBOOK_S = 300
 """A task without a time limit that has run for this long may be taken for one that never ends."""
+SAME_MOMENT_S = 0.05
 AGING_S = 60
 """The leader looks for overdue jobs about once a minute."""
 
@@ -72,31 +73,37 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
 
     (request,) = requests
     hosts = Room.during(facts, from_s, time_s).hosts
-    room = Room.during(facts, time_s, time_s).with_hosts(hosts)
-    ends_s = {other: _latest_end_s(facts, other, time_s) for other in room.processes}
-    for other in room.processes:
-        # A task without a limit that has passed the job must fit beside the job, since it may outlast all others.
-        owner = facts.job_of(other)
-        has_passed = other.start_s > from_s and owner is not None and _comes_after(owner, job)
-        if has_passed and ends_s[other] == SOMEDAY:
-            ends_s[other] = NEVER
-    start_s = _planned_start_s(room.without([process]), request, ends_s)
-    is_delayed = start_s < NEVER and _planned_start_s(room, request, ends_s) > start_s + SLIP_S
-    if not is_delayed or facts.record.pools or any(host.is_ephemeral for host in hosts):
+    room = Room.during(facts, time_s, time_s).with_hosts(hosts).beside_kept_rooms(job, time_s)
+    start_s = _delayed_start_s(room, request, process)
+    if start_s == NEVER or facts.record.pools or any(host.is_ephemeral for host in hosts):
         return None
+
+    # Of several tasks that end at the same moment, the leader hears one by one.
+    ended = [other for other in facts.record.processes if 0 <= time_s - other.end_s < SAME_MOMENT_S]
+    for unheard in ended if len(ended) > 1 else ():
+        earlier = Room(facts, hosts, [*room.processes, unheard], time_s)
+        if start_s == time_s and _delayed_start_s(earlier, request, process) == NEVER:
+            return None
+
     text = f"{facts.instance_of[process]} took room on {process.host} that {job.name}, which is ahead of it, needs"
     if start_s < SOMEDAY:
         text += f" at {start_s:.0f} s"
-    return Breach(Promise.TURNS_ARE_KEPT, time_s, text, _known_of_passing(facts, request, process))
+    return Breach(Promise.TURNS_ARE_KEPT, time_s, text, facts.known_after_loss(facts.record.hosts, time_s))
 
 
-def _known_of_passing(facts: Facts, request: Request, process: Process) -> KnownFault | None:
-    if request.shape.fixed_ports:
-        return KnownFault.NO_PLAN_FOR_A_PORT
-    ended = (other for other in facts.record.processes if 0 <= process.start_s - other.end_s < IN_FLIGHT_S)
-    if any(other.ended_by is EndedBy.PREEMPTION for other in ended):
-        return KnownFault.PREEMPTS_PAST_A_PLAN
-    return facts.known_after_loss(facts.record.hosts, process.start_s)
+def _delayed_start_s(room: Room, request: Request, process: Process) -> float:
+    """The planned start of the request, if the process delays that start; otherwise NEVER."""
+    facts = room.facts
+    ends_s = {other: _latest_end_s(facts, other, room.time_s) for other in room.processes}
+    for other in room.processes:
+        # A task without a limit that has passed the job must fit beside the job, since it may outlast all others.
+        owner = facts.job_of(other)
+        is_new = other.start_s > room.time_s - 2 * IN_FLIGHT_S
+        if is_new and owner is not None and _comes_after(owner, request.job) and ends_s[other] == SOMEDAY:
+            ends_s[other] = NEVER
+
+    start_s = _planned_start_s(room.without([process]), request, ends_s)
+    return start_s if _planned_start_s(room, request, ends_s) > start_s + SLIP_S else NEVER
 
 
 def _planned_start_s(room: Room, request: Request, ends_s: dict[Process, float]) -> float:

@@ -11,13 +11,14 @@ from .facts import PATIENCE_S, STEP_S, Facts, is_within
 from .files import BatchFile, Group, ServiceFile, seconds
 from .promises import Breach, Exemption, KnownFault, Promise
 from .record import NEVER, EndedBy, Host, Job, Process, Rental, in_force
-from .room import JOINING_S, Request, Room
+from .room import JOINING_S, TAKEN_AWAY, Request, Room, right_to_room
 
 MAX_GRACE_S = 30
 """The longest that a preempted task takes to end."""
 OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
 """The kinds of problem by which `status` tells of a lost host."""
-TAKEN_AWAY = (EndedBy.PREEMPTION, EndedBy.DRAIN)
+PAST_USE_S = 7 * 24 * 3_600
+"""Past use adds at most the time so far, divided by this, to somebody's share."""
 
 
 class Debt(NamedTuple):
@@ -66,7 +67,8 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
     plans = list(_possible_plans(room, from_s)) if owed else []  # they are costly, and can only excuse
     for request in owed:
         others = [plan for plan in plans if (plan.job, plan.group) != (request.job, request.shape.name)]
-        debt = _debt_of_copy(room, request) or _debt_of_start(room, request, others)
+        left = room.beside_kept_rooms(request.job, from_s)
+        debt = _debt_of_copy(room, request) or _debt_of_start(left, request, others)
         if debt is not None and excuse_of(room, request) is None:
             yield request, debt._replace(known=debt.known or facts.known_after_loss(facts.record.hosts, to_s))
 
@@ -77,6 +79,8 @@ def _has_started(facts: Facts, job: Job, from_s: float, to_s: float) -> bool:
 
 def _ends_by_itself(facts: Facts, process: Process) -> bool:
     job = facts.job_of(process)
+    if not process.job_id:  # it stands for a kept room
+        return False
     return job is None or isinstance(job.file, BatchFile) or bool(job.file.parent)
 
 
@@ -150,12 +154,23 @@ def _debt_of_copy(room: Room, request: Request) -> Debt | None:
     had = sum(copy.overlaps(last.end_s - 0.001, last.end_s - 0.001) for copy in copies)
     has = sum(copy.end_s > room.time_s for copy in copies)
     is_own_loss = last.ended_by not in TAKEN_AWAY and not facts.cordons(last.host, last.start_s, room.time_s)
+    versions = facts.service_files(request.job, last.end_s, last.end_s)
+    if not file.every_host and not any(version.most for version in versions):
+        return None  # it was scaled away
     heirs = [process for process in room.processes if process.host == last.host and process.start_s >= last.end_s]
     at_home = request._replace(host=last.host)
     if has >= had or not is_own_loss or room.has_space(request) or not room.without(heirs).fits(at_home):
         return None
+    takers = filter(None, map(facts.job_of, heirs))
+    if any(room.without(heirs).right_before(taker, file) for taker in takers):
+        return None
+    of_index = [copy for copy in copies if copy.index == last.index]
+    if right_to_room(facts, of_index, room.time_s) is Exemption.KEEPS_FAILING:
+        return None
     why = f"its copy has run on {last.host}, whose room has gone to others"
-    return Debt(Promise.SERVICES_STAY_UP, why, patience_s, KnownFault.COPY_LOSES_ITS_ROOM)
+    was_killed_on_return = last.ended_by is EndedBy.SCHEDULER and facts.may_be_given_up(last, last.end_s)
+    known = KnownFault.OUTAGE_RESTARTS_WORK if was_killed_on_return and file.every_host else None
+    return Debt(Promise.SERVICES_STAY_UP, why, patience_s, known)
 
 
 def _debt_of_start(room: Room, request: Request, plans: list[_Plan]) -> Debt | None:
@@ -169,11 +184,6 @@ def _debt_of_start(room: Room, request: Request, plans: list[_Plan]) -> Debt | N
         return Debt(promise, "a pool could start a host for it", patience_s + PATIENCE_S)
     if plans:
         return None
-
-    daemons = [process for process in room.processes if facts.is_daemon(process)]
-    if request.is_exclusive and room.without(daemons).fits(request):
-        why = "a host has nothing but copies of services with every_host"
-        return Debt(promise, why, patience_s, KnownFault.EXCLUSIVE_BESIDE_EVERY_HOST)
     return _debt_beside_elastic_work(room, request, Debt(promise, "", patience_s))
 
 
@@ -188,8 +198,23 @@ def _debt_beside_elastic_work(room: Room, request: Request, debt: Debt) -> Debt 
         return None
 
     patience_s = debt.patience_s + facts.record.preemption_min_age_s + MAX_GRACE_S
-    known = None if _stays_poorer(room, request, spare) else KnownFault.WAITS_BESIDE_ELASTIC_WORK
-    return Debt(debt.promise, "services hold its room with copies above their minimum", patience_s, known)
+    if not room.without(copy for copy in spare if _goes_first(room, request.job, copy)).fits(request):
+        patience_s += facts.record.overdue_after_s  # by Exemption.HAS_MORE
+    return Debt(debt.promise, "services hold its room with copies above their minimum", patience_s)
+
+
+def _goes_first(room: Room, job: Job, copy: Process) -> bool:
+    """Whether fair share certainly puts the job before the service of this copy."""
+    facts = room.facts
+    service = facts.instance_of[copy].job
+    if (job.user, job.file.role) == (service.user, service.file.role):
+        return True
+    if facts.record.has_weights or "/" in job.file.role + service.file.role:
+        return False
+
+    by_user = job.file.role == service.file.role
+    own = room.share_of(job, by_user=by_user)
+    return own + room.time_s / PAST_USE_S < room.share_of(service, by_user=by_user)
 
 
 def _spare_copies(room: Room, request: Request) -> Iterator[Process]:
@@ -202,31 +227,6 @@ def _spare_copies(room: Room, request: Request) -> Iterator[Process]:
         if file.scale is not None and job is not request.job and not is_protected and not outranks:
             copies = [process for process in facts.of_job[job] if process.works_at(room.time_s)]
             yield from copies[file.firm :]
-
-
-def _stays_poorer(room: Room, request: Request, spare: list[Process]) -> bool:
-    """Whether one other user has all spare copies, and would clearly still hold more after yielding."""
-    facts = room.facts
-    owners = {(job.user, job.file.role) for job in map(facts.job_of, spare) if job is not None}
-    if len(owners) > 1 or (request.job.user, request.job.file.role) in owners or facts.record.has_weights:
-        return False
-    if request.is_exclusive or request.count > 1 or request.workers:
-        return False
-
-    ((user, role),) = owners
-    own_role = request.job.file.role
-    capacity = sum((Counter(host.amounts) for host in room.hosts), Counter[str]())
-    theirs: Counter[str] = Counter()
-    ours = room.cost_of(request)
-    for process in room.processes:
-        job = facts.job_of(process)
-        if job is not None and job.file.role == role and (role != own_role or job.user == user):
-            theirs.update(process.amounts)
-        elif job is not None and job.file.role == own_role and (role != own_role or job.user == request.job.user):
-            ours.update(process.amounts)
-
-    left_cpus = theirs["cpus"] - room.cost_of(request)["cpus"] - spare[0].amounts.get("cpus", 0)
-    return max(ours[name] / amount for name, amount in capacity.items()) < left_cpus / capacity["cpus"]
 
 
 def _fits_on_new_hosts(room: Room, request: Request) -> bool:
@@ -253,7 +253,7 @@ def _fits_on_new_hosts(room: Room, request: Request) -> bool:
         left = pool.max_hosts - sum(rental.start_s <= room.time_s < rental.end_s for rental in rentals)
         ends_s = room.time_s + pool.lifetime_ms / 1_000 if pool.lifetime_ms else NEVER
         hosts = [_host_of_pool(order.template, f"new{number}", amounts, ends_s) for number in range(left)]
-        if hosts and not request.is_exclusive and room.with_hosts(hosts).has_space(request):
+        if hosts and room.with_hosts(hosts).has_space(request):
             return True
     return False
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.scheduling import SchedulerCore
 from mesos_actor.simulation.judge.promises import KnownFault
 from mesos_actor.simulation.runs.story import tell_story
 from mesos_actor.testing import SECOND_US, BrokenPromise, SimCluster, workload
@@ -169,7 +170,9 @@ def test_every_known_fault_has_a_scenario() -> None:
     assert set(KNOWN) <= set(SCENARIOS)
 
 
-def test_the_story_in_the_documents_is_a_true_one() -> None:
+def test_the_story_in_the_documents_is_a_true_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SchedulerCore, "keep_rooms", lambda *_: None)
+    monkeypatch.setattr(SchedulerCore, "keep_further_room", lambda *_: None)
     sim = copy_loses_its_room()
     sim.run(100)
 
@@ -177,3 +180,5 @@ def test_the_story_in_the_documents_is_a_true_one() -> None:
 
     page = (ROOT / "docs/python/simulator.md").read_text()
     assert story in page
+    with pytest.raises(BrokenPromise):
+        sim.check()

@@ -128,7 +128,12 @@ class Constraint(msgspec.Struct, frozen=True):
         """None if the offer's agent meets the constraint; otherwise a human-readable reason."""
         if self._accepts(found := self._value_in(offer)):
             return None
-        return f"{self}: the host has {f'{self.name} {found}' if found is not None else f'no {self.name}'}"
+        return self.describe_failure(found)
+
+    def describe_failure(self, found: str | None) -> str:
+        """Say that the constraint is not met by a host whose attribute has the value `found`, or is absent."""
+        has = f"no {self.name}" if found is None else f"{self.name} {found}"
+        return f"{self}: the host has {has}"
 
     def holds_at(self, site: Site) -> bool:
         """Whether an agent meets the constraint; for a relation, whether it has the attribute."""

@@ -37,6 +37,7 @@ from ..protocol.messages.values import (
     ExecutorInfo,
     FrameworkInfo,
     GroupVolume,
+    KeptRoom,
     Launch,
     Offer,
     OutputLimit,
@@ -92,7 +93,7 @@ class SchedulingActions(Protocol):
     def acknowledge(self, status: Status) -> None: ...
     def reconcile(self, tasks: Mapping[TaskId, AgentId] | None) -> None: ...
     def message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes, direct: bool) -> None: ...
-    def request_demand(self, demands: Sequence[Demand]) -> None: ...
+    def request_demand(self, demands: Sequence[Demand], kept_rooms: Sequence[KeptRoom] = ()) -> None: ...
     def persist(self, key: str, data: bytes | None) -> None: ...
     def read_file(
         self, status: Status, path: str, offset_bytes: int, length_bytes: int, operation_id: OperationId
@@ -415,7 +416,7 @@ class Framework(Callbacks):
         """
         self._driving().suppress([Role(role) for role in roles])
 
-    def request_demand(self, demands: Iterable[Demand]) -> None:
+    def request_demand(self, demands: Iterable[Demand], kept_rooms: Iterable[KeptRoom] = ()) -> None:
         """Declare the tasks that wait for resources, replacing the previous demand. This bounds the wait for offers.
 
         Example:
@@ -423,8 +424,9 @@ class Framework(Callbacks):
 
         Args:
             demands: One for each role and size of task.
+            kept_rooms: The rooms of copies that are down. The master keeps them only for a submitted service.
         """
-        self._driving().request_demand(tuple(demands))
+        self._driving().request_demand(tuple(demands), tuple(kept_rooms))
 
     def kill(
         self, task_id: str, agent_id: str | None = None, grace_s: float | None = None, operation_id: str = ""

@@ -45,8 +45,9 @@ from .master_parts.tasks import Tasks
 from .master_parts.term_metrics import TermMetrics
 from .problems.reports import ProgressReports
 from .registry_client import COLLECT_INTERVAL_US, RegistryClient
-from .scheduling.core import SchedulerCore
+from .scheduling import SchedulerCore
 from .settings import MasterSettings
+from .sharing.ended_copies import EndedCopies
 from .sharing.gang_launches import GangLaunches
 from .sharing.host_facts import MasterFacts
 from .sharing.past_use import PastUseWriter
@@ -62,7 +63,7 @@ PARTS: tuple[type, ...] = tuple(TermPart.__subclasses__())
 
 
 class LeaderTerm:
-    """The leader's state. It starts with an empty allocator and empty tables; `load` adds the registry's records."""
+    """The leader's state. Its scheduler core and tables start empty; `load` adds the registry's records."""
 
     def __init__(
         self,
@@ -115,6 +116,7 @@ class LeaderTerm:
 
         self.operators = Operators(tables, self.registry, self.offers, self.failures)
         self.held = self.operators.held
+        self.forecast_queries = self.operators.forecast_queries
         self.watchers = Watchers(tables, self.operators)
         self.frameworks = Frameworks(
             tables,
@@ -133,11 +135,11 @@ class LeaderTerm:
         self.journal_writer = JournalWriter(tables, self.registry)
         self.progress_reports = ProgressReports(tables)
 
-        self.host_facts = MasterFacts(tables, scheduling.state)
-        scheduling.state.facts = self.host_facts
-        self.startup_gate = StartupGate(tables, self.offers, scheduling.state)
+        self.host_facts = MasterFacts(tables)
+        self.startup_gate = StartupGate(tables, self.offers)
         self.offers.before_allocation = self.startup_gate.hold_opened_hosts
         self.progress_reports.on_stored = self.startup_gate.note_report
+        self.ended_copies = EndedCopies(tables, self.offers)
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.time_limits = TimeLimits(tables, self.registry, self.offers, self.operators)
         self.authorizer.on_change = self.offers.apply_access
@@ -202,6 +204,7 @@ class LeaderTerm:
         self.operations.give_up(ctx, refused)
         self.watchers.end(ctx, refused)
         self.held.give_up(ctx, refused)
+        self.forecast_queries.give_up(ctx, refused)
         for peer in (*self.cluster.agent_at, *self.cluster.framework_at):
             ctx.send(peer, refused)
         self.tables.timers.cancel_all(ctx)

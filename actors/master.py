@@ -31,7 +31,7 @@ from .composition import marked
 from .leader_term import PARTS, LeaderTerm
 from .live_settings import apply_settings
 from .registry_client import REGISTRY
-from .scheduling.core import SchedulerCore
+from .scheduling import SchedulerCore
 from .settings import MasterSettings
 from .tables.cluster_state import ClusterState
 from .tables.key_table import KeyFiles

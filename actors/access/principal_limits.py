@@ -10,7 +10,7 @@ import msgspec
 from ...protocol.ids import Principal
 from ...protocol.messages.values import Demand, FrameworkInfo
 from ...protocol.ownership import TRUSTED
-from ..scheduling.offers.allocation import Allocation
+from ..scheduling import Allocation
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import FrameworkEntry
 from ..tables.offer_table import OfferTable

@@ -11,9 +11,7 @@ from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.resources.details import REVOCABLE
 from ...protocol.resources.text import scalar_text
 from ...protocol.validation.quotas import lineage
-from ..scheduling.queue.quota_book import Meter, QuotaBook
 from ..tables.cluster_state import ClusterState
-from ..tables.offer_table import OfferTable
 from .queries import Candidate, View
 
 if TYPE_CHECKING:
@@ -52,18 +50,6 @@ def consumed(cluster: ClusterState, roles: Collection[str]) -> dict[str, Counter
     agents = cluster.agents.values()
     held = ((role, used) for agent in agents for (_, role), used in agent.used.items())
     return consumption(roles, held, (agent.total for agent in agents))
-
-
-def in_offers(book: QuotaBook, offers: OfferTable) -> dict[Meter, int]:
-    """Each meter with a guarantee -> the thousandths that it consumes only because they are offered."""
-    names = {place: name for name, place in book.indexes.items()}
-    roles = {account.role for account in book.guaranteed}
-    found = consumption(roles, ((outstanding.offer.role, outstanding.offer.resources) for outstanding in offers.all()))
-    return {
-        meter: found[account.role][names[meter.resource_index]]
-        for account in book.guaranteed
-        for meter in account.guaranteed
-    }
 
 
 def capacity(totals: Iterable[Resources]) -> Counter[str]:

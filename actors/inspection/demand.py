@@ -70,7 +70,7 @@ def waiting_work(view: View) -> Iterator[Unmet]:
     state = view.scheduling.state
     for job in state.waiting:
         assert job.pending is not None
-        missing = [replace(demand, count=count, spare=0) for demand, _, count in job.pending.missing()]
+        missing = [replace(need.request.demand, count=need.count, spare=0) for need in job.pending.missing()]
         missing = [demand for demand in missing if not demand.shape.revocable()]  # an empty host lends nothing
         if not job.pending.is_gang:
             yield from (Unmet(job.framework_id, (demand,), is_gang=False) for demand in missing)

@@ -5,7 +5,6 @@ Nothing is stored. At the end of the term the askers are referred to the next le
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
@@ -17,12 +16,10 @@ from ...protocol.messages.questions import CONDITIONS, MAX_HOLD_MS, Query, Query
 from ..actor import Context
 from ..composition import timer
 from ..tables.term_tables import TermPart, TermTables
+from .forecast_queries import Answer, ForecastQueries
 
 MAX_HELD = 10_000
 """Further queries are answered at once. A client gets half of the room that the others leave."""
-
-Answer = Callable[[Context, str, Query], QueryResult | str]
-"""Returns the present answer to a query as this principal may see it, or why there is none."""
 
 
 class _Held(NamedTuple):
@@ -37,8 +34,9 @@ class _Held(NamedTuple):
 class HeldQueries(TermPart):
     """Answers each query at once, or holds it."""
 
-    def __init__(self, tables: TermTables, answer: Answer) -> None:
+    def __init__(self, tables: TermTables, answer: Answer, forecast_queries: ForecastQueries) -> None:
         super().__init__(tables)
+        self._forecast_queries = forecast_queries
         self._answer = answer
         self._held: dict[int, _Held] = {}
         #: a framework's id, or an asker's node -> the numbers of its held queries
@@ -58,6 +56,9 @@ class HeldQueries(TermPart):
         if isinstance(result, str):
             self.replies.refuse(ctx, sender, query, "invalid", result)
             return
+        if self._forecast_queries.hold_if_early(ctx, sender, query):
+            return
+
         owners = (held.principal for held in self._held.values())
         if _is_final(query, result) or is_full_for(ctx.principal, len(self._held), MAX_HELD, owners):
             ctx.send(sender, result)

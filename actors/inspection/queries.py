@@ -29,9 +29,7 @@ from ...protocol.resources.bundle import MILLI, Resources, total
 from ...protocol.task_state import TaskState
 from ..access.visibility import Viewer
 from ..conditions import lasting
-from ..scheduling.core import SchedulerCore
-from ..scheduling.forecast import ForecastCache
-from ..scheduling.offers.backoff import OfferBackoff
+from ..scheduling import Forecasts, OfferBackoff, SchedulerCore
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.event_journal import EventJournal
@@ -83,7 +81,7 @@ class View(msgspec.Struct, frozen=True):
     backoff: OfferBackoff
     journal: EventJournal
     viewer: Viewer
-    forecasts: ForecastCache
+    forecasts: Forecasts
     conditions: tuple[Condition, ...] = ()
     """The masters' conditions."""
     elected_us: int = 0

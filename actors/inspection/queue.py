@@ -5,26 +5,33 @@ An asker who sees everything may give a `viewer` in `match`, and gets what that 
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import islice
+from operator import itemgetter
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from ...protocol.ids import FrameworkId, Principal, Role, id_number
+from ...protocol.ids import FrameworkId, Principal, Role
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.resources.bundle import MILLI
 from ...protocol.validation.quotas import lineage
 from ..access.visibility import Viewer
-from ..scheduling.forecast import HOPELESS, QueueStatus
-from ..scheduling.host import Host
-from ..scheduling.plans import NEVER_US
-from ..scheduling.queue.nodes import DEFAULT_WEIGHT_MILLI, QueueEntry
-from ..scheduling.queue.role_tree import MILLIONTHS
-from ..scheduling.queue.usage import UsageKey
-from ..scheduling.state import SchedulingState
-from ..scheduling.timeline import Booking, end_of
-from ..scheduling.vectors import Vector
+from ..scheduling import (
+    DEFAULT_WEIGHT_MILLI,
+    HOPELESS,
+    MILLIONTHS,
+    NEVER_US,
+    Booking,
+    Host,
+    QueueEntry,
+    QueueStatus,
+    SchedulingState,
+    UsageKey,
+    Vector,
+    end_of,
+)
 from .demand import demand_rows
 from .queries import Candidate, Sources, View, number_place
 
@@ -58,41 +65,41 @@ def _viewer(view: View, match: Mapping[str, str]) -> Viewer:
 
 def queue_row_of(view: View, framework_id: FrameworkId) -> QueueRow | None:
     """Return the framework's row, if it waits."""
-    standing = view.forecasts.standing(framework_id, view.now_us)
-    return None if standing is None else _queue_row(view, standing)
+    status = view.forecasts.status(framework_id, view.now_us)
+    return None if status is None else _queue_row(view, status)
 
 
-def _queue_row(view: View, standing: QueueStatus) -> QueueRow:
-    job = standing.job
+def _queue_row(view: View, status: QueueStatus) -> QueueRow:
+    job = status.job
     info = view.cluster.frameworks[job.framework_id].info
     row: QueueRow = {
         "framework_id": job.framework_id,
         "name": info.name,
         "principal": info.principal,
         "role": job.role,
-        "place": standing.place,
-        "length": len(view.forecasts.at(view.now_us).standings),
-        "reason": standing.reason,
-        "text": _TEXTS[standing.reason],
+        "place": status.position,
+        "length": len(view.forecasts.at(view.now_us).statuses),
+        "reason": status.reason,
+        "text": status.detail or _TEXTS[status.reason],
         "start_us": None,
         "planned": False,
         "hosts": [],
-        "backfill_limit_ms": standing.backfill_limit_us // 1_000 or None,
+        "backfill_limit_ms": status.backfill_limit_us // 1_000 or None,
     }
     wait = view.host_wait_of(job.framework_id)
-    if wait is not None and (wait.is_starting or standing.reason in HOPELESS):
+    if wait is not None and (wait.is_starting or status.reason in HOPELESS):
         row["reason"] = "starting" if wait.is_starting else "unavailable"
         row["text"] = wait.text
         return row
 
     if wait is not None:
         row["text"] += f"; {wait.text}"
-    if standing.awaits_unlimited:
+    if status.awaits_unlimited:
         row["text"] += "; its start depends on a task without a time limit"
-    if standing.start is not None:
-        agents = (view.cluster.agents.get(host.agent_id) for host in standing.start.places)
-        row["start_us"] = standing.start.start_us
-        row["planned"] = standing.start.is_planned
+    if status.start is not None:
+        agents = (view.cluster.agents.get(host.agent_id) for host in status.start.hosts)
+        row["start_us"] = status.start.start_us
+        row["planned"] = status.start.is_planned
         row["hosts"] = sorted(agent.info.hostname for agent in agents if agent is not None)
     return row
 
@@ -100,18 +107,19 @@ def _queue_row(view: View, standing: QueueStatus) -> QueueRow:
 def _queue(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
     """The waiting jobs by number, since places change between two pages. With `by_place` in `match`, by place."""
     viewer = _viewer(view, match)
+    jobs: Iterable[tuple[int, FrameworkId]]
     if "framework_id" in match:
-        positions = {0: FrameworkId(match["framework_id"])}
+        jobs = [(0, FrameworkId(match["framework_id"]))] if after < 0 else []
     elif "by_place" in match:
-        positions = dict(enumerate(view.forecasts.at(view.now_us).standings))
+        jobs = islice(enumerate(view.forecasts.at(view.now_us).statuses), max(0, after + 1), None)
     else:
-        positions = {id_number(job): job for job in view.forecasts.at(view.now_us).standings}
+        by_number = view.forecasts.at(view.now_us).by_number
+        jobs = islice(by_number, bisect_right(by_number, after, key=itemgetter(0)), None)
 
-    for position in sorted(positions):
-        if position > after and viewer.sees(positions[position]):
-            standing = view.forecasts.standing(positions[position], view.now_us)
-            if standing is not None:
-                yield str(position), partial(_queue_row, view, standing), 1
+    for position, framework_id in jobs:
+        status = view.forecasts.status(framework_id, view.now_us) if viewer.sees(framework_id) else None
+        if status is not None:
+            yield str(position), partial(_queue_row, view, status), 1
 
 
 # -- hosts against time
@@ -131,7 +139,7 @@ def _timeline(view: View, match: Mapping[str, str], after: int) -> Iterator[Cand
     state = view.scheduling.state
     bookings: dict[Host, list[Booking]] = {}
     for booking in view.forecasts.at(view.now_us).bookings:
-        for host in booking.places:
+        for host in booking.hosts:
             bookings.setdefault(host, []).append(booking)
 
     def interest(host: Host) -> tuple[bool, bool, bool]:
@@ -148,13 +156,13 @@ def _timeline_row(
     view: View, viewer: Viewer, state: SchedulingState, host: Host, bookings: list[Booking]
 ) -> TimelineRow:
     shares: dict[_Stay, float] = {}
-    for occupant in state.facts.occupants(host.agent_id):
+    for occupant in map(state.facts.ending_with_driver, state.facts.occupants(host.agent_id)):
         stay = _Stay(occupant.job, "running", view.now_us, end_of(occupant.since_us, occupant.time_limit_us))
-        shares[stay] = shares.get(stay, 0) + _share_of_host(host, state.kinds.vector(occupant.resources))
+        shares[stay] = shares.get(stay, 0) + _share_of_host(host, occupant.load.vector)
     for booking in bookings:
         stay = _Stay(booking.job, "planned" if booking.is_planned else "estimated", booking.start_us, booking.end_us)
         if booking.job in state.waiting:  # the forecast may be some seconds old
-            shares[stay] = shares.get(stay, 0) + _share_of_host(host, booking.places[host])
+            shares[stay] = shares.get(stay, 0) + _share_of_host(host, booking.hosts[host].vector)
 
     # However many small tasks run there, the planned start is shown.
     shown = sorted(shares, key=lambda stay: (stay.kind != "planned", stay.start_us))[:MAX_BARS]
@@ -167,10 +175,10 @@ def _timeline_row(
         "maintenance_start_us": None,
         "maintenance_end_us": None,
     }
-    window = state.facts.window(host.agent_id)
-    if window is not None and not window.is_host_end and window.end_us > view.now_us:
-        row["maintenance_start_us"] = window.start_us
-        row["maintenance_end_us"] = _unless_never(window.end_us)
+    for window in state.facts.windows(host.agent_id):
+        if not window.is_host_end and window.end_us > view.now_us:
+            row["maintenance_start_us"] = window.start_us
+            row["maintenance_end_us"] = _unless_never(window.end_us)
     return row
 
 

@@ -376,7 +376,7 @@ class Frameworks(TermPart):
         ctx.log("framework_subscribed", framework=framework.framework_id, sender=sender, name=framework.info.name)
 
     def make_dormant(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """End the job's connection, if it has one, but let the allocator go on serving it."""
+        """End the job's connection, if it has one, but let the scheduler core go on serving it."""
         self.cluster.disconnect_framework(framework)
         self._end_connection(ctx, framework)
         self.timers.cancel(ctx, f"failover:{framework.framework_id}")

@@ -18,16 +18,18 @@ from ...protocol.messages.agents import LookUpImage
 from ...protocol.messages.clients import ResolveImage
 from ...protocol.messages.containers import ImageLookedUp
 from ...protocol.messages.scheduler import OperationResult
+from ...protocol.messages.values import Demand
+from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.validation.container import container_error
 from ...protocol.validation.image_reference import is_digest, is_movable
 from ..actor import SECOND_US, Context, handles
-from ..constraints import first_unmet, parse_constraint
-from ..problems.obstacles import whole_offer
+from ..scheduling import Request
 from ..tables.entries import AgentEntry
 from ..tables.term_tables import TermPart, TermTables
 
 MAX_LOOKUPS = 1_000
+ANY_TASK = Resources.parse("cpus:0.001")
 MAX_HOSTS = 3
 """The agents that are asked, one after the other, until one has an answer."""
 MAX_COMPARISONS = 20_000
@@ -110,14 +112,13 @@ class ImageLookups(TermPart):
 
     def _suitable_agents(self, message: ResolveImage) -> Iterator[AgentId]:
         """Only a host that the task could run on gets its login."""
-        constraints = [parse_constraint(text) for text in message.constraints]
+        request = Request.of(Demand(message.role, ANY_TASK, 1, constraints=message.constraints))
         agents = (
             agent for agent in self.cluster.agents.values() if agent.image_types and agent.connected and agent.ready
         )
-        for agent in islice(agents, MAX_COMPARISONS // (1 + len(constraints))):
-            offer = whole_offer(agent, message.role)
+        for agent in islice(agents, MAX_COMPARISONS // (1 + len(message.constraints))):
             has_type = message.container.type in ("", *agent.image_types)
-            if has_type and offer.resources.millicpus() and first_unmet(constraints, offer) is None:
+            if has_type and agent.fit_when_empty(request):
                 yield agent.agent_id
 
     def _ask_next_agent(self, ctx: Context, lookup: _Lookup) -> None:

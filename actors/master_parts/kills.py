@@ -127,6 +127,7 @@ class Kills(TermPart):
         if task.state not in TERMINAL:
             grace_ms = _bounded(grace_ms)
             agent.kills[task.framework_id, task.task_id] = grace_ms
+            agent.revision += 1
             if agent.connected:
                 ctx.send(
                     agent.address, KillTask(self.term.number, task.framework_id, task.task_id, grace_ms, task.killed_by)
@@ -139,6 +140,7 @@ class Kills(TermPart):
             if (task := framework.tasks.get(task_id)) and (agent := self.cluster.agents[task.agent_id]).connected:
                 allowed_ms = self._cap_time_limit(framework, task, max(0, _bounded(limit_ms)))
                 task.summary = replace(task.summary, max_completion_ms=allowed_ms)
+                agent.revision += 1
                 self.cluster.changes.note(task)
                 parts.setdefault(agent.address, {})[task_id] = task.summary.max_completion_ms
         for address, part in parts.items():

@@ -38,7 +38,7 @@ from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE,
 from ...protocol.validation.task_queue import DROP_REASON, array_error, queue_error, whole_queues
 from ..access.job_keys import JobKeys
 from ..actor import Context, Send, handles
-from ..scheduling.offers.allocation import Allocation
+from ..scheduling import Allocation
 from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
 from ..tables.offer_table import offers_error
 from ..tables.term_tables import TermPart, TermTables
@@ -215,7 +215,9 @@ class Launches(TermPart):
         if not is_used or not self.backoff.is_clear(framework.framework_id):
             self.offers.answered(ctx, framework, is_used, refuse_us)
 
-        if is_used:
+        if not is_used:
+            self.scheduling.declined(framework.framework_id, agent_id, with_filter=bool(refuse_us))
+        else:
             used = grant.offered - rest
             if used:
                 self.cluster.hold(grant.agent, framework.framework_id, role, used)

@@ -18,9 +18,8 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from ...protocol.messages import scheduler
 from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_FEW
-from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
-from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, Offer
+from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, KeptRoom, Offer
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.resources.ranges import Ranges
 from ...protocol.senders import Sender
@@ -29,8 +28,7 @@ from ..access.principal_limits import PrincipalLimits, take_demand_room
 from ..actor import Context, handles
 from ..composition import timer
 from ..constraints import parse_constraint
-from ..scheduling.host import NOTHING
-from ..scheduling.offers.allocation import Allocation
+from ..scheduling import Allocation
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.offer_table import Outstanding
 from ..tables.term_tables import TermPart, TermTables
@@ -47,7 +45,7 @@ MAX_LATE = 100
 MAX_CLAIMANTS = 10_000
 """A batch stops after checking this many unanswered offers or competing frameworks; the next one continues."""
 BACKOFF_TURN_US = 1_000_000
-"""Offer timeout for a framework in doubt (allocator/offer_backoff.py). For others, see `offer_patience_ms`."""
+"""Offer timeout for a framework in doubt (scheduling/offers/backoff.py). For others, see `offer_patience_ms`."""
 MAX_CHECKED_AGENTS = 100
 """Agents on offer that are compared with a framework's constraints. The rest count as suitable."""
 WITHHELD_US = 1_000_000
@@ -65,9 +63,10 @@ CLAIMS_PASS_US = 100_000
 """Time from a declaration of demand to the pass of sharing/preemption.py, and between passes while there are claims."""
 RETURN_PATIENCE_US = 3_000_000
 MAX_RETURN_US = 15_000_000
-"""A new leader waits for the demand of running batches this long after the latest has come, and this long in all."""
+"""A new leader waits for the demand of running jobs this long after the latest has come, and this long in all."""
 ALLOCATION_LATE_US = 500_000
 """Delay that a simulation may add to an allocation; no code may rely on getting offers sooner."""
+_NOTHING = Resources()
 
 
 class Offers(TermPart):
@@ -78,6 +77,7 @@ class Offers(TermPart):
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
         self.before_allocation: Callable[[Context], None] = lambda _ctx: None
+        self.on_kept_rooms: Callable[[FrameworkEntry, Sequence[KeptRoom]], None] = lambda _service, _rooms: None
         self.allocation_listeners: list[Callable[[Context], None]] = []
         #: offers to frameworks that had not answered any offer, in the order in which they are checked
         self._first_offers: deque[OfferId] = deque(maxlen=MAX_FIRST_OFFERS)
@@ -86,7 +86,7 @@ class Offers(TermPart):
         self._claimants = 0
         #: the first two principals with a framework in this term; with only one, first offers need no checks
         self._principals: set[Principal] = set()
-        #: the batches whose schedulers this leader restarts, until they have declared their demand
+        #: the batches and services whose schedulers this leader restarts, until they have declared their demand
         self._returning: set[FrameworkId] = set()
 
     def await_demand(self, ctx: Context, framework: FrameworkEntry) -> None:
@@ -107,6 +107,12 @@ class Offers(TermPart):
 
     @timer("returning")
     def begin_offering(self, ctx: Context, _rest: str) -> None:
+        # A batch that is late loses one turn, but a service would lose the rooms of its copies that are down.
+        awaits_service = not self._returning.isdisjoint(self.cluster.services)
+        if awaits_service and 0 <= ctx.now_us - self.term.since_us < MAX_RETURN_US - RETURN_PATIENCE_US:
+            self.timers.arm(ctx, "returning", RETURN_PATIENCE_US)
+            return
+
         self._returning.clear()
         self.schedule_allocation(ctx)
 
@@ -137,16 +143,17 @@ class Offers(TermPart):
             self.scheduling.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
 
     def update_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """Give the allocator those of the framework's roles that its owner may use now. In a role that it has lost, it
+        """Give the core those of the framework's roles that its owner may use now. In a role that it has lost, it
         gets no offers and preempts nothing."""
         framework_id = framework.framework_id
         owner = framework.info.principal
         roles = [role for role in framework.info.roles if self.cluster.access.may_use_role(owner, role)]
         self.scheduling.update_framework(framework_id, roles, framework.suppressed)
+        self.cluster.refresh_preferences(framework)
 
         lost_before = framework.lost_roles
         framework.lost_roles = frozenset(framework.info.roles).difference(roles)
-        if lost_before - framework.lost_roles:  # the allocator has forgotten the demand in those
+        if lost_before - framework.lost_roles:  # the scheduler core has forgotten the demand in those
             self.scheduling.set_demand(framework_id, limited_demands(framework))
             self.schedule_preemption(ctx)
         if framework.lost_roles:
@@ -162,7 +169,7 @@ class Offers(TermPart):
         self.schedule_allocation(ctx)
 
     def update_eligibility(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """Let the allocator know whether anything may be offered to this framework now."""
+        """Let the scheduler core know whether anything may be offered to this framework now."""
         is_eligible = self.backoff.is_eligible(framework.framework_id, framework.info.principal)
         self.scheduling.set_framework_active(framework.framework_id, framework.is_active and is_eligible)
         if len(self._principals) < 2:
@@ -196,7 +203,7 @@ class Offers(TermPart):
         promised = total((*lent.values(), self.cluster.in_use(agent).revocable()))
         if not estimate.contains(promised):
             self.rescind(ctx, lent, "quota")
-        self.scheduling.state.set_revocable(agent.agent_id, estimate)
+        self.scheduling.set_revocable(agent.agent_id, estimate)
         self.schedule_allocation(ctx)
 
     @timer("backoff")
@@ -244,7 +251,7 @@ class Offers(TermPart):
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
     def _send_offers(self, ctx: Context, allocations: list[Allocation]) -> None:
-        """Turn allocations into offers and send them. What may not be offered goes back to the allocator."""
+        """Turn allocations into offers and send them. What may not be offered goes back to the scheduler core."""
         by_framework: dict[FrameworkId, list[Offer]] = {}
         for allocation in self._filter_allocations(ctx, allocations):
             framework = self.cluster.frameworks.get(allocation.framework_id)
@@ -275,7 +282,7 @@ class Offers(TermPart):
             self.timers.advance(ctx, "filters", max(MIN_FILTER_WAIT_US, expiry_us - ctx.now_us))
 
     def _filter_allocations(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
-        """Apply the rules that the allocator does not know: quarantine, back-off, and the limits of principals."""
+        """Apply the rules that the scheduler core does not know: quarantine, back-off, and the limits of principals."""
         if self.cluster.withheld:
             allocations = self._without_withheld(ctx, allocations)
         if self.backoff:
@@ -288,12 +295,12 @@ class Offers(TermPart):
 
     def _issue_offer(self, ctx: Context, agent: AgentEntry, allocation: Allocation) -> Offer:
         executors = tuple(agent.executors.get(allocation.framework_id, ()))
-        shared_volumes = NOTHING
+        shared_volumes = _NOTHING
         if agent.ledger is not None:
             shared_volumes = agent.ledger.shared.for_role(allocation.role)
 
         ports: Ranges = ()
-        if self._may_fix_ports(allocation.framework_id):
+        if self.cluster.may_fix_ports(self.cluster.frameworks[allocation.framework_id].info):
             ports = agent.unlisted_ports()[:MAX_FEW]
 
         return self.outstanding.issue(
@@ -308,9 +315,8 @@ class Offers(TermPart):
         )
 
     def _mark_whole_host(self, offer: Offer) -> Offer:
-        regular = offer.resources - offer.resources.revocable()
-        whole = self.cluster.agents[offer.agent_id].info.resources
-        is_whole = all(regular.scalar(name) >= whole.scalar(name) for name in ("cpus", "mem"))
+        state = self.scheduling.state
+        is_whole = state.is_whole_host(state.hosts[offer.agent_id], state.kinds.vector(offer.resources))
         return replace(offer, is_whole_host=is_whole)
 
     def send_outstanding(self, ctx: Context, framework: FrameworkEntry) -> None:
@@ -345,23 +351,15 @@ class Offers(TermPart):
             self._first_offers.extend(offer.offer_id for offer in offers)
             self._schedule_first_offer_check(ctx)
 
-    def _may_fix_ports(self, framework_id: FrameworkId) -> bool:
-        """Whether it is a job that may take ports outside the agents' resources. A team could block the host's."""
-        info = self.cluster.frameworks[framework_id].info
-        access = self.cluster.access
-        if not claimed_properties(info.labels).may_fix_ports:
-            return False
-        return not access.enforced or access.has(info.principal, "all")
-
     def _unsuitable_on_offer(self, framework_id: FrameworkId, role: Role) -> int:
         """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""
         state = self.scheduling.state
-        wanted = state.frameworks[framework_id].jobs[role].pending
-        if not wanted or not wanted.check_work:
+        job = state.frameworks[framework_id].jobs[role]
+        if job.pending is None or not job.pending.constraint_work:
             return 0
 
         agents = islice(self.outstanding.agents(), MAX_CHECKED_AGENTS)
-        return sum(1 for agent_id in agents if state.suitability.exclusion(wanted, agent_id))
+        return sum(state.is_excluded(job, agent_id) for agent_id in agents)
 
     def _without_withheld(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Give back the allocations of agents that fail their framework's tasks (master_parts/quarantine.py)."""
@@ -558,6 +556,7 @@ class Offers(TermPart):
                 offer = outstanding.offer
                 self.outstanding.take(offer.offer_id)
                 framework.declined(offer.agent_id, why)
+                self.scheduling.declined(framework.framework_id, offer.agent_id, with_filter=bool(refuse_us))
 
                 until_us = 0
                 if refuse_us:
@@ -601,7 +600,8 @@ class Offers(TermPart):
         framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *roles)))
         self.cluster.changes.note(("framework", framework.framework_id))
         self.scheduling.suppress(framework.framework_id, message.roles)
-        self.stop_awaiting(ctx, framework)
+        if framework.framework_id not in self.cluster.services:  # a service has yet to say which rooms it keeps
+            self.stop_awaiting(ctx, framework)
         self.schedule_allocation(ctx)
         self._confirm(ctx, framework.address, message)
 
@@ -613,6 +613,8 @@ class Offers(TermPart):
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
 
+        if framework.framework_id in self.cluster.services:
+            self.on_kept_rooms(framework, message.kept_rooms)
         problem = self.set_demand(ctx, framework, demands)
         if problem:
             self.replies.refuse(ctx, framework.address, message, "full", problem)

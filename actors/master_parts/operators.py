@@ -20,11 +20,11 @@ from ..actor import Context, handles
 from ..composition import after_commit, recovers
 from ..conditions import Conditions
 from ..inspection import endpoints, queries
+from ..inspection.forecast_queries import ForecastQueries
 from ..inspection.held_queries import HeldQueries
 from ..inspection.supply import HostSupply
 from ..problems import explanations
 from ..registry_client import Operation, RegistryClient, request_of
-from ..scheduling.forecast import ForecastCache
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.term_tables import TermPart, TermTables
 from .membership.agent_failures import AgentFailures
@@ -51,8 +51,9 @@ class Operators(TermPart):
         self.instructions: dict[FrameworkId, dict[OperationId, Address]] = {}
         #: problems of the masters, as reported by our registry
         self.conditions = Conditions(lambda _ctx: None)
-        self.forecasts = ForecastCache(tables.scheduling.state, self.cluster.flush)
-        self.held = HeldQueries(tables, self._answer)
+        self.forecast_queries = ForecastQueries(tables, self._answer)
+        self.forecasts = self.forecast_queries.forecasts
+        self.held = HeldQueries(tables, self._answer, self.forecast_queries)
         #: The queries. A feature may add some as `FEATURE/NAME`, which read their `match` themselves.
         self.sources = dict(explanations.SOURCES)
         self.supply: HostSupply | None = None

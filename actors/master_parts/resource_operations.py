@@ -369,7 +369,7 @@ class ResourceOperations(TermPart):
         ledger.finished = {status.version: status for status in remembered([*ledger.finished.values()])}
 
     def on_registration(self, ctx: Context, agent: AgentEntry, sender: Address, message: RegisterAgent) -> None:
-        """Adopt the resources that an agent reports. The caller then tells the allocator the agent's total."""
+        """Adopt the resources that an agent reports. The caller then tells the scheduler core the agent's total."""
         is_repeated = agent.attempt == message.attempt != 0
         agent.attempt = message.attempt
         if is_repeated or (message.resource_state is None and agent.ledger is None):

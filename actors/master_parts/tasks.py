@@ -171,6 +171,8 @@ class Tasks(TermPart):
 
         task.end_cause = task.end_cause or EndCause.of(status)
         self.cluster.changes.note(task)
+        if task.held:
+            self.cluster.revise(task.agent_id)
         if latest is task.state or latest not in TRANSITIONS[task.state]:
             return False, is_next
 

@@ -13,8 +13,7 @@ from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
 from ..inspection.consumption import consumption
 from ..inspection.queries import View
-from ..scheduling.state import SchedulingState
-from ..scheduling.vectors import count_fitting
+from ..scheduling import ALL_SLOTS, HostSpec, Peers, Request, fit
 from ..tables.entries import FrameworkEntry
 from .problem import Problem, command, counted, named
 
@@ -42,7 +41,7 @@ def of_drivers(view: View) -> Iterator[Problem]:
     stuck = []
     for driver in islice(blocked, MAX_CHECKED):
         demands = _demands_of(blocked[driver])
-        if _fits_beside(view, state, demands, services) and not _fits_beside(view, state, demands, lasting):
+        if _fits_beside(view, demands, services) and not _fits_beside(view, demands, lasting):
             stuck.append(driver)
     if not stuck:
         return
@@ -84,19 +83,25 @@ def _demands_of(job: FrameworkEntry) -> tuple[Demand, ...]:
     return job.demands[:MAX_CHECKED] or tuple(Demand(role, SMALLEST_TASK, 1) for role in job.info.roles[:1])
 
 
-def _fits_beside(view: View, state: SchedulingState, demands: Iterable[Demand], lasting: Collection[str]) -> bool:
+def _fits_beside(view: View, demands: Iterable[Demand], lasting: Collection[str]) -> bool:
     """Whether the hosts and the limits would have room for one of the demands, if only `lasting` jobs ran."""
     for demand in demands:
         needed = demand.count if demand.gang else 1
-        shape = state.kinds.vector(demand.shape)
+        request = Request.of(demand)
+        peers = Peers(request)
         room = 0
         held: list[tuple[str, Resources]] = []
         for agent in view.cluster.agents.values():
             own = [(role, used) for (framework_id, role), used in agent.used.items() if framework_id in lasting]
             held += own
-            if agent.ready and room < needed and not state.suitability.unmet(demand, agent.agent_id):
+            if agent.ready and room < needed:
+                spec = HostSpec.of(agent.agent_id, agent.info)
                 free = agent.total.without(total(used for _, used in own)).for_role(demand.role)
-                room += count_fitting(state.kinds.vector(free), shape, 1 if demand.spread else needed)
+                tenants = {framework_id for framework_id, _ in agent.used if framework_id in lasting}
+                slots = ALL_SLOTS - sum(not view.cluster.frameworks[tenant].is_on_every_host for tenant in tenants)
+                count = fit(request, spec, request.room_in(spec, free, slots), peers).count
+                peers.add(spec, count)
+                room += count
 
         if room >= needed and _is_within_limits(view, demand, needed, held):
             return True

@@ -31,9 +31,7 @@ from ..inspection.queries import (
     task_groups,
     task_row,
 )
-from ..scheduling.forecast import HOPELESS
-from ..scheduling.offers.allocation import Refusal
-from ..scheduling.quota_rules import KEPT_FOR
+from ..scheduling import HOPELESS, KEPT_FOR, Refusal
 from ..tables.entries import AgentEntry, FrameworkEntry
 from . import listing
 from .problem import counted
@@ -71,7 +69,7 @@ _UNNAMED = {
 """Reason -> its text for a viewer that does not see all teams."""
 _NAMES_NOBODY = frozenset(
     {"constraint", "demand", "filtered", "gang", "hoarding", "inactive-agent", "inactive-framework", "priority"}
-    | {"maintenance", "outlasts", "planned", "share", "suppressed", "too-small"}
+    | {"exclusive", "maintenance", "outlasts", "planned", "port", "share", "suppressed", "too-small"}
 )
 """The reasons whose texts are about the framework itself. The text of any other reason is hidden."""
 _OWN_QUOTA = ("role '", "the cluster has only ")
@@ -129,15 +127,17 @@ def _needs_only_patience(view: View, framework: FrameworkEntry) -> bool:
     if wait is not None and wait.is_starting:
         return True
 
-    standing = view.forecasts.standing(framework.framework_id, view.now_us)
-    return standing is not None and standing.reason not in HOPELESS
+    status = view.forecasts.status(framework.framework_id, view.now_us)
+    return status is not None and status.reason not in HOPELESS
 
 
 def _held(view: View, agent: AgentEntry, role: Role) -> dict[tuple[FrameworkId, str], Resources]:
-    """The taken resources that `role` could use, by framework and by `tasks` or `offers`."""
+    """The taken resources that `role` could use, by framework and by `tasks`, `offers` or `kept room`."""
     offers = view.offers.on_agent(agent.agent_id)
     parts = [(holder, "tasks", used) for (holder, _), used in agent.used.items() if holder in view.cluster.frameworks]
     parts += [(outstanding.framework_id, "offers", outstanding.offer.resources) for outstanding in offers]
+    kept_rooms = view.scheduling.state.kept.on(agent.agent_id)
+    parts += [(job.framework_id, "kept room", keeping.held) for job, keeping in kept_rooms.items()]
     held: dict[tuple[FrameworkId, str], Resources] = {}
     for holder, how, resources in parts:
         held[holder, how] = held.get((holder, how), Resources()) + resources.for_role(role)
@@ -339,7 +339,7 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Explanation
 
 def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
     info = framework.info
-    # The allocator names one reason for each agent, so a busy or offered agent would hide the limit.
+    # The scheduler core names one reason for each agent, so a busy or offered agent would hide the limit.
     waiting = (pending.resources for pending in framework.progress.pending) if framework.progress else ()
     limit = limit_in_the_way(view, info.roles, waiting)
 
@@ -357,6 +357,12 @@ def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
     findings: JobFindings = {"events": _recent(view, framework_id=framework.framework_id)}
     if limit:
         findings["limit"] = limit
+
+    state = view.scheduling.state
+    keeping = (state.kept.of(entry).items() for entry in state.frameworks[framework.framework_id].jobs.values())
+    hosts = [view.cluster.agents[agent_id].info.hostname for rooms in keeping for agent_id, room in rooms if room.held]
+    if hosts:
+        findings["kept_on"] = hosts[:MAX_RECENT]
 
     job = framework_row(view, framework)
     if place is not None:
@@ -391,7 +397,7 @@ def _refusals(view: View, framework: FrameworkEntry) -> Iterator[HostRefusal]:
 
 
 def _without_names(refusal: Refusal) -> Refusal:
-    """The refusal without other teams' frameworks, roles, guarantees and volumes, which the allocator's texts name."""
+    """The refusal without other teams' frameworks, roles, guarantees and volumes, which the core's texts name."""
     kind, is_kept, _ = refusal.text.partition(KEPT_FOR)
     if refusal.reason == "quota" and is_kept:
         return replace(refusal, text=f"{kind}{KEPT_FOR} other roles")
@@ -401,7 +407,7 @@ def _without_names(refusal: Refusal) -> Refusal:
 
 
 def _add_details(view: View, framework: FrameworkEntry, agent: AgentEntry, row: HostRefusal) -> None:
-    """Add to a refusal what the allocator does not know."""
+    """Add to a refusal what the scheduler core does not know."""
     if row["reason"] == "filtered" and (why := framework.declines.get(agent.agent_id)):
         row["text"] += f" ({why})"
     if row["reason"] == "quota":

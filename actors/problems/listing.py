@@ -28,7 +28,7 @@ from ..tables.suspects import Suspect
 from .addresses import of_addresses
 from .drivers import of_drivers
 from .members import of_lost_role, of_root_users
-from .obstacles import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
+from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 from .restores import of_newer_copies, of_orphan
 
@@ -297,7 +297,9 @@ def _slow_drains(view: View) -> Iterator[Problem]:
         )
 
 
-def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique: bool) -> Iterator[Problem]:
+def of_framework(
+    view: View, finder: ObstacleFinder, framework: FrameworkEntry, is_name_unique: bool
+) -> Iterator[Problem]:
     """Yield the problems of one framework. Commands use its name if that is enough, and otherwise its number."""
     if not framework.is_active:
         since_us = framework.deadline_us - framework.info.failover_timeout_ms * 1_000
@@ -311,7 +313,7 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
     progress = framework.progress or Progress()
     host_wait = view.host_wait_of(framework.framework_id)
     is_served = host_wait is not None and host_wait.is_starting
-    obstacle = _obstacle(fit, framework)
+    obstacle = _obstacle(finder, framework)
     is_hopeless = obstacle is not None and obstacle.is_lasting
     for fault in progress.faults:
         since_us = framework.faults_since_us[fault.kind]
@@ -319,7 +321,7 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
         if waits and is_served:
             continue
         if view.now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0) or (waits and is_hopeless):
-            problem = _of_fault(framework, progress, fault, since_us, is_name_unique)
+            problem = _of_fault(view, framework, progress, fault, since_us, is_name_unique)
             cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
             yield replace(problem, **_advice(cause)) if cause else problem
     if obstacle is not None and is_hopeless and WAITING.isdisjoint(framework.faults_since_us):
@@ -352,7 +354,7 @@ def _of_loopback(framework: FrameworkEntry) -> Iterator[Problem]:
                 return
 
 
-def _obstacle(fit: Fit, framework: FrameworkEntry) -> Obstacle | None:
+def _obstacle(finder: ObstacleFinder, framework: FrameworkEntry) -> Obstacle | None:
     """What keeps one of the tasks that the framework has declared from every host."""
     if framework.time_refusal:
         cause, _, _ = framework.time_refusal.partition("; ")
@@ -363,8 +365,8 @@ def _obstacle(fit: Fit, framework: FrameworkEntry) -> Obstacle | None:
     for demand in framework.demands[:MAX_DEMANDS]:
         if demand.count > demand.spare and demand.role not in framework.suppressed and not demand.shape.revocable():
             of_volume = is_service and bool(framework.faults_since_us) and not written.issuperset(demand.constraints)
-            needs = Needs(demand.role, demand.shape, demand.constraints, needs_lasting_host=demand.needs_lasting_host)
-            if found := fit.obstacle(needs, of_volume):
+            needs = replace(Needs.of(demand), together=1)
+            if found := finder.obstacle(needs, of_volume):
                 return found
     return None
 
@@ -407,7 +409,7 @@ def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
 
 
 def _of_fault(
-    framework: FrameworkEntry, progress: Progress, fault: Fault, since_us: int, is_name_unique: bool
+    view: View, framework: FrameworkEntry, progress: Progress, fault: Fault, since_us: int, is_name_unique: bool
 ) -> Problem:
     name = framework.info.name
     framework_id = framework.framework_id
@@ -429,16 +431,16 @@ def _of_fault(
         case "unplaced":
             who = f"The update of {name}" if progress.outdated else name
             title = ready if severity == "critical" else f"{who} waits for room"
-            text, remedy = _explain_unplaced(framework, progress, copies)
+            text, remedy = _explain_unplaced(view, framework, progress, copies)
             line = why
         case "failing" if refusal := _refusal(framework, fault.task_id):
             title = f"{name} cannot start"
-            text = f"{ready}. {refusal}"
+            text = f"{ready}. {refusal} {sentence(fault.text)}".strip()
             remedy = "Correct that. The next attempt comes by itself."
             line = command("service", "retry", name)
         case "failing":
             title = f"{name} keeps failing"
-            text = f"{ready}. {_last_end(framework, fault.task_id)}".strip()
+            text = " ".join(filter(None, (f"{ready}.", _last_end(framework, fault.task_id), sentence(fault.text))))
             remedy = "Read the output of the last attempt. The next attempt comes by itself."
             line = logs
         case "unready":
@@ -487,14 +489,28 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
     return problem(severity="warning", title=title, text=text, remedy=remedy, command=line)
 
 
-def _explain_unplaced(framework: FrameworkEntry, progress: Progress, copies: str) -> tuple[str, str]:
+def _explain_unplaced(view: View, framework: FrameworkEntry, progress: Progress, copies: str) -> tuple[str, str]:
     """Return the text and the remedy."""
     text = f"No host takes {copies} of {_needs(progress)}."
     if framework.completed and framework.completed[-1].state is TaskState.DROPPED:
         return f"{text} {_last_end(framework, framework.completed[-1].task_id)}", "Correct that."
-    if framework.declines:
-        cause = quoted(next(reversed(framework.declines.values())))
-        return f"{text} One with room was passed over: {cause}.", "Change that in the job's file, or on the hosts."
+
+    cause = view.scheduling.find_passed_over(framework.framework_id, view.now_us)
+    cause = cause or next(reversed(framework.declines.values()), "")
+    if cause:
+        return (
+            f"{text} One with room was passed over: {quoted(cause)}.",
+            "Change that in the job's file, or on the hosts.",
+        )
+
+    if any(demand.is_replacement for demand in framework.demands):
+        text += " The replacement is first in the queue, but no running task may be stopped for it."
+        guarantee = command("quota", "set", "ROLE", "--guarantee", "cpus:N,mem:N")
+        remedy = (
+            "Free resources, or add a host. To prevent such waits, submit batches with --preemptible, or run the "
+            f"service in a role with a guarantee: {guarantee}"
+        )
+        return text, remedy
     return text, "Free resources, add a host, or ask for less."
 
 
@@ -561,14 +577,14 @@ def problems(view: View) -> list[Problem]:
     live = view.viewer.frameworks()
     found += of_newer_copies(view.cluster, live)
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
-    fit = Fit(view)
+    finder = ObstacleFinder(view)
     for framework in _without_repeats(live):
         if framework.framework_id in view.cluster.orphans:
             found.append(of_orphan(framework))
         elif framework.is_active and _waits_for_driver(view, framework):
             continue
         elif framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:
-            found += of_framework(view, fit, framework, names[framework.info.name] == 1)
+            found += of_framework(view, finder, framework, names[framework.info.name] == 1)
         if framework.job is not None and framework.job.properties.has_copies:
             found += _of_loopback(framework)
     return sorted(found, key=lambda problem: problem.severity != "critical")

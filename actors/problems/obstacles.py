@@ -2,34 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from itertools import repeat
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
 
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import AgentId, OfferId, Role, node_of
+from ...protocol.ids import AgentId, Role, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.registry import AgentRecord
-from ...protocol.messages.values import Offer
 from ...protocol.resources import ranges
-from ...protocol.resources.bundle import MILLI
+from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.resources.text import scalar_text
 from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
-from ..constraints import KEEPS_LIMITS, Constraint, is_one_per_agent, parse_constraint
+from ..constraints import KEEPS_LIMITS, Constraint, Operator
 from ..inspection.queries import Candidate, View, agent_mode
-from ..scheduling.queue.demand import WORK_PER_PATTERN, is_pattern
+from ..inspection.supply import PossibleHosts
+from ..scheduling import HostSpec, Misfit, Peers, Request, constraint_work, fit
 from ..tables.entries import AgentEntry
 from .problem import command, quoted
 
 MAX_WORK = 200_000
 WORK_PER_HOST = 10
-"""The work of one query, in the allocator's units of about 1 us. Beyond it, no obstacle is found."""
+"""The work of one query, in units of about 1 us. Beyond it, no obstacle is found."""
 AWAY_GRACE_US = 5 * SECOND_US
 """An agent that restarts, or looks for a new leader, is back within this time."""
-Host = AgentEntry | AgentRecord
+AnyAgent = AgentEntry | AgentRecord
+_OF_SIZE = (Misfit.TOO_SMALL, Misfit.PORT_CLOSED, Misfit.PORT_TAKEN, Misfit.TOO_FEW_PORTS)
 
 
 class Obstacle(NamedTuple):
@@ -42,75 +42,64 @@ class Obstacle(NamedTuple):
     """False if a host could hold the task, but takes none now."""
 
 
-class Fit:
+class ObstacleFinder:
     """Compares tasks with the hosts of one view. Those that may return or be started count too."""
 
     def __init__(self, view: View) -> None:
         self._cluster = cluster = view.cluster
         lost = (agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable")
-        self._hosts: list[Host] = [*cluster.agents.values(), *lost]
+        self._hosts: list[AnyAgent] = [*cluster.agents.values(), *lost]
         for possible in view.possible_hosts():
-            self._hosts += repeat(AgentEntry(0, AgentId(""), possible.info, "", connected=True), possible.number)
+            self._hosts += _imagine(possible)
         self._work_left = MAX_WORK
         self._has_unlisted_ports = not cluster.access.enforced or cluster.access.has(view.viewer.principal, "all")
 
     def obstacle(self, needs: Needs, of_volume: bool = False) -> Obstacle | None:
         """Return why no host can take the task; None if one can, or there is none. With `of_volume`, the constraints
         name the host of the task's volume. Raises InvalidInput for a malformed constraint."""
-        hosts = self._hosts
-        if needs.needs_lasting_host and hosts:
-            hosts = [host for host in hosts if not host.info.ephemeral]
-            if not hosts:
-                return Obstacle("it has a volume, and all hosts are ephemeral", "add a lasting host", command("hosts"))
-        return self._obstacle_among(hosts, needs, of_volume)
+        if self._work_left <= 0:
+            return None
 
-    def _obstacle_among(self, hosts: Sequence[Host], needs: Needs, of_volume: bool) -> Obstacle | None:
-        constraints = [parse_constraint(text) for text in needs.constraints]
-        work = WORK_PER_HOST + sum(WORK_PER_PATTERN if is_pattern(text) else 1 for text in needs.constraints)
-        wanted = needs.resources.scalars() | ({"ports": needs.ports * MILLI} if needs.ports else {})
+        request = Request.of(needs.demand(), may_use_unlisted_ports=self._has_unlisted_ports)
+        work = WORK_PER_HOST + constraint_work(needs.constraints)
+        peers = Peers(request)
         unmet: dict[Constraint, None] = {}
-        sizes: list[dict[str, int]] = []
-        closed: list[Host] = []
+        too_small: list[Resources] = []
+        closed: list[AnyAgent] = []
         room = 0
-        is_unique = any(map(is_one_per_agent, constraints))
-        for host in hosts:
+        for host in self._hosts:
             self._work_left -= work
             if self._work_left < 0:
                 return None
-            offer = whole_offer(host, needs.role)
-            if failed := next((constraint for constraint in constraints if constraint.matches(offer)), None):
-                unmet[failed] = None
-                continue
-            ports = offer.resources.ranges("ports")
-            size = offer.resources.scalars() | {"ports": ranges.size(ports) * MILLI}
-            sizes.append(size)
-            is_large = all(size.get(name, 0) >= milli for name, milli in wanted.items())
-            if not is_large or not ranges.contains(ports, self._fixed_ports(needs, host)):
-                continue
-            if not (isinstance(host, AgentEntry) and host.connected and host.ready):
-                closed.append(host)
-                continue
 
-            counts = (size[name] // milli for name, milli in wanted.items() if milli > 0)
-            room += 1 if is_unique or needs.resources.ranges("ports") else min(counts, default=1)
-            if room >= needs.together:
-                return self._of_limit(needs.role, wanted)
+            spec = HostSpec.of(host.agent_id, host.info)
+            resources = (host.total if isinstance(host, AgentEntry) else host.info.resources).for_role(needs.role)
+            result = fit(request, spec, request.room_in(spec, resources), peers)
+            if result.reason is Misfit.CONSTRAINT and result.constraint is not None:
+                unmet[result.constraint] = None
+            elif result.reason in _OF_SIZE:
+                too_small.append(resources)
+            elif result and not (isinstance(host, AgentEntry) and host.connected and host.ready):
+                closed.append(host)
+            elif result:
+                room += result.count
+                peers.add(spec, result.count)
+                if room >= needs.together:
+                    return self._of_limit(needs.role, needs.resources.scalars())
 
         if room:
+            # Under CLUSTER or GROUP_BY, the count depends on the order of the hosts, and so proves nothing.
+            if any(relation.operator in (Operator.CLUSTER, Operator.GROUP_BY) for relation in request.relations):
+                return None
             text = f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {room} at once"
             return Obstacle(text, "ask for fewer or smaller ones, or add hosts", command("agents"))
         if closed:
             return self._of_closed(closed, of_volume)
-        if sizes:
-            return _of_size(needs, wanted, sizes, "no host that meets its constraints" if unmet else "no host")
+        if too_small:
+            return _of_size(needs, too_small, "no host that meets its constraints" if unmet else "no host")
+        if needs.needs_lasting_host and self._hosts and all(host.info.ephemeral for host in self._hosts):
+            return Obstacle("it has a volume, and all hosts are ephemeral", "add a lasting host", command("hosts"))
         return _of_constraints(list(unmet)) if unmet else None
-
-    def _fixed_ports(self, needs: Needs, host: Host) -> ranges.Ranges:
-        """The task's fixed ports that must be among what its role can get on the host."""
-        fixed = needs.resources.ranges("ports")
-        if self._has_unlisted_ports:
-            return ranges.intersect(fixed, host.info.resources.ranges("ports"))
-        return fixed
 
     def _of_limit(self, role: str, wanted: Mapping[str, int]) -> Obstacle | None:
         for quota in filter(None, (self._cluster.quotas.get(Role(name)) for name in lineage(role))):
@@ -123,7 +112,7 @@ class Fit:
                     return Obstacle(f"{text} {_amount(name, limit)} in all", remedy, command("quota", "list"))
         return None
 
-    def _of_closed(self, hosts: Sequence[Host], of_volume: bool) -> Obstacle:
+    def _of_closed(self, hosts: Sequence[AnyAgent], of_volume: bool) -> Obstacle:
         host = hosts[0]
         name = hosts[0].info.hostname
         mode = agent_mode(self._cluster, host)
@@ -147,11 +136,11 @@ class Fit:
         return Obstacle(text, remedy, line, is_lasting=False)
 
 
-def whole_offer(host: Host, role: Role) -> Offer:
-    """An offer of all that `role` could get on the host."""
-    info = host.info
-    resources = (host.total if isinstance(host, AgentEntry) else info.resources).for_role(role)
-    return Offer(OfferId(""), host.agent_id, info.hostname, role, resources, info.attributes, isolation=info.isolation)
+def _imagine(possible: PossibleHosts) -> Iterator[AgentEntry]:
+    """The hosts that a pool could start. Each has a name of its own, for relations such as `hostname:UNIQUE`."""
+    for number in range(possible.number):
+        name = f"{possible.info.hostname}-{number}"
+        yield AgentEntry(0, AgentId(name), msgspec.structs.replace(possible.info, hostname=name), "", connected=True)
 
 
 def _of_constraints(unmet: Sequence[Constraint]) -> Obstacle:
@@ -163,7 +152,12 @@ def _of_constraints(unmet: Sequence[Constraint]) -> Obstacle:
     return Obstacle(text, "change that, or add such a host", command("hosts"))
 
 
-def _of_size(needs: Needs, wanted: Mapping[str, int], sizes: Sequence[Mapping[str, int]], nobody: str) -> Obstacle:
+def _of_size(needs: Needs, hosts: Sequence[Resources], nobody: str) -> Obstacle:
+    wanted = needs.resources.scalars()
+    if needs.ports:
+        wanted["ports"] = needs.ports * MILLI
+    sizes = [host.scalars() | {"ports": ranges.size(host.ranges("ports")) * MILLI} for host in hosts]
+
     remedy = "ask for less, or add a larger host"
     line = command("hosts")
     for name, milli in wanted.items():
@@ -196,7 +190,7 @@ def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candi
     text = None
     if after < 1 and cluster.access.may_use_role(view.viewer.principal, needs.role):
         text = cluster.secrets.resolve(needs.role, needs.secrets, {})
-        if found := Fit(view).obstacle(needs):
+        if found := ObstacleFinder(view).obstacle(needs):
             text = f"{found.text}; {found.remedy}" + ("" if found.is_lasting else f": {found.command}")
         elif view.lacks_hosts and view.now_us - view.elected_us >= AWAY_GRACE_US:
             text = f"the cluster has no hosts; add one with: {start_agent_command(view)}"

@@ -1,8 +1,94 @@
-"""The allocator: assigns resources to frameworks by incremental dominant-resource fairness over a tree of roles.
+"""The scheduler core: decides which waiting job gets which host, when, and what must make way for it.
 
-    state ─▶ run ─▶ role_tree (next framework) ─▶ agent_pool (free resources) ─▶ offers
+It rests on one question, which one function answers: **how many tasks of this request fit in this room?** (`fit`)
 
-`interface` is the API that the master uses; `drf_allocator` is the built-in implementation. `filters`, `demand` and
-`offer_backoff` decide when a framework is skipped. Quotas are counted in `quota_book` and applied by `quota_rules`.
-A "job" here is a framework in one of its roles (`QueueEntry`). See docs/internals/allocator.md.
+- A `Request` is all that one task needs: scalars, ports, constraints, relations such as `rack:UNIQUE`, and time.
+- A `Room` is what is free on one host, and a `Load` is what a task takes of it.
+- `fit` returns a count, or the reason why that count is 0.
+
+Everything else only chooses the room to ask about:
+
+| who asks                        | about which room                                     | where                 |
+|---------------------------------|------------------------------------------------------|-----------------------|
+| offers                          | what is free now                                     | offers/               |
+| planned starts, for backfill    | what will be free when the running tasks have ended  | planning.py           |
+| expected starts                 | the same, after the starts of the jobs ahead         | forecast.py           |
+| preemption                      | what would be free without some victims              | preemption/           |
+| `why`                           | what is free now, and the empty host                 | explanations.py       |
+| problems, time limits and pools | empty hosts, some of which do not exist yet          | outside this package  |
+
+For example, a job waits for 2 cpus and port 80. A host has 3 cpus free, and a task that ends in an hour holds port 80
+there. Offers learn that the port is taken. The planner learns that the job fits in an hour, so later jobs may use the
+two cpus only until then. Preemption learns that killing any other task would not help.
+
+Planning works on a `Snapshot`, so it changes nothing real. A `Timeline` says what is free when. queue/ says who goes
+next, by hierarchical dominant-resource fairness. A "job" here is a framework in one of its roles (`QueueEntry`).
+
+The package is pure. The master reports events to `SchedulerCore`, answers its questions through `HostFacts`, and sends
+the offers and kills. Code outside imports only the names below. docs/internals/scheduler.md has the rules.
 """
+
+from .core import SchedulerCore
+from .diagnosis import HOPELESS
+from .facts import HostFacts, Occupant
+from .fit import Fit, Misfit, describe_misfit, fit
+from .forecast import VALID_US_PER_WORK, Forecaster, Forecasts, QueueStatus
+from .host import Claim, Host
+from .offers.allocation import Allocation, Refusal
+from .offers.backoff import OfferBackoff
+from .offers.workers import workers_of
+from .preemption.search import Cause, PreemptionPlan, PreemptionSearch
+from .queue.demand import Preferences, constraint_work
+from .queue.nodes import DEFAULT_WEIGHT_MILLI, QueueEntry
+from .queue.role_tree import MILLIONTHS
+from .queue.usage import UsageKey
+from .quota_rules import KEPT_FOR
+from .request import NEVER_US, HostSpec, Peers, Request, Window, slots_of
+from .room import ALL_SLOTS, Load, Room
+from .state import SchedulingState
+from .timeline import Booking, end_of
+from .vectors import Vector
+
+__all__ = [
+    "ALL_SLOTS",
+    "DEFAULT_WEIGHT_MILLI",
+    "HOPELESS",
+    "KEPT_FOR",
+    "MILLIONTHS",
+    "NEVER_US",
+    "VALID_US_PER_WORK",
+    "Allocation",
+    "Booking",
+    "Cause",
+    "Claim",
+    "Fit",
+    "Forecaster",
+    "Forecasts",
+    "Host",
+    "HostFacts",
+    "HostSpec",
+    "Load",
+    "Misfit",
+    "Occupant",
+    "OfferBackoff",
+    "Peers",
+    "PreemptionPlan",
+    "PreemptionSearch",
+    "Preferences",
+    "QueueEntry",
+    "QueueStatus",
+    "Refusal",
+    "Request",
+    "Room",
+    "SchedulerCore",
+    "SchedulingState",
+    "UsageKey",
+    "Vector",
+    "Window",
+    "constraint_work",
+    "describe_misfit",
+    "end_of",
+    "fit",
+    "slots_of",
+    "workers_of",
+]

@@ -1,45 +1,39 @@
-"""The built-in allocator: incremental, hierarchical dominant-resource fairness.
+"""`SchedulerCore`: all that the master tells the scheduler core, and asks of it.
 
-It follows Mesos (src/master/allocator/mesos/hierarchical.cpp), with four differences.
-Freed resources are offered at once, not at the next batch. Users have shares, and past use counts. A framework may
-declare its demand: it then gets offers that fit, and cannot starve. Unanswered offers can be limited.
-
-This module has the interface, the reasons for `why` and the self-check. The state is in state.py, an allocation run
-in run.py, the ordering in role_tree.py.
+The allocation follows Mesos (src/master/allocator/mesos/hierarchical.cpp), with four differences. Freed resources are
+offered at once, not at the next batch. Users have shares, and past use counts. A framework may declare its demand: it
+then gets offers that fit, and cannot starve. Unanswered offers can be limited.
 """
 
 from __future__ import annotations
 
 import random
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import islice
+from functools import reduce
+from itertools import product
 from operator import add, sub
 
+from msgspec.structs import replace
+
 from ...protocol.errors import InternalError
-from ...protocol.ids import AgentId, FrameworkId, Role, id_number
-from ...protocol.messages.values import Demand
+from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.messages.quotas import Quota
+from ...protocol.messages.values import Demand, KeptRoom
 from ...protocol.resources.bundle import Attributes, Resources
-from ...protocol.resources.bundle import total as sum_of
 from .elastic import count_elastic_work
-from .host import Host
+from .explanations import Explainer
+from .forecast import Forecaster
+from .host import Claim, Host
 from .offers import run
 from .offers.allocation import Allocation, Refusal
-from .offers.backfill import beside, binds
-from .queue.demand import WORK_PER_BATCH, PendingDemand, Suitability
-from .queue.nodes import FrameworkState, Group, QueueEntry, RoleNode
-from .queue.quota_book import QuotaBook
-from .queue.role_tree import RoleTree
-from .quota_rules import idle_charges, quota_text
+from .preemption.search import Cause, PreemptionPlan
+from .queue.demand import WORK_PER_BATCH, PendingDemand, Preferences
+from .queue.nodes import FrameworkState, QueueEntry, RoleNode
+from .self_check import check_state
 from .state import SchedulingState
-from .vectors import Vector, contains
 
 DECLINED_US = 600 * 1_000_000
 """No start is planned on a declined agent for this long after the filter, or it would be emptied again and again."""
-MAX_EXPLAINED = 10
-"""Of the demands for which a host has room, those whose constraints `why` checks."""
-_GENERAL = ("inactive-framework", "suppressed")
-"""The reasons that are given even for an agent that a constraint excludes."""
 
 
 def _subtrees(nodes: Iterable[RoleNode | None]) -> Iterator[str]:
@@ -48,218 +42,18 @@ def _subtrees(nodes: Iterable[RoleNode | None]) -> Iterator[str]:
         yield from _subtrees(node.children.values())
 
 
-def _why(
-    state: SchedulingState, framework: FrameworkState, job: QueueEntry, host: Host, now_us: int
-) -> tuple[str, str]:
-    """Return (reason, text), checking the most general cause first."""
-    if not framework.is_active:
-        return "inactive-framework", "its scheduler is not connected, or has to wait for its next offer"
-    if job.role in framework.suppressed:
-        return "suppressed", f"its scheduler suppressed offers for the role '{job.role}'"
-    if not host.active:
-        return "inactive-agent", "the host is not connected"
-    if job.pending is not None and job.pending.is_met:
-        return "demand", "the job has been given all that it asked for"
-    if framework.is_full:
-        return "hoarding", "its unanswered offers hold as much of the cluster as they may"
-    if not any(host.free_vector):
-        return "taken", f"nothing is free: {_holders(host)}"
-    bundle = host.offerable(job)
-    if not any(bundle[1]):
-        roles = ", ".join(sorted(host.free.roles()))
-        return "reserved", f"what is free ({host.free}) is reserved for {roles}"
-    if not state.is_allocatable(bundle[1]):
-        return "too-small", f"what is free ({bundle[0]}) is too little for any task"
-    if job.pending is not None and not job.pending.fits(bundle[1]):
-        return "too-small", "too little is free for any of its waiting tasks"
-    return _why_not_offered(state, job, host, now_us)
-
-
-_OBSTACLE_TEXTS = {
-    "too-small": "an exclusive task needs the whole host",
-    "maintenance": "it could still run when the host's maintenance begins; a shorter time limit may help",
-    "outlasts": "the host ends before the task's time limit; a shorter time limit may help",
-    "hoarding": "with this agent its unanswered offers would hold more of the cluster than they may",
-}
-
-
-def _why_not_offered(state: SchedulingState, job: QueueEntry, host: Host, now_us: int) -> tuple[str, str]:
-    """Return (reason, text) for a host that has room for the job."""
-    bundle = host.offerable(job)
-    if job.pending is not None and len(job.pending.demands) > 1:
-        fitting = (demand for demand, shape, _ in job.pending.missing() if contains(bundle[1], shape))
-        unmet = [state.suitability.unmet(demand, host.agent_id) or "" for demand in islice(fitting, MAX_EXPLAINED)]
-        if unmet and all(unmet):
-            return "constraint", unmet[0]
-
-    obstacle = state.offer_for(job, host)
-    if obstacle == "quota" and state.book is not None and job.account is not None:
-        pending = bundle[1] if job.pending is None else job.pending.smallest()
-        return "quota", quota_text(state.book, job.account, pending)
-    if obstacle == "every-host":
-        return "every-host", "the host has just opened, and the services with every_host start first"
-    if obstacle == "claimed":
-        return "claimed", f"what is free is kept for a waiting task in role '{state.claims[host].job.role}'"
-    if isinstance(obstacle, str) and obstacle in _OBSTACLE_TEXTS:
-        return obstacle, _OBSTACLE_TEXTS[obstacle]
-    if host.agent_id in job.filters and (obstacle == "filtered" or (job.pending and job.pending.is_exact)):
-        filters = job.filters[host.agent_id]
-        until_us = max(
-            [offer_filter.until_us for offer_filter in filters if offer_filter.blocks(bundle[0], host.version)]
-            or [offer_filter.until_us for offer_filter in filters]  # the offer was cut, to a quota or to its tasks
-        )
-        if until_us > now_us:
-            return (
-                "filtered",
-                f"the job turned this host down, and is asked again in {(until_us - now_us) / 1_000_000:.1f} s",
-            )
-    for plan in state.plans.values():
-        if binds(plan, job, now_us):
-            part = beside(state, plan, job, host, bundle, state.kinds.zero)
-            if not state.is_useful_part(job, host, part, bundle):
-                return "planned", "what is free is kept for a job ahead of it; a shorter time limit may help"
-    if job.pending is not None and job.pending.is_gang:
-        return "gang", "a part of its gang fits here; nothing starts until all of it fits somewhere"
-    return "share", "it has room; jobs ahead of it in the queue go first"
-
-
-def _holders(host: Host) -> str:
-    names = sorted(f"{job.framework_id} ({job.role})" for job in host.taken)
-    if not names:
-        return "the host has nothing to give"
-    more = f" and {len(names) - 3} more" if len(names) > 3 else ""
-    return f"held by {', '.join(names[:3])}{more}"
-
-
-# -- cross-references
-
-
-def check_state(state: SchedulingState) -> None:
-    """Raises AssertionError if redundant state is inconsistent."""
-    zero = state.kinds.zero
-    totals = zero
-    held: dict[QueueEntry, tuple[Vector, int]] = dict.fromkeys(state.tree.jobs(), (zero, 0))
-    for agent_id, host in state.hosts.items():
-        assert host.agent_id == agent_id
-        _check_host(state, host)
-        totals = tuple(map(add, totals, host.total_vector))
-        for job, (_, vector) in host.taken.items():
-            amounts, count = held[job]
-            held[job] = (tuple(map(add, amounts, vector)), count + 1)
-    assert totals == state.totals, f"totals are {totals}, kept {state.totals}"
-    assert all(host.agent_id in state.hosts for host in [*state.open, *state.dirty])
-    for job, (amounts, count) in held.items():
-        assert amounts == job.amounts, f"{job.name} holds {amounts}, kept {job.amounts}"
-        assert count == job.holds, f"{job.name} holds something on {count} agents, kept {job.holds}"
-    _check_frameworks(state)
-    state.filters.check(state.tree.jobs())
-    _check_roles(state.tree, zero)
-    if state.book is not None:
-        _check_book(state, state.book)
-
-
-def _check_book(state: SchedulingState, book: QuotaBook) -> None:
-    fresh = QuotaBook(state.quotas, state.kinds, book.is_paused)
-    fresh.set_totals(state.totals)
-    for job in state.tree.jobs():
-        assert job.account is book.account_of(job.role)
-        fresh.account_of(job.role).charge(job.amounts)
-    for host in state.hosts.values():
-        fresh.set_idle(host.agent_id, idle_charges(fresh, host, state.kinds))
-    for role in ("", *book.accounts):
-        kept, true = (
-            [
-                (meter.consumed, meter.headroom, meter.limit - meter.reclaimable)
-                for meter in quota_book.account_of(role).meters
-            ]
-            for quota_book in (book, fresh)
-        )
-        assert kept == true, f"the consumption, headroom and limits of '{role}' are {true}, kept {kept}"
-
-
-def _check_host(state: SchedulingState, host: Host) -> None:
-    vector = state.kinds.vector
-    name = host.agent_id
-    for resources, amounts in [(host.free, host.free_vector), (host.total, host.total_vector)]:
-        assert amounts == vector(resources), f"{name}: {resources} is kept as {amounts}"
-    assert min(host.free_vector, default=0) >= 0
-    taken = sum_of(resources for resources, _ in host.taken.values())
-    if not host.is_short:
-        assert sum_of([taken, host.free]) == host.total, f"{name}: {taken} and {host.free} are not {host.total}"
-        for resources, amounts in host.taken.values():
-            assert amounts == vector(resources), f"{name}: {resources} is kept as {amounts}"
-    assert host.total.contains(host.free)
-    should_be_open = host.active and state.is_allocatable(host.free_vector)
-    assert (host in state.open) == should_be_open, f"{name}: open is {not should_be_open}"
-
-
-def _check_frameworks(state: SchedulingState) -> None:
-    jobs = set(state.tree.jobs())
-    for name, framework in state.frameworks.items():
-        assert framework.is_known or framework.jobs, f"{name} is unknown and holds nothing"
-        assert framework.is_known or not framework.is_active
-        assert framework.roles <= framework.jobs.keys()
-        outstanding = state.kinds.zero
-        for role, job in framework.jobs.items():
-            jobs.remove(job)
-            assert (job.framework_id, job.role) == (name, role)
-            assert role in framework.roles or job.holds, f"{name} is in {role} for nothing"
-            assert (job.sort_key is not None) == state.may_compete(job), f"{name} in {role}: competes wrongly"
-            is_waiting = job.sort_key is not None and job.pending is not None
-            assert (job in state.waiting) == is_waiting
-            assert (job in state.undeclared) == (job.sort_key is not None and not is_waiting)
-            for vector in job.unanswered.values():
-                outstanding = tuple(map(add, outstanding, vector))
-        assert outstanding == framework.outstanding, f"{name} has {outstanding} in offers, kept {framework.outstanding}"
-    assert not jobs, "jobs of frameworks that do not exist"
-    assert state.signatures == Counter(waiting.signature for waiting in state.waiting.values())
-    assert state.plans.keys() <= state.waiting.keys()
-
-
-def _check_roles(tree: RoleTree, zero: Vector) -> None:
-    _check_order(tree, tree.root)
-    for path, role in tree.roles.items():
-        assert role.path == path
-        assert role.jobs or role.children, f"the role {path} stands for nobody"
-        assert (role.own is role) == (not role.children)
-        own = zero
-        for job in role.jobs.values():
-            assert job.user is role.users[job.preferences.principal]
-            own = tuple(map(add, own, job.amounts))
-        of_users = zero
-        for user in role.users.values():
-            assert user.parent is role.own
-            of_users = tuple(map(add, of_users, user.amounts))
-            _check_order(tree, user)
-            _check_order(tree, user.queue)
-        assert own == of_users
-        assert own == role.own.amounts if role.children else True
-        amounts = own
-        for child in role.children.values():
-            assert child.parent is role
-            amounts = tuple(map(add, amounts, child.amounts))
-        assert amounts == role.amounts, f"the role {path} holds {amounts}, kept {role.amounts}"
-        _check_order(tree, role)
-        if role.children:
-            _check_order(tree, role.own)
-
-
-def _check_order(tree: RoleTree, group: Group) -> None:
-    assert group.order == sorted(group.order), f"{group.name} is out of order"
-    for entry in group.order:
-        node = entry[3]
-        assert node.sort_key is entry and node.parent is group
-        assert entry == tree.sort_key_of(node), (
-            f"{node.name} stands at {entry[:3]}, should at {tree.sort_key_of(node)[:3]}"
-        )
-    assert group.parent is None or (group.sort_key is not None) == bool(group.order)
-    if isinstance(group, RoleNode):
-        assert group.path.rpartition("/")[2] == group.name
-
-
 class SchedulerCore:
-    """See `Allocator`. `max_outstanding_share_permille` limits the dominant share of the cluster that one framework's
-    unanswered offers may hold (its first offer may be larger); 1,000 means no limit."""
+    """Decides who is offered what.
+
+    The master reports which agents and frameworks exist, and which resources are used or returned. It calls `allocate`
+    after every event that could lead to an offer. Allocated resources count as taken until `recover` returns them or
+    their agent is removed. Time and randomness are passed in, and all times are microseconds on the master's clock.
+    Nothing that a framework or an agent does makes a method raise.
+
+    Args:
+        max_outstanding_share_permille: The largest dominant share of the cluster that one framework's unanswered offers
+            may hold. Its first offer may be larger. 1,000 means no limit.
+    """
 
     def __init__(self, max_outstanding_share_permille: int = 1_000) -> None:
         self.state = SchedulingState(max_outstanding_share_permille)
@@ -267,6 +61,7 @@ class SchedulerCore:
     # -- frameworks
 
     def add_framework(self, framework: FrameworkId, roles: Sequence[Role], suppressed: Sequence[Role]) -> None:
+        """Add an active framework. Resources that it already holds are reported by `add_agent` and `add_used`."""
         state = self.state.frameworks.get(framework)
         if state is None:
             state = self.state.frameworks[framework] = FrameworkState(self.state.kinds.zero)
@@ -274,6 +69,7 @@ class SchedulerCore:
         self.update_framework(framework, roles, suppressed)
 
     def update_framework(self, framework: FrameworkId, roles: Sequence[Role], suppressed: Sequence[Role]) -> None:
+        """Replace the roles of a known framework, and say in which of them it wants no offers."""
         state = self.state.frameworks.get(framework)
         if state is not None and state.is_known:
             state.roles = frozenset(roles)
@@ -283,6 +79,7 @@ class SchedulerCore:
             self.state.update_jobs(state)
 
     def remove_framework(self, framework: FrameworkId) -> None:
+        """Remove a framework with its filters and kept rooms. Its resources may be recovered before or afterwards."""
         state = self.state.frameworks.get(framework)
         if state is not None and state.is_known:
             state.is_known = state.is_active = False
@@ -296,6 +93,7 @@ class SchedulerCore:
                 self.state.frameworks.pop(framework, None)
 
     def set_framework_active(self, framework: FrameworkId, active: bool) -> None:
+        """Activate or deactivate a framework. An inactive one gets no offers, but keeps its resources."""
         state = self.state.frameworks.get(framework)
         if state is None or not state.is_known:
             return
@@ -306,6 +104,7 @@ class SchedulerCore:
             self.state.update_job(job)
 
     def revive(self, framework: FrameworkId, roles: Sequence[Role]) -> None:
+        """End the suppression of these roles, or with none of all, and drop the framework's filters for them."""
         for job in self._jobs_in(framework, roles):
             self.state.frameworks[framework].suppressed.discard(job.role)
             self.state.filters.drop_job(job)
@@ -313,6 +112,7 @@ class SchedulerCore:
             self.state.update_job(job)
 
     def suppress(self, framework: FrameworkId, roles: Sequence[Role]) -> None:
+        """Offer the framework nothing in these roles, or with none in all, until it revives."""
         for job in self._jobs_in(framework, roles):
             self.state.frameworks[framework].suppressed.add(job.role)
             self.state.update_job(job)
@@ -324,11 +124,13 @@ class SchedulerCore:
             by_role.setdefault(demand.role, []).append(demand)
         for job in self._jobs_in(framework, ()):
             self.state.frameworks[framework].has_declared = True
-            pending = PendingDemand(by_role.get(job.role, ()), self.state.kinds, job.preferences.principal)
+            pending = PendingDemand(by_role.get(job.role, ()), self.state.kinds, job.preferences)
             if job.pending is not None and job.pending.signature == pending.signature:
                 # The framework has not answered these offers, so it still counts their tasks as waiting.
                 for agent, counts in job.pending.offered_counts.items():
                     pending.cover(agent, pending.size_of(counts), counts)
+            else:
+                job.refused_hosts.clear()
             if pending.demands and pending.is_exact and job.pending is not None:
                 # Its offers never grow, so none would get past the filters from its former demand.
                 for agent in job.pending.answered_with_filter:
@@ -336,6 +138,25 @@ class SchedulerCore:
             job.pending = pending if pending.demands else None
             self.state.all_dirty = True
             self.state.update_job(job)
+
+    def set_preferences(self, framework: FrameworkId, preferences: Preferences) -> None:
+        """Say whose a known framework is, and how it takes its turns."""
+        self.state.set_preferences(framework, preferences)
+
+    def set_has_driver(self, workers: QueueEntry, *, has_driver: bool) -> None:
+        """Say whether the driver of these workers runs. Workers get offers of their own only while it does."""
+        workers.has_driver = has_driver
+        self.state.update_job(workers)
+
+    def keep_rooms(self, framework: FrameworkId, rooms: Sequence[KeptRoom]) -> None:
+        """Keep exactly these rooms for a service, in its role (kept_rooms.py)."""
+        for job in filter(self.state.may_keep_rooms, self._jobs_in(framework, ())[:1]):
+            self.state.kept.replace(job, rooms)
+
+    def keep_further_room(self, framework: FrameworkId, room: KeptRoom) -> None:
+        """Keep one more room for a service, until the next call of `keep_rooms`."""
+        for job in filter(self.state.may_keep_rooms, self._jobs_in(framework, ())[:1]):
+            self.state.kept.add(job, room)
 
     # -- agents
 
@@ -346,9 +167,11 @@ class SchedulerCore:
         attributes: Attributes,
         used: Mapping[tuple[FrameworkId, Role], Resources],
     ) -> None:
+        """Add an active agent, on which `used` is already in use."""
         self.remove_agent(agent)
         self.state.learn(total)
-        host = self.state.hosts[agent] = Host(agent, total, attributes, self.state.kinds)
+        spec = self.state.facts.spec(agent, total, attributes)
+        host = self.state.hosts[agent] = Host(agent, total, spec, self.state.kinds)
         self.state.add_total(host.total_vector)
         self.state.opened[agent] = None
         for (framework, role), resources in used.items():
@@ -356,25 +179,39 @@ class SchedulerCore:
                 job = self.state.job(framework, role)
                 self.state.tree.charge(job, host.use(job, resources))
         self.state.mark_changed(host)
+        self.state.kept.fill(agent)
 
     def update_agent(self, agent: AgentId, total: Resources, attributes: Attributes) -> None:
+        """Update an agent's total resources and attributes, and drop the filters for it."""
         host = self.state.hosts.get(agent)
         if host is None:
             return
-        self.state.resize(host, total + host.revocable, attributes)
+
+        spec = self.state.facts.spec(agent, total, attributes)
+        if spec != host.spec:
+            host.spec = spec
+            for job in self.state.waiting:
+                job.refused_hosts.pop(agent, None)
+        self.state.resize(host, total + host.revocable)
         self.state.filters.drop_agent(self.state.tree.jobs(), agent)
 
     def add_used(self, agent: AgentId, framework: FrameworkId, role: Role, resources: Resources) -> None:
+        """Record more resources as in use, as when a task has come back with an agent that was taken for lost."""
         host = self.state.hosts.get(agent)
         if host is not None and resources:
             job = self.state.job(framework, role)
+            self.state.kept.release_host(agent)
             self.state.tree.charge(job, host.use(job, resources))
             self.state.mark_changed(host)
+            self.state.kept.fill(agent)
 
     def remove_agent(self, agent: AgentId) -> None:
+        """Remove an agent and all allocations on it."""
+        self.state.kept.release_host(agent)
         host = self.state.hosts.pop(agent, None)
         if host is None:
             return
+        self.state.readings.forget(host)
         self.state.open.pop(host, None)
         self.state.opened.pop(agent, None)
         self.state.dirty.pop(host, None)
@@ -392,6 +229,7 @@ class SchedulerCore:
             self.state.update_job(job)
 
     def set_agent_active(self, agent: AgentId, active: bool) -> None:
+        """Say whether an agent takes new tasks."""
         host = self.state.hosts.get(agent)
         if host is not None:
             if active and not host.active:
@@ -409,7 +247,10 @@ class SchedulerCore:
         resources: Resources,
         refuse_until_us: int = 0,
     ) -> None:
-        """See `Allocator`. Raises InternalError if the resources were not allocated: an accounting mismatch."""
+        """Free these resources. With `refuse_until_us`, the framework is offered no part of them before then.
+
+        An unknown agent is ignored. Raises InternalError if the resources were not allocated: an accounting mismatch.
+        """
         host = self.state.hosts.get(agent)
         if host is None or not resources:
             return
@@ -427,10 +268,11 @@ class SchedulerCore:
         if refuse_until_us > 0 and role in state.roles:
             self.state.filters.add(job, agent, resources, refuse_until_us)
         self.state.mark_changed(host)
+        self.state.kept.fill(agent, job)
         self.state.update_job(job)
 
     def accepted(self, framework: FrameworkId, agent: AgentId, role: Role, resources: Resources) -> None:
-        """See `Allocator`."""
+        """Mark offered resources as in use. Call this before the rest of the offer is recovered."""
         state = self.state.frameworks.get(framework)
         job = state.jobs.get(role) if state is not None else None
         if job is None or agent not in self.state.hosts:
@@ -442,9 +284,25 @@ class SchedulerCore:
             job.accepts += 1
             claim = self.state.claims.get(self.state.hosts[agent]) if self.state.claims else None
             if claim is not None and claim.job is job:
-                claim.vector = tuple(max(0, kept - used) for kept, used in zip(claim.vector, vector, strict=True))
+                left = tuple(max(0, kept - used) for kept, used in zip(claim.load.vector, vector, strict=True))
+                claim.load = replace(claim.load, vector=left)
+                claim.is_used = True
+            job.refused_hosts.pop(agent, None)
         self.state.answered(job, agent, vector)
         self.state.update_job(job)
+
+    def set_revocable(self, agent: AgentId, revocable: Resources) -> None:
+        """Set what an agent can lend, including what is lent already. An unknown agent is ignored."""
+        self.state.set_revocable(agent, revocable)
+
+    def declined(self, framework: FrameworkId, agent: AgentId, *, with_filter: bool) -> None:
+        """Note that the framework has answered an offer of the agent, and launched nothing."""
+        host = self.state.hosts.get(agent)
+        claim = None if host is None else self.state.claims.get(host)
+        if claim is None or claim.job.framework_id != framework or claim.job.pending is None:
+            return
+        # A gang returns all its offers if one is of no use, and has a filter only for that one.
+        claim.is_declined |= with_filter or not claim.job.pending.is_gang
 
     def steer_away(self, framework: FrameworkId, role: Role, agent: AgentId, until_us: int) -> None:
         """Offer a waiting job other hosts than this one for a while, if there are other hosts and other jobs."""
@@ -453,9 +311,49 @@ class SchedulerCore:
         if job is not None and job.pending is not None and len(state.hosts) > 1 and len(state.waiting) > 1:
             state.filters.add(job, agent, state.hosts[agent].total, until_us)
 
+    # -- preemption
+
+    def claim(self, plan: PreemptionPlan, now_us: int) -> dict[Host, Claim]:
+        """Keep the plan's room for its job from now on, as its victims end. Returns the claims."""
+        state = self.state
+        job = plan.job
+        claims = {}
+        for host, load, victims in plan.hosts:
+            is_exact = plan.cause in (Cause.FAIR_SHARE, Cause.RESCUE)
+            claims[host] = state.claims[host] = Claim(job, load, is_exact)
+            state.filters.drop_agent([job], host.agent_id)
+            for victim in victims:
+                if victim.kind == "kept":
+                    state.kept.release(victim.job, host.agent_id)
+            state.mark_changed(host)
+
+        if plan.cause is Cause.RESCUE:
+            job.foothold = reduce(add, (load for _, load, _ in plan.hosts)).vector
+            if job.preferences.is_queued:
+                job.user.queue.rescued_us = now_us
+        return claims
+
+    def end_claims(self, claims: Mapping[Host, Claim]) -> None:
+        """Free what is left of these claims. A host that the job has declined is not emptied for it again."""
+        state = self.state
+        for host, claim in claims.items():
+            if state.claims.get(host) is not claim:
+                continue
+            if claim.is_declined and not claim.is_used and claim.job.pending is not None:
+                claim.job.refused_hosts[host.agent_id] = None
+
+            del state.claims[host]
+            state.mark_changed(host)
+            state.kept.fill(host.agent_id)
+
     # -- policy
 
+    def set_quotas(self, quotas: Mapping[Role, Quota], is_paused: bool = False) -> None:
+        """Replace all quotas. With `is_paused`, roles get nothing more of a resource for which they have a limit."""
+        self.state.set_quotas(quotas, is_paused)
+
     def set_weight(self, role: Role, weight_milli: int) -> None:
+        """Set a role's weight, in thousandths. Raises InternalError unless it is positive."""
         if weight_milli <= 0:
             raise InternalError(f"the weight of {role} is {weight_milli} thousandths; the master admits none below 1")
         self.state.tree.set_weight(role, weight_milli)
@@ -463,6 +361,7 @@ class SchedulerCore:
     # -- decisions
 
     def allocate(self, now_us: int, rng: random.Random) -> list[Allocation]:
+        """Return every offer that can be made now, given what has changed since the last call. Cheap if nothing has."""
         if self.state.wake_us is not None and now_us >= self.state.wake_us:
             return self.allocate_all(now_us, rng)
         return self._allocate(now_us, rng, run.WORK_PER_EVENT)
@@ -472,6 +371,13 @@ class SchedulerCore:
         state.advance(now_us)
         for agent in state.filters.expire(now_us):
             state.dirty[state.hosts[agent]] = None
+
+        state.kept.fill_added()
+        offers = []
+        if state.replacing and (state.all_dirty or any(state.kept.on(host.agent_id) for host in state.dirty)):
+            count_elastic_work(state)
+            offers = run.offer_kept_rooms(state)
+
         if state.all_dirty:
             candidates = list(state.open)
             if state.book is not None:
@@ -482,7 +388,7 @@ class SchedulerCore:
         state.all_dirty = False
         if candidates:
             count_elastic_work(state)
-        offers = run.run(state, candidates, rng, budget) if candidates else []
+            offers += run.run(state, candidates, rng, budget)
         while offers and state.all_dirty and state.book is not None:  # the offers made room for others
             state.all_dirty = False
             offers += run.run(state, list(state.open), rng, budget)
@@ -491,9 +397,10 @@ class SchedulerCore:
         return offers
 
     def allocate_all(self, now_us: int, rng: random.Random) -> list[Allocation]:
+        """Like `allocate`, but over all agents and with a larger budget: the batch run."""
         self.state.all_dirty = True
         self.state.wake_us = None
-        self.state.suitability.renew(WORK_PER_BATCH)
+        self.state.constraint_budget.renew(WORK_PER_BATCH)
         return self._allocate(now_us, rng, run.WORK_PER_BATCH)
 
     def next_expiry_us(self) -> int | None:
@@ -502,15 +409,18 @@ class SchedulerCore:
         return min((time_us for time_us in times_us if time_us is not None), default=None)
 
     def claimants(self, agent: AgentId, resources: Resources) -> Iterator[FrameworkId]:
-        """The frameworks that would be offered these resources if they were free, in allocation order. This method is
-        optional for an allocator: without it, no offer is rescinded before its timeout."""
+        """Yield the frameworks that would be offered these resources if they were free, in allocation order."""
         state = self.state
         state.refresh()
         bundle = resources, state.kinds.vector(resources)
         yield from (job.framework_id for job in state.tree.walk() if state.would_take(job, agent, bundle))
 
     def shares(self, top_roles: tuple[str, ...] | None = None) -> list[tuple[Role, FrameworkId | None, int]]:
-        """See `Allocator`. The shares are unweighted, so that they can be compared with the weights."""
+        """Return (role, framework or None for the role itself, dominant share in millionths), in path order.
+
+        With `top_roles`, only these roles and those below them are included. The shares are unweighted, so that they
+        can be compared with the weights.
+        """
         self.state.refresh()
         tree = self.state.tree
         found = list[tuple[Role, FrameworkId | None, int]]()
@@ -529,34 +439,40 @@ class SchedulerCore:
         return {Role(path): tree.share_of(tree.roles[path].amounts) for path in sorted(paths)}
 
     def filter_counts(self) -> dict[Role, int]:
-        """The number of active offer filters in each role that has frameworks. Optional for an allocator."""
+        """Return the number of active offer filters in each role that has frameworks."""
         counts: dict[Role, int] = {}
         for framework in self.state.frameworks.values():
             for role, job in framework.jobs.items():
                 counts[role] = counts.get(role, 0) + sum(map(len, job.filters.values()))
         return counts
 
-    def explain(self, framework: FrameworkId, now_us: int) -> list[Refusal]:
-        state = self.state
-        jobs = self._jobs_in(framework, ())
-        state.refresh()
-        refusals = []
-        ranges = state.priority_ranges()
-        suitability = Suitability(state.suitability.unmet)
-        for host in state.hosts.values():
-            for job in jobs:
-                reason, text = _why(state, state.frameworks[framework], job, host, now_us)
-                if reason not in _GENERAL and (unmet := suitability.exclusion(job.pending, host.agent_id)):
-                    reason = "constraint"
-                    text = unmet
-                if job.preferences.driver and not job.has_driver:
-                    reason = "gang"
-                    text = f"it starts together with job {id_number(job.preferences.driver)}"
-                if reason == "share" and ranges.is_outranked(job):
-                    reason = "priority"
-                    text = "it has room; higher priorities in its role go first"
-                refusals.append(Refusal(host.agent_id, job.role, reason, text))
-        return refusals
+    def explain(self, framework: FrameworkId, now_us: int) -> Iterator[Refusal]:
+        """Yield why the framework is offered nothing now, for each agent and role."""
+        self.state.refresh()
+        explainers = [Explainer(self.state, job, now_us) for job in self._jobs_in(framework, ())]
+        pairs = product(self.state.hosts.values(), explainers)
+        return (explainer.refusal(host) for host, explainer in pairs)
+
+    def find_passed_over(self, framework: FrameworkId, now_us: int) -> str:
+        """Return the port or relation that keeps the framework from a host with room; empty if none is known."""
+        texts = (Explainer(self.state, job, now_us).find_passed_over() for job in self._jobs_in(framework, ()))
+        return next(filter(None, texts), "")
+
+    def forecast_with(
+        self, framework: FrameworkId, preferences: Preferences, demand: Demand, now_us: int
+    ) -> Forecaster:
+        """Begin a forecast in which a further job waits. That job exists in the forecast only."""
+        self.add_framework(framework, [demand.role], ())
+        self.state.set_preferences(framework, preferences)
+        self.set_demand(framework, [demand])
+        (job,) = self._jobs_in(framework, ())
+        job.waits_since_us = now_us
+        pending = job.pending
+
+        forecaster = Forecaster(self.state, now_us)
+        self.remove_framework(framework)
+        job.pending = pending
+        return forecaster
 
     def check(self) -> None:
         """Raises AssertionError if redundant state is inconsistent. Slow; for tests and the master's self-check."""

@@ -1,13 +1,19 @@
 """Elastic work: the tasks of a preemptible framework, apart from the minimum that it keeps.
 
-1. It yields to a role or user that would hold less with its waiting task than the work's own role or user holds now.
-   The two are compared where their paths in the role tree part. Each such step lowers the larger of two shares, so no
-   step can be undone by another. (Kueue: LessThanInitialShare)
+1. Elastic work yields to a role or user that would hold less with its waiting task than the work's own role or user
+   holds now. The two are compared where their paths in the role tree part. Each such step lowers the larger of two
+   shares, so no step can be undone by another. (Kueue: LessThanInitialShare) A service also yields so to its own user.
 2. Past use does not count for that, since it would turn the comparison around with time alone. But it does count in the
    order of offers. So elastic work passes its turn to those who could take the room back.
-3. It may use idle guarantees. What it holds counts as free for them, so it takes no room in the quotas from others.
+3. Elastic work yields to the replacement of a service's copy, whatever the shares.
+4. Rule 1 never helps a task or gang that is larger than its user's share, and a service never ends. So such a job is
+   **rescued**: a service yields room for one task or gang if the user runs no batch, and fair share puts the user
+   first. Any elastic work does so for an overdue job. If the rescued job is elastic itself, that room is its
+   **foothold**, which other elastic work cannot take back.
+5. Elastic work may use idle guarantees. What it holds counts as free for them, so it takes no room in the quotas from
+   others.
 
-sharing/elastic_victims.py chooses the tasks that yield.
+preemption/elastic_victims.py chooses the tasks that yield.
 """
 
 from __future__ import annotations
@@ -16,8 +22,9 @@ from collections.abc import Iterator
 from operator import add, sub
 
 from .queue.nodes import Group, Node, QueueEntry
-from .queue.quota_book import Account, QuotaBook
+from .queue.quota_book import QuotaBook
 from .queue.role_tree import RoleTree
+from .queue.trial_quotas import TrialQuotas
 from .state import SchedulingState
 from .vectors import Vector
 
@@ -61,6 +68,17 @@ def poorer_rivals(tree: RoleTree, job: QueueEntry) -> Iterator[tuple[Group, int]
                 yield rival, share
 
 
+def is_overdue(state: SchedulingState, job: QueueEntry, now_us: int) -> bool:
+    """Whether the job has waited so long that rule 4 holds whatever the shares.
+
+    A user's queue gets one such rescue in each period. Otherwise a long queue would take all elastic room for good.
+    """
+    since_us = job.waits_since_us
+    if job.preferences.is_queued:
+        since_us = max(since_us, job.user.queue.rescued_us)
+    return 0 < state.overdue_after_us <= now_us - since_us
+
+
 def is_owed(job: QueueEntry) -> bool:
     """Whether one of the job's roles is below its guarantee."""
     return job.account is not None and any(account.is_owed() for account in job.account.chain)
@@ -92,7 +110,7 @@ def count_elastic_work(state: SchedulingState) -> None:
 
     if book is not None:
         _deduct_unusable(state, surpluses)
-        _set_reclaimable(book, surpluses)
+        _set_reclaimable(state, book, surpluses)
 
 
 def _deduct_unusable(state: SchedulingState, surpluses: dict[QueueEntry, Vector]) -> None:
@@ -110,19 +128,17 @@ def _deduct_unusable(state: SchedulingState, surpluses: dict[QueueEntry, Vector]
             surpluses[job] = tuple(map(sub, surpluses[job], state.kinds.vector(unusable)))
 
 
-def _set_reclaimable(book: QuotaBook, surpluses: dict[QueueEntry, Vector]) -> None:
+def _set_reclaimable(state: SchedulingState, book: QuotaBook, surpluses: dict[QueueEntry, Vector]) -> None:
     """Work within its own role's guarantee frees nothing for others. Only the meters know how guarantees add up, so
-    the surpluses are taken off them for a moment."""
-    charges: list[tuple[Account, Vector]] = []
+    the surpluses are taken off copies of them."""
+    if not surpluses and not any(meter.reclaimable for meter in book.root.meters):
+        return
+
+    trial = TrialQuotas(state.kinds.zero)
     for job, surplus in surpluses.items():
         assert job.account is not None
-        charges.append((job.account, tuple(max(0, amount) for amount in surplus)))
+        trial.copy_of(job.account).charge(tuple(max(0, amount) for amount in surplus), -1)
 
-    loads = [meter.load for meter in book.root.meters]
-    for account, vector in charges:
-        account.charge(vector, -1)
-    for meter, load in zip(book.root.meters, loads, strict=True):
-        reclaimable = load - meter.load
+    for meter, without_surplus in zip(book.root.meters, trial.copy_of(book.root).meters, strict=True):
+        reclaimable = meter.load - without_surplus.load
         meter.add_reclaimable(reclaimable - meter.reclaimable)
-    for account, vector in charges:
-        account.charge(vector)

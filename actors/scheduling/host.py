@@ -1,4 +1,4 @@
-"""Resource accounting for one agent: its total, each job's allocation, and the free resources.
+"""Resource accounting for one host: its total, each job's allocation, and the free resources.
 
 While nothing is allocated, `free` is the same object as `total`, and an offer of everything reuses the `free` object:
 making such an offer copies nothing.
@@ -15,10 +15,13 @@ from msgspec.structs import replace
 
 from ...protocol.errors import InternalError
 from ...protocol.ids import AgentId
-from ...protocol.resources.bundle import Attributes, Resource, Resources
+from ...protocol.resources import ranges
+from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.bundle import total as sum_of
 from ...protocol.resources.details import REVOCABLE
 from .queue.nodes import QueueEntry
+from .request import HostSpec
+from .room import ALL_SLOTS, Load, Room
 from .vectors import Kinds, Vector
 
 Bundle: TypeAlias = tuple[Resources, Vector]
@@ -33,22 +36,22 @@ class Host:
         "_kinds",
         "active",
         "agent_id",
-        "attributes",
         "free",
         "free_vector",
         "is_plain",
         "is_short",
         "revocable",
+        "spec",
         "taken",
         "total",
         "total_vector",
         "version",
     )
 
-    def __init__(self, agent_id: AgentId, total: Resources, attributes: Attributes, kinds: Kinds) -> None:
+    def __init__(self, agent_id: AgentId, total: Resources, spec: HostSpec, kinds: Kinds) -> None:
         self._kinds = kinds
         self.agent_id = agent_id
-        self.attributes = attributes
+        self.spec = spec
         self.active = True
         self.version = 0
         """Counts changes of `free`."""
@@ -73,9 +76,27 @@ class Host:
         resources = Resources(kept)
         return resources, self._kinds.vector(resources)
 
-    def whole(self, vector: Vector) -> Vector:
-        """`vector` with at least all of the agent's cpus and memory, which are the first two kinds."""
-        return (*map(max, vector[:2], self.total_vector), *vector[2:])
+    def usable_part(self, job: QueueEntry, resources: Resources) -> Resources:
+        """Return those of this host's `resources` that are unreserved, or reserved for the job's role."""
+        if self.is_plain:
+            return resources
+        return Resources(tuple(entry for entry in resources if entry.role in job.scopes and not entry.is_shared))
+
+    def unlisted(self, ports: ranges.Ranges) -> ranges.Ranges:
+        """Return those of these ports that are not among the host's resources."""
+        return ranges.subtract(ports, self.spec.ports) if ports else ()
+
+    def capacity(self, job: QueueEntry) -> Room:
+        """Return the room that the job would have if nothing ran here."""
+        if self.is_plain:
+            return Room(self.total_vector, (), ranges.size(self.spec.ports))
+
+        usable = self.usable_part(job, self.total)
+        vector = self._kinds.vector(usable)
+        ports = usable.ranges("ports")
+        # An exclusive task needs all cpus and memory, so another role's reservation counts like a task.
+        slots = ALL_SLOTS if vector[:2] == self.total_vector[:2] else ALL_SLOTS - 1
+        return Room(vector, ranges.subtract(self.spec.ports, ports), ranges.size(ports), slots)
 
     def has_unneeded_gpus(self, shape: Vector) -> bool:
         """Whether the agent has GPUs, and a task of this shape would only take the cpus and memory that they need."""
@@ -195,10 +216,9 @@ class Host:
         self._recompute_free()
         return taken
 
-    def resize(self, total: Resources, attributes: Attributes) -> None:
-        """Set the agent's total resources and its attributes."""
+    def resize(self, total: Resources) -> None:
+        """Set the agent's total resources."""
         self.total = total
-        self.attributes = attributes
         self.is_plain = _is_plain(total)
         self.remeasure()
         if self.taken and not self.is_short:
@@ -245,24 +265,38 @@ def _is_plain(total: Resources) -> bool:
     return all(entry.role == "*" for entry in total.entries)
 
 
-# Claims, and the cutting of offers.
-#
-# A **claim** keeps resources of one agent for one job as they become free. The master makes claims when it preempts
-# tasks (sharing/preemption.py).
-
-
 class Claim(msgspec.Struct, eq=False):
-    """Resources that are kept for `job` on one agent, until it has launched tasks on them."""
+    """Keeps resources of one host for a job that has preempted there, from when they become free until its launch."""
 
     job: QueueEntry
-    vector: Vector
+    load: Load
     is_exact: bool = False
-    """Whether only `vector` is exempt from the planned starts of others."""
+    """Whether only `load` is exempt from the planned starts of others."""
+    is_used: bool = False
+    """Whether the job has launched anything on the host."""
+    is_declined: bool = False
+    """Whether the job has declined an offer of the host."""
 
     def beside(self, host: Host, bundle: Bundle, kinds: Kinds) -> Bundle:
-        """The part of `bundle` that leaves the claim's job its part of the free resources."""
-        spare = tuple(map(sub, host.offerable(self.job)[1], self.vector))
-        return within_spare(host, bundle, spare, self.job, kinds)
+        """Return the part of `bundle` that leaves the claim's job its part of the free resources."""
+        _, offerable = host.offerable(self.job)
+        spare = tuple(map(sub, offerable, self.load.vector))
+        return without_ports(within_spare(host, bundle, spare, self.job, kinds), self.load.ports)
+
+
+def without_ports(bundle: Bundle, ports: ranges.Ranges) -> Bundle:
+    """Return `bundle` without these ports; the same object if it has none of them."""
+    resources, vector = bundle
+    if not ports or not ranges.intersect(ports, resources.ranges("ports")):
+        return bundle
+    return resources - only_ports(resources, ports), vector
+
+
+def only_ports(resources: Resources, ports: ranges.Ranges) -> Resources:
+    """Return those of these ports that are in `resources`, with their roles."""
+    entries = (entry for entry in resources if entry.name == "ports")
+    cut = (replace(entry, ranges=ranges.intersect(ports, entry.ranges)) for entry in entries)
+    return Resources(tuple(entry for entry in cut if entry.ranges))
 
 
 def within_spare(host: Host, bundle: Bundle, spare: Vector, owner: QueueEntry, kinds: Kinds) -> Bundle:

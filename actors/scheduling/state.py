@@ -1,28 +1,38 @@
-"""The allocator's state: all agents, all frameworks in their roles, and their allocations.
+"""The scheduler core's state: all hosts, all jobs in their roles, and their allocations.
 
-drf_allocator.py updates the state and checks its redundant data, and run.py allocates from it.
+core.py updates the state, offers/run.py allocates from it, and self_check.py checks its redundant data.
 """
 
 from __future__ import annotations
 
+import enum
 from collections import Counter
-from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Container, Hashable, Iterable, Iterator, Mapping
 from operator import add, sub
 from typing import NamedTuple, TypeVar
 
+from msgspec.structs import replace
+
 from ...protocol.ids import AgentId, FrameworkId, Role
 from ...protocol.messages.quotas import Quota
-from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.resources import ranges
+from ...protocol.resources.bundle import Resources
 from ...protocol.resources.details import REVOCABLE
+from .facts import HostFacts, Occupant
+from .fit import Misfit, fit
 from .host import Bundle, Claim, Host
-from .plans import UNLIMITED_BATCH_US, HostFacts, PlannedStart
-from .queue.demand import Suitability
+from .kept_rooms import KeptRooms
+from .plans import PlannedStart
+from .queue.demand import ConstraintBudget, Preferences
 from .queue.filters import FilterBook
-from .queue.nodes import FrameworkState, Preferences, QueueEntry, Waiting
-from .queue.quota_book import UNLIMITED, QuotaBook
-from .queue.role_tree import RoleTree
+from .queue.nodes import FrameworkState, QueueEntry, Waiting
+from .queue.quota_book import UNLIMITED, Account, QuotaBook
+from .queue.role_tree import MILLIONTHS, RoleTree
 from .quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
-from .vectors import Kinds, Vector
+from .readings import HostReadings
+from .request import Peers, Request
+from .room import ALL_SLOTS, Room
+from .vectors import Kinds, Vector, contains
 
 MIN_ALLOCATABLE_MILLICPUS = 10
 MIN_ALLOCATABLE_MEM_MILLI = 32_000
@@ -30,6 +40,18 @@ MIN_ALLOCATABLE_MEM_MILLI = 32_000
 AGING_US = 10_000_000
 """The interval at which the effects of time alone are applied: decay, and jobs becoming overdue."""
 K = TypeVar("K")
+
+
+class Withheld(enum.StrEnum):
+    """Why a job may be offered nothing of a host, whether or not a task would fit. The values are `why`'s reasons."""
+
+    EVERY_HOST = "every-host"
+    TOO_SMALL = "too-small"
+    EXCLUSIVE = "exclusive"
+    CLAIMED = "claimed"
+    QUOTA = "quota"
+    HOARDING = "hoarding"
+    FILTERED = "filtered"
 
 
 class OutstandingOfferLimit:
@@ -76,7 +98,7 @@ class OutstandingOfferLimit:
 
 
 class SchedulingState:
-    """The allocator's state."""
+    """Code outside this package may read these tables. It changes them only through `SchedulerCore`."""
 
     def __init__(self, max_outstanding_share_permille: int) -> None:
         self.kinds = Kinds()
@@ -118,11 +140,12 @@ class SchedulingState:
         """The known frameworks whose tasks may yield for fair share."""
         self.workers: dict[FrameworkId, dict[FrameworkId, None]] = {}
         """For each driver, the known frameworks that name it."""
-        self.are_roles_teams: Callable[[], bool] = lambda: False
-        """Whether only the members of a team can use its role."""
-        self.suitability = Suitability(lambda _demand, _agent: None)
-        """The master replaces its `unmet`, because only the master knows the agents' host names."""
+        self.constraint_budget = ConstraintBudget()
         self.facts = HostFacts()
+        self.readings = HostReadings()
+        self.kept = KeptRooms(self.hosts, self.claims, self.tree, self.kinds, self.mark_changed)
+        self.replacing: dict[QueueEntry, None] = {}
+        """The waiting services that lack the replacement of a copy, longest waiting first."""
         self.usage = self.tree.usage
         self.now_us = 0
         """The time of the present or last run."""
@@ -137,8 +160,11 @@ class SchedulingState:
         self.inherited_firm: set[FrameworkId] = set()
         """Those of the last leader that have not declared their demand yet."""
         self.overdue: dict[QueueEntry, None] = {}
+        """The jobs that go first because they have waited for `overdue_after_us`, longest first."""
         self.overdue_after_us = 0
-        """The jobs that have been next in their queue for this long, longest first. 0: nobody is ever overdue."""
+        """0: nobody is ever overdue."""
+        self.overdue_lead = 0
+        """How much more has lately started as overdue than by fair share, in millionths of the cluster."""
         self._arrivals: list[QueueEntry] = []
         """Those who have begun to wait since the last run. Only a run is told the time."""
         self._aged_us = 0
@@ -170,6 +196,11 @@ class SchedulingState:
             and not (job.pending is not None and job.pending.is_met)
         )
 
+    def may_keep_rooms(self, job: QueueEntry) -> bool:
+        """Workers end with their driver, and get their room together with its next attempt."""
+        has_role = job.role in self.frameworks[job.framework_id].roles
+        return has_role and (job.has_driver or not job.preferences.driver)
+
     def priority_of(self, job: QueueEntry) -> int:
         return job.preferences.priority
 
@@ -188,19 +219,15 @@ class SchedulingState:
         is_partly_met = (pending.is_gang or len(pending.demands) > 1) and not pending.is_untouched
         has_claim = any(claim.job is job for claim in self.claims.values())
         has_offers = any(self.frameworks[job.framework_id].outstanding)
-        if job.filters or is_partly_met or has_claim or has_offers:
+        has_peers = job.holds and any(demand.group for demand in pending.demands)
+        if job.filters or is_partly_met or has_claim or has_offers or has_peers:
             return _own_signature(job)
         return self.waiting[job].signature
-
-    def meets_maintenance(self, job: QueueEntry, host: Host, start_us: int) -> bool:
-        """Whether a task that the job starts on the agent at this time would run into its maintenance."""
-        window = self.facts.window(host.agent_id)
-        return window is not None and window.closes_us(job) <= start_us < window.end_us
 
     def priority_group(self, job: QueueEntry) -> Hashable:
         """The jobs among which priorities count: those of a role if its use is restricted, and otherwise those of
         one principal in a role. So nobody gains against another team by choosing a high priority."""
-        if job.role != "*" and self.are_roles_teams():
+        if job.role != "*" and self.facts.are_roles_teams():
             return job.role
         return job.role, job.preferences.principal
 
@@ -224,21 +251,87 @@ class SchedulingState:
 
     def is_useful(self, job: QueueEntry, vector: Vector) -> bool:
         """Whether `vector` is large enough for an offer, and for a task of the job's declared demand."""
-        return self.is_allocatable(vector) and (job.pending is None or job.pending.fits(vector))
+        return self.is_allocatable(vector) and (job.pending is None or job.pending.is_large_enough(vector))
 
-    def is_useful_part(self, job: QueueEntry, host: Host, part: Bundle, whole: Bundle) -> bool:
+    def is_useful_part(self, job: QueueEntry, part: Bundle, whole: Bundle) -> bool:
         """Like `is_useful`, for what is left of `whole` beside the room that is kept for somebody else."""
         _, vector = part
-        if job.pending is not None and job.pending.is_exclusive and host.whole(vector) != vector:
+        _, whole_vector = whole
+        if job.pending is not None and job.pending.is_exclusive and vector[:2] != whole_vector[:2]:
             return False
-        return self.is_useful(job, vector) and not is_useless(part, (at for at in ESSENTIAL if whole[1][at]))
+        return self.is_useful(job, vector) and not is_useless(
+            part, (index for index in ESSENTIAL if whole_vector[index])
+        )
 
     def would_take(self, job: QueueEntry, agent: AgentId, bundle: Bundle) -> bool:
         """Whether `job` would be offered these resources of the agent if they were free."""
         resources, vector = bundle
-        wants = job.pending is None or job.pending.fits(vector)
-        wants = wants and not self.suitability.exclusion(job.pending, agent)
-        return wants and not job.has_declined(agent, resources)
+        if job.pending is not None and not job.pending.is_large_enough(vector):
+            return False
+        return not self.is_excluded(job, agent) and not job.has_declined(agent, resources)
+
+    def is_excluded(self, job: QueueEntry, agent: AgentId) -> bool:
+        """Whether the agent is known to meet the constraints of none of the job's demands."""
+        host = self.hosts.get(agent)
+        if job.pending is None or host is None:
+            return False
+
+        requests = self.constraint_budget.requests_for_one_host(job.pending)
+        results = (fit(request, host.spec, host.capacity(job)) for request in requests)
+        return all(result.reason in (Misfit.CONSTRAINT, Misfit.EPHEMERAL) for result in results)
+
+    def peer_tasks(self, job: QueueEntry, request: Request) -> Iterator[tuple[Host, Occupant]]:
+        """Yield the job's running tasks that the request's relations count, each with its host."""
+        if request.demand.group and job.holds:
+            for agent, task in self.facts.peers(job, request.demand):
+                if agent in self.hosts:
+                    yield self.hosts[agent], task
+
+    def count_peers(self, job: QueueEntry, request: Request) -> Peers | None:
+        """Return where those tasks run; None if the request has no relations."""
+        if not request.relations:
+            return None
+        peers = Peers(request)
+        for host, _ in self.peer_tasks(job, request):
+            peers.add(host.spec)
+        return peers
+
+    def room_in(self, job: QueueEntry, host: Host, bundle: Bundle) -> Room:
+        """Return the room that an offer of `bundle` would be for the job's declared tasks."""
+        resources, vector = bundle
+        pending = job.pending
+        assert pending is not None
+
+        slots = ALL_SLOTS - 1
+        if self.facts.has_exclusive_task(host.agent_id):
+            slots = 0
+        elif any(demand.exclusive for demand in pending.demands) and self._is_vacant(host, vector):
+            slots = ALL_SLOTS
+        if not pending.has_ports:
+            return Room(vector, slots=slots)
+
+        free_ports = resources.ranges("ports")
+        taken_ports = ranges.subtract(host.spec.ports, free_ports)
+        taken_ports = ranges.union(taken_ports, self.facts.unlisted_ports_in_use(host.agent_id))
+        for holder, keeping in self.kept.on(host.agent_id).items():
+            if holder is not job:
+                taken_ports = ranges.union(taken_ports, keeping.unlisted_ports(host))
+        claim = self.claims.get(host)
+        if claim is not None and claim.job is not job:
+            taken_ports = ranges.union(taken_ports, claim.load.ports)
+        return Room(vector, taken_ports, ranges.size(free_ports), slots)
+
+    def _is_vacant(self, host: Host, vector: Vector) -> bool:
+        has_tenants = not all(holder.preferences.is_on_every_host for holder in host.taken)
+        return not has_tenants and self.is_whole_host(host, vector)
+
+    def is_whole_host(self, host: Host, vector: Vector) -> bool:
+        """Whether `vector` has all cpus and memory that the copies of services with `every_host` leave of the host."""
+        for holder in host.taken:
+            if holder.preferences.is_on_every_host:
+                copies = self.facts.used(holder, host.agent_id) + self.kept.held(holder, host.agent_id)
+                vector = tuple(map(add, vector, self.kinds.vector(copies)))
+        return contains(vector[:2], host.total_vector)
 
     def room(self, job: QueueEntry) -> list[int]:
         """How much more of each unreserved kind the quotas allow `job`."""
@@ -251,65 +344,65 @@ class SchedulingState:
         if job.account is None or REVOCABLE in job.scopes:
             return False
         room = self.room(job)
-        if job.pending is not None and not job.pending.fits(tuple(room)):
+        if job.pending is not None and not job.pending.is_large_enough(tuple(room)):
             return True
         return not all(room[resource_index] for resource_index in ESSENTIAL)
 
-    def offer_for(self, job: QueueEntry, host: Host) -> Bundle | str:
-        """All that `job` may be offered on the agent now, or the `Refusal` reason why that is nothing."""
+    def offer_for(self, job: QueueEntry, host: Host, account: Account | None = None) -> Bundle | Withheld:
+        """Return all that `job` may be offered of the host now, or why that is nothing.
+
+        `account` replaces the job's own, while the parts of a gang are tried out.
+        """
         if self.kept_for and self.is_kept_from(job, host):
-            return "every-host"
+            return Withheld.EVERY_HOST
 
         whole = bundle = host.offerable(job)
         if not self.is_useful(job, whole[1]):
-            return "too-small"
-        if (job.pending is not None or REVOCABLE in job.scopes) and (obstacle := self._obstacle(job, host)):
-            return obstacle
-        if self.claims and (claim := self.claims.get(host)) is not None and claim.job is not job:
+            return Withheld.TOO_SMALL
+        if self._is_shut_out(job, host):
+            return Withheld.EXCLUSIVE
+        claim = self.claims.get(host)
+        if claim is not None and claim.job is not job:
             bundle = claim.beside(host, whole, self.kinds)
-            if not self.is_useful_part(job, host, bundle, whole):
-                return "claimed"
-        if job.account is not None and self.book is not None:
-            cut = within_quota(job.account, bundle, self.kinds, borrows=job.borrows_guarantees)
+            if not self.is_useful_part(job, bundle, whole):
+                return Withheld.CLAIMED
+
+        account = account or job.account
+        if account is not None and self.book is not None:
+            cut = within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
             if cut is not bundle:
                 self.book.is_holding_back = True
                 if cut is None or not self.is_useful(job, cut[1]):
-                    return "quota"
+                    return Withheld.QUOTA
                 bundle = cut
+
         resources, vector = bundle
-        if job.pending is not None and job.pending.is_exclusive and host.whole(vector) != vector:
-            return "too-small"
         if self.offer_limit.is_set:
             state = self.frameworks[job.framework_id]
             if self.offer_limit.forbids(state, vector, self.totals):
                 state.held_back = True
-                return "hoarding"
+                return Withheld.HOARDING
+
+        # The size of a cut offer changes without the host's version, so the filters' memory is of no use for it.
+        if bundle is not whole:
+            return Withheld.FILTERED if job.has_declined(host.agent_id, resources) else bundle
         for offer_filter in job.filters.get(host.agent_id, ()):
-            # The size of a cut offer changes without the agent's version.
-            if (
-                offer_filter.blocks(resources, host.version)
-                if bundle is whole
-                else offer_filter.resources.contains(resources)
-            ):
-                return "filtered"
+            if offer_filter.blocks(resources, host.version):
+                return Withheld.FILTERED
         return bundle
 
     def is_kept_from(self, job: QueueEntry, host: Host) -> bool:
         """Whether the agent waits for the copies of other frameworks."""
         return host.agent_id in self.kept_for and job.framework_id not in self.kept_for[host.agent_id]
 
-    def _obstacle(self, job: QueueEntry, host: Host) -> str:
-        """What keeps the job from an agent that has room for it; empty if nothing does."""
-        if host.taken and job.pending is not None and job.pending.is_exclusive:
-            return "too-small"
-        if REVOCABLE in job.scopes and not host.free_vector[0] and self.facts.has_exclusive_task(host.agent_id):
-            return "too-small"
-
-        window = self.facts.window(host.agent_id)
-        if window is not None and self.meets_maintenance(job, host, self.now_us):
-            self.wake_at(min(window.end_us, self.now_us + UNLIMITED_BATCH_US))
-            return "outlasts" if window.is_host_end else "maintenance"
-        return ""
+    def _is_shut_out(self, job: QueueEntry, host: Host) -> bool:
+        """Whether an exclusive task has the host, or is about to. For declared tasks, `fit` sees a running one."""
+        if job.pending is None and self.facts.has_exclusive_task(host.agent_id):
+            return not job.preferences.is_on_every_host
+        if REVOCABLE not in job.scopes or host.free_vector[0]:
+            return False
+        demands = (holder.pending for holder in host.taken if holder.pending is not None)
+        return any(pending.is_exclusive and host.agent_id in pending.offered_counts for pending in demands)
 
     # -- time
 
@@ -330,7 +423,12 @@ class SchedulingState:
         self.tree.record_use(now_us)
 
     def _find_overdue(self) -> None:
-        """Only the head of a queue ages. Otherwise a long queue would be overdue as a whole, and shut out everybody."""
+        """Of a user's queue, only the next job can be overdue.
+
+        A long queue is soon old as a whole, and must not shut out everybody. So once overdue jobs are a whole cluster
+        ahead, they take turns with fair share. Until their turn, a wait counts only from the last start in its queue.
+        """
+        is_ahead = self.overdue_lead >= MILLIONTHS
         since_us = {}
         for user in self.tree.users() if self.overdue_after_us and self.waiting else ():
             for _, _, _, node in user.order:
@@ -338,10 +436,21 @@ class SchedulingState:
                     since_us[node] = node.waits_since_us
             head = user.queue.head()
             if head is not None:
-                since_us[head] = max(head.waits_since_us, user.queue.advanced_us)
+                since_us[head] = max(head.waits_since_us, user.queue.advanced_us if is_ahead else 0)
 
         late = [job for job in since_us if self.now_us - since_us[job] >= self.overdue_after_us]
         self.overdue = dict.fromkeys(sorted(late, key=since_us.__getitem__))
+
+    def count_turn(self, vectors: Iterable[Vector], *, is_overdue: bool) -> None:
+        """Count the offers of one turn for `overdue_lead`."""
+        if not (is_overdue or self.overdue_lead):
+            return
+
+        share = self.tree.share_of(tuple(map(sum, zip(*vectors, strict=True))))
+        lead_before = self.overdue_lead
+        self.overdue_lead = lead_before + share if is_overdue else max(0, lead_before - share)
+        if is_overdue or self.overdue_lead < MILLIONTHS <= lead_before:
+            self._aged_us = 0  # the next run looks for overdue jobs again
 
     def wake_at(self, time_us: int) -> None:
         """Ask for a batch run at this time at the latest."""
@@ -381,7 +490,7 @@ class SchedulingState:
         if (host := self.hosts.get(agent)) is not None:
             total = host.total - host.revocable + revocable
             host.revocable = revocable
-            self.resize(host, total, host.attributes)
+            self.resize(host, total)
 
     def set_preferences(self, framework: FrameworkId, preferences: Preferences) -> None:
         """Replace the preferences of a known framework."""
@@ -420,6 +529,10 @@ class SchedulingState:
             job.is_elastic = preferences.min_tasks == 0
             job.borrows_guarantees = False
             self.tree.set_preferences(job, preferences)
+            if job.pending is not None:
+                job.pending.use_preferences(preferences)
+            if job.holds:
+                self.readings.clear()
 
     # -- jobs
 
@@ -443,6 +556,8 @@ class SchedulingState:
         if job.role not in state.roles:
             job.pending = None
             self.filters.drop_job(job)
+        if self.kept and not self.may_keep_rooms(job):
+            self.kept.replace(job, ())
         if not self.may_compete(job):
             self.tree.leave(job)
         elif job.sort_key is None:
@@ -456,12 +571,21 @@ class SchedulingState:
             self.undeclared.pop(job, None)
         if job.pending is None or job.role in state.suppressed:
             self.forget_plan(job)
+            job.refused_hosts.clear()
+        if job.preferences.is_service:
+            self._note_replacements(job)
 
         if job.role not in state.roles and not job.holds:
             self.tree.remove_job(job)
             del state.jobs[job.role]
             if not state.is_known and not state.jobs:
                 del self.frameworks[job.framework_id]
+
+    def _note_replacements(self, job: QueueEntry) -> None:
+        if job in self.waiting and job.pending is not None and any(job.pending.replacement_counts):
+            self.replacing[job] = None
+        else:
+            self.replacing.pop(job, None)
 
     def _count_waiting(self, job: QueueEntry) -> None:
         before = self.waiting.get(job)
@@ -519,6 +643,7 @@ class SchedulingState:
     def rebuild_quota_book(self, is_paused: bool) -> None:
         """Count all consumption again, after the quotas or the kinds have changed."""
         self.replan_us.clear()
+        self.readings.clear()
         self.book = book = QuotaBook(self.quotas, self.kinds, is_paused) if self.quotas else None
         for job in self.tree.jobs():
             job.account = None if book is None else book.account_of(job.role)
@@ -530,13 +655,15 @@ class SchedulingState:
                 self.count_idle(host)
         self.all_dirty = True
 
-    def resize(self, host: Host, total: Resources, attributes: Attributes) -> None:
-        """Change an agent's total resources and its attributes."""
+    def resize(self, host: Host, total: Resources) -> None:
+        """Change an agent's total resources."""
         self.learn(total)
+        self.kept.release_host(host.agent_id)
         before = host.total_vector
-        host.resize(total, attributes)
+        host.resize(total)
         self.add_total(tuple(map(sub, host.total_vector, before)))
         self.mark_changed(host)
+        self.kept.fill(host.agent_id)
 
     def add_total(self, vector: Vector) -> None:
         self.totals = tuple(map(add, self.totals, vector))
@@ -550,6 +677,7 @@ class SchedulingState:
             return
         self.plans.clear()
         self.replan_us.clear()
+        self.readings.clear()
         more = self.kinds.zero[len(self.totals) :]
         self.totals = self.kinds.zero
         self.tree.reset_amounts()
@@ -563,7 +691,7 @@ class SchedulingState:
         for state in self.frameworks.values():
             state.outstanding += more
         for claim in self.claims.values():
-            claim.vector += more
+            claim.load = replace(claim.load, vector=claim.load.vector + more)
         if self.book is not None:
             self.rebuild_quota_book(self.book.is_paused)
 

@@ -51,6 +51,9 @@ class Kinds:
         self.zero = (0,) * len(self.index)
         return len(self.index) > known
 
+    def name_of(self, resource_index: int) -> str:
+        return list(self.index)[resource_index]
+
     def index_of(self, entry: Resource) -> int | None:
         """The entry's index in a vector; None if it is not a scalar that counts."""
         return self.index.get(entry.kind_name) if entry.scalar else None

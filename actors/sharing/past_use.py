@@ -1,4 +1,4 @@
-"""Keeps the allocator's past use in the registry, so that the next leader goes on from it.
+"""Keeps the scheduler core's past use in the registry, so that the next leader goes on from it.
 
 It is written when somebody's has grown by half since the last write, when the last task has ended, and hourly while
 tasks run. So on a young cluster even seconds count, and the writes grow only with the logarithm of a user's time. Decay
@@ -15,7 +15,7 @@ from ...protocol.messages.registry import Committed, PastUseRecord, ProposalRefu
 from ..actor import SECOND_US, Context
 from ..composition import after_commit, after_refusal, recovers, timer
 from ..registry_client import Operation, RegistryClient
-from ..scheduling.queue.usage import UsageKey
+from ..scheduling import UsageKey
 from ..tables.term_tables import TermPart, TermTables
 
 WHOLE = 10**15

@@ -1,4 +1,4 @@
-"""Operators' orders about quotas: checks them, writes them to the registry, and passes them to the allocator.
+"""Operators' orders about quotas: checks them, writes them to the registry, and passes them to the scheduler core.
 
 Source: Mesos src/master/quota_handler.cpp.
 """
@@ -25,7 +25,7 @@ USE_FORCE = "(use 'force' flag to bypass this check)"
 
 
 class Quotas(TermPart):
-    """Keeps the quotas of the registry, the tables and the allocator equal."""
+    """Keeps the quotas of the registry, the tables and the scheduler core equal."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers) -> None:
         super().__init__(tables)
@@ -55,7 +55,7 @@ class Quotas(TermPart):
             self._apply(ctx)
 
     def _apply(self, ctx: Context) -> None:
-        self.scheduling.state.set_quotas(self.cluster.quotas, bool(self._recovering_until_us))
+        self.scheduling.set_quotas(self.cluster.quotas, bool(self._recovering_until_us))
         self.offers.schedule_allocation(ctx)
 
     @handles(UpdateQuotas, sender=Sender.OPERATOR)

@@ -7,18 +7,17 @@ service from its first second. A hold is bounded, so a broken service only delay
 from __future__ import annotations
 
 from functools import cached_property
+from operator import ge
 from typing import NamedTuple
 
 from ...protocol.ids import AgentId, FrameworkId
 from ...protocol.messages.jobs import Pending
+from ...protocol.messages.values import Demand
 from ..actor import SECOND_US, Context
 from ..composition import timer
-from ..constraints import first_unmet, parse_constraint
 from ..inspection.endpoints import is_ready
 from ..master_parts.offers import Offers
-from ..problems.obstacles import whole_offer
-from ..scheduling.state import SchedulingState
-from ..scheduling.vectors import contains
+from ..scheduling import HostSpec, Request, fit
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.term_tables import TermPart, TermTables
 
@@ -34,10 +33,10 @@ class _Hold(NamedTuple):
 class StartupGate(TermPart):
     """Maintains `SchedulingState.kept_for`."""
 
-    def __init__(self, tables: TermTables, offers: Offers, state: SchedulingState) -> None:
+    def __init__(self, tables: TermTables, offers: Offers) -> None:
         super().__init__(tables)
         self._offers = offers
-        self._state = state
+        self._state = tables.scheduling.state
         self._holds: dict[AgentId, _Hold] = {}
 
     @cached_property
@@ -70,9 +69,9 @@ class StartupGate(TermPart):
             if awaited:
                 self._state.kept_for[agent_id] = self._services  # also for those that are applied meanwhile
                 self._holds[agent_id] = _Hold(awaited, ctx.now_us + MAX_HOLD_US)
-                self.timers.arm(ctx, "first-in", PASS_US)
+                self.timers.arm(ctx, "startup-gate", PASS_US)
 
-    @timer("first-in")
+    @timer("startup-gate")
     def release_hosts(self, ctx: Context, _rest: str) -> None:
         for agent_id, hold in list(self._holds.items()):
             agent = self.cluster.agents.get(agent_id)
@@ -87,7 +86,7 @@ class StartupGate(TermPart):
             self._offers.schedule_allocation(ctx)
 
         if self._holds:
-            self.timers.arm(ctx, "first-in", PASS_US)
+            self.timers.arm(ctx, "startup-gate", PASS_US)
 
     def _is_awaited(self, agent: AgentEntry, service: FrameworkEntry) -> bool:
         is_broken = "failing" in service.faults_since_us and not (service.progress and service.progress.ready)
@@ -103,13 +102,10 @@ class StartupGate(TermPart):
 
     def _could_start(self, agent: AgentEntry, service: FrameworkEntry, copy: Pending) -> bool:
         role = service.info.roles[0]
-        offer = whole_offer(agent, role)
-        if first_unmet(map(parse_constraint, copy.constraints), offer):
-            return False
-
-        used = self.cluster.in_use(agent).for_role(role)
-        needs = copy.resources.scalars().items()
-        if any(milli > offer.resources.scalar(name) - used.scalar(name) for name, milli in needs):
+        request = Request.of(Demand(role, copy.resources, 1, constraints=copy.constraints), is_on_every_host=True)
+        spec = HostSpec.of(agent.agent_id, agent.info)
+        free = agent.total.without(self.cluster.in_use(agent)).for_role(role)
+        if not fit(request, spec, request.room_in(spec, free)):
             return False
 
         # Its unanswered offers count against its quota too.
@@ -117,7 +113,7 @@ class StartupGate(TermPart):
         if book is None or self.outstanding.count_of(service.framework_id):
             return True
         room = book.account_of(role).room(self._state.kinds.zero)
-        return contains(tuple(room), self._state.kinds.vector(copy.resources))
+        return all(map(ge, room, self._state.kinds.vector(copy.resources)))
 
 
 def _tasks_on(agent: AgentEntry, service: FrameworkEntry) -> list[TaskEntry]:

@@ -1,7 +1,7 @@
 """The leader's cluster state: agents, frameworks, tasks, executors, and the resources that they hold.
 
 Rule 1: the resources of a task or executor count in its agent's `used` from when it is added until they are released,
-and a release is counted once. Rule 2: the allocator is notified of releases in `flush`, summed over the turn, and of
+and a release is counted once. Rule 2: the core is notified of releases in `flush`, summed over the turn, and of
 everything else at once. `consistency.py` checks both.
 """
 
@@ -34,12 +34,11 @@ from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord, GoneAgentsRecord
 from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
 from ...protocol.ownership import TRUSTED
-from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of, nice_of, priority_of
+from ...protocol.priorities import EXCLUSIVE_LABEL, REVOCABLE_LABEL, min_tasks_of, nice_of, priority_of
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ...protocol.validation.hosts import canonical, machine_ids
-from ..scheduling.core import SchedulerCore
-from ..scheduling.queue.nodes import Preferences
+from ..scheduling import Preferences, SchedulerCore
 from ..settings import MasterSettings
 from ..task_history import note
 from .audit_log import AuditLog
@@ -138,6 +137,12 @@ class ClusterState:
         self.stopping: dict[AgentId, set[FrameworkId]] = {}
         self.on_framework_state: Callable[[FrameworkId], None] = lambda _framework_id: None
         """Is told of each framework that may have connected, left, ended, or stopped its last task."""
+        #: the submitted services
+        self.services: set[FrameworkId] = set()
+        self.on_copy_ended: Callable[[TaskEntry], None] = lambda _task: None
+        """Is told of each task of `services` that has ended, before its resources are freed."""
+        #: agent -> its tasks that say they are exclusive
+        self.exclusive_tasks: dict[AgentId, dict[TaskEntry, None]] = {}
         #: the frameworks that have subscribed, ended, or been woken by this handler, for the event `framework_changed`
         self.changed_frameworks: dict[FrameworkEntry, None] = {}
         #: role -> the number of its live frameworks
@@ -299,7 +304,7 @@ class ClusterState:
             self.inactive_agents[entry.agent_id] = record
         self.changes.note(("agent", entry.agent_id))
 
-        # The allocator forgets the whole agent, and must not be told of its releases afterwards.
+        # The scheduler core forgets the whole agent, and must not be told of its releases afterwards.
         for framework_id, agent_id, role in list(self.unflushed):
             if agent_id == entry.agent_id:
                 del self.unflushed[framework_id, agent_id, role]
@@ -323,6 +328,8 @@ class ClusterState:
             self.frameworks[record.framework_id] = entry
             self.role_members.update(entry.info.roles)
             self.batch_count += is_batch(entry.job)
+            if entry.job is not None and entry.job.properties.has_copies:
+                self.services.add(entry.framework_id)
             self.scheduling.add_framework(entry.framework_id, record.info.roles, ())
             self.scheduling.set_framework_active(entry.framework_id, active=False)
             self.frameworks_of.setdefault(record.info.principal, {})[entry] = None
@@ -331,12 +338,41 @@ class ClusterState:
         return entry
 
     def set_info(self, entry: FrameworkEntry, info: FrameworkInfo) -> None:
-        """Replace a framework's info, and tell the allocator what its labels ask for."""
+        """Replace a framework's info, and tell the scheduler core what its labels ask for."""
         self._leave_roles(entry)
         self.role_members.update(info.roles)
         entry.info = info
         self.framework_index.put(entry.framework_id, info)
-        self.scheduling.state.set_preferences(entry.framework_id, _preferences_of(entry))
+        self.scheduling.set_preferences(entry.framework_id, self._preferences_of(entry))
+
+    def refresh_preferences(self, entry: FrameworkEntry) -> None:
+        """Tell the scheduler core if a new access table has changed what the framework may do."""
+        known = self.scheduling.state.frameworks[entry.framework_id].preferences
+        if known.may_use_unlisted_ports != self.may_fix_ports(entry.info):
+            self.scheduling.set_preferences(entry.framework_id, self._preferences_of(entry))
+
+    def may_fix_ports(self, info: FrameworkInfo) -> bool:
+        """Whether it is a job that may take ports outside the agents' resources. A team could block the host's."""
+        if not claimed_properties(info.labels).may_fix_ports:
+            return False
+        return not self.access.enforced or self.access.has(info.principal, "all")
+
+    def _preferences_of(self, framework: FrameworkEntry) -> Preferences:
+        info = framework.info
+        kind = PLAIN_FRAMEWORK if framework.job is None else framework.job.properties
+        return Preferences(
+            principal=info.principal,
+            priority=priority_of(info.labels),
+            nice=nice_of(info.labels),
+            takes_revocable=REVOCABLE_LABEL in info.labels or "REVOCABLE_RESOURCES" in (info.capabilities or ()),
+            is_queued=kind.runs_to_completion,
+            always_declares=claimed_properties(info.labels).declares_batch_demand,
+            is_service=kind.runs_until_stopped,
+            is_on_every_host=framework.is_on_every_host,
+            may_use_unlisted_ports=self.may_fix_ports(info),
+            min_tasks=min_tasks_of(info.labels),
+            driver=FrameworkId(info.labels.get(PARENT_LABEL, "") if WORKERS_LABEL in info.labels else ""),
+        )
 
     def change_owner(self, entry: FrameworkEntry, info: FrameworkInfo) -> None:
         """Move a disconnected job, which has no executors, from one client key to that of `info`."""
@@ -418,6 +454,7 @@ class ClusterState:
         self.orphans.pop(entry.framework_id, None)
         self._leave_roles(entry)
         self.batch_count -= is_batch(entry.job)
+        self.services.discard(entry.framework_id)
         self.changed_frameworks[entry] = None
         _discard(self.frameworks_of, entry.info.principal, entry)
         self.removed[entry.framework_id] = record
@@ -461,7 +498,12 @@ class ClusterState:
             self.wake(framework)
         if task.summary.unlisted_ports:
             agent.port_holders[task] = None
+        if EXCLUSIVE_LABEL in task.summary.labels:
+            self.exclusive_tasks.setdefault(agent.agent_id, {})[task] = None
+        if task.framework_id in self.services and task.state in TERMINAL:
+            self.on_copy_ended(task)
 
+        agent.revision += 1
         self.changes.note(task)
         if framework.usage is not None:
             framework.usage.tasks += 1
@@ -469,6 +511,7 @@ class ClusterState:
 
     def hold(self, agent: AgentEntry, framework: FrameworkId, role: Role, resources: Resources) -> None:
         """Count `resources` as used. The caller marks the tasks and executors that use them as `held`."""
+        agent.revision += 1
         key = (framework, role)
         if key in agent.used:
             agent.used[key] += resources
@@ -480,8 +523,11 @@ class ClusterState:
         if not holder.held:
             return
         holder.held = False
+        self.revise(agent)
 
         if isinstance(holder, TaskEntry):
+            if framework in self.services and holder.state in TERMINAL:
+                self.on_copy_ended(holder)
             resources = holder.resources
             if holder.queue:
                 successor = holder.pass_on(self.agents.get(agent))
@@ -494,8 +540,14 @@ class ClusterState:
         if resources:
             self.unflushed.setdefault((framework, agent, holder.role), []).append(resources)
 
+    def revise(self, agent_id: AgentId) -> None:
+        """Note that a task on the agent has changed, so that plans read the agent anew."""
+        agent = self.agents.get(agent_id)
+        if agent is not None:
+            agent.revision += 1
+
     def flush(self) -> None:
-        """Tell the allocator what was released since the last time."""
+        """Tell the scheduler core what was released since the last time."""
         if not self.unflushed:
             return
 
@@ -517,10 +569,14 @@ class ClusterState:
         task.state = state
         note(task.history, now_us, state, reason, message)
         self.changes.note(task)
-        if task.held and (state in TERMINAL or state is TaskState.UNREACHABLE):
-            self.release(task.agent_id, task, task.framework_id)
-            return True
-        return False
+        if not task.held:
+            return False
+        if state not in TERMINAL and state is not TaskState.UNREACHABLE:
+            self.revise(task.agent_id)
+            return False
+
+        self.release(task.agent_id, task, task.framework_id)
+        return True
 
     def record_run(self, task: TaskEntry) -> None:
         """Count a task that has just finished in `longest_runs_us`."""
@@ -535,6 +591,8 @@ class ClusterState:
         if agent is not None:
             agent.tasks.pop(task, None)
             agent.port_holders.pop(task, None)
+            if self.exclusive_tasks:
+                _discard(self.exclusive_tasks, task.agent_id, task)
             if agent.kills:
                 agent.kills.pop((task.framework_id, task.task_id), None)
 
@@ -684,22 +742,6 @@ class ClusterState:
             self._count_executor(framework, entry, -1)
             self.changes.note(("executor", agent.agent_id, framework, executor))
         return entry
-
-
-def _preferences_of(framework: FrameworkEntry) -> Preferences:
-    info = framework.info
-    kind = PLAIN_FRAMEWORK if framework.job is None else framework.job.properties
-    return Preferences(
-        principal=info.principal,
-        priority=priority_of(info.labels),
-        nice=nice_of(info.labels),
-        takes_revocable=REVOCABLE_LABEL in info.labels or "REVOCABLE_RESOURCES" in (info.capabilities or ()),
-        is_queued=kind.runs_to_completion,
-        always_declares=claimed_properties(info.labels).declares_batch_demand,
-        is_service=kind.runs_until_stopped,
-        min_tasks=min_tasks_of(info.labels),
-        driver=FrameworkId(info.labels.get(PARENT_LABEL, "") if WORKERS_LABEL in info.labels else ""),
-    )
 
 
 def _refusal_bytes(refusal: Refusal) -> int:

@@ -48,11 +48,12 @@ from ...protocol.messages.values import (
 )
 from ...protocol.ownership import may_act_for
 from ...protocol.resources.bundle import Resource, Resources
-from ...protocol.resources.ranges import Ranges, canonical, subtract
+from ...protocol.resources.ranges import Ranges, canonical, subtract, union
 from ...protocol.task_state import TERMINAL, TaskState
 from ...protocol.validation.network import MAX_PORT
 from ..actor import Context
 from ..reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
+from ..scheduling import Fit, HostSpec, Peers, Request, fit
 from ..task_history import Change, NamedChange, brief, with_killer
 from ..task_summary import TaskSummary
 from .key_table import KeyTable
@@ -173,8 +174,16 @@ class TaskEntry(msgspec.Struct, eq=False):
         return time_us
 
     @property
+    def running_since_us(self) -> int:
+        """When its time limit began to count; the time of its launch, if it does not run yet."""
+        for time_us, state, _, _ in self.history:
+            if state == TaskState.RUNNING:
+                return time_us
+        return self.launched_us
+
+    @property
     def updated_us(self) -> int:
-        """The time of the newest one."""
+        """The time of the newest change in its history."""
         time_us, _, _, _ = self.history[-1]
         return time_us
 
@@ -272,6 +281,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     executors: dict[FrameworkId, dict[ExecutorId, ExecutorEntry]] = {}
     #: (framework, role) -> what its tasks and executors hold here
     used: dict[tuple[FrameworkId, Role], Resources] = {}
+    #: changes whenever a task or executor there starts, changes or ends (scheduling/readings.py)
+    revision: int = 0
     #: (framework, task) -> grace: kills to repeat when it registers again
     kills: dict[tuple[FrameworkId, TaskId], int] = {}
     #: identifies the access table that the agent has, or was sent last
@@ -316,13 +327,29 @@ class AgentEntry(msgspec.Struct, eq=False):
 
     def unlisted_ports(self) -> Ranges:
         """Return the ports that are neither among its resources nor taken by a live task."""
-        taken = ((port, port) for task in self.port_holders if task.is_live for port in task.summary.unlisted_ports)
-        return subtract(((1, MAX_PORT),), canonical((*self.info.resources.ranges("ports"), *taken)))
+        return subtract(((1, MAX_PORT),), union(self.info.resources.ranges("ports"), self.unlisted_ports_in_use()))
+
+    def unlisted_ports_in_use(self) -> Ranges:
+        """Return the ports outside its resources that live tasks have taken."""
+        live = (task for task in self.port_holders if task.is_live)
+        return canonical((port, port) for task in live for port in task.summary.unlisted_ports)
+
+    def is_ending(self, task: TaskEntry) -> bool:
+        """Whether somebody has asked for one of its tasks to be killed."""
+        return task.state is TaskState.KILLING or (task.framework_id, task.task_id) in self.kills
 
     @property
     def total(self) -> Resources:
         """Its resources with their reservations and volumes."""
         return self.info.resources if self.ledger is None else self.ledger.total
+
+    def fit_when_empty(self, request: Request, peers: Peers | None = None) -> Fit:
+        """Return how many tasks of the request the host could hold if nothing ran there. They are added to `peers`."""
+        spec = HostSpec.of(self.agent_id, self.info)
+        result = fit(request, spec, request.room_in(spec, self.total.for_role(request.demand.role)), peers)
+        if peers is not None:
+            peers.add(spec, result.count)
+        return result
 
     def recorded_volumes(self) -> tuple[tuple[str, str], ...] | None:
         """The value of AgentRecord.volumes: None if the agent has not reported to this leader, or has too many."""

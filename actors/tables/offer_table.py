@@ -1,7 +1,7 @@
 """Outstanding offers: each is issued once and removed once.
 
 Rule 1: an offer is removed by `take` (accepted, declined, expired) or `void` (rescinded), never twice, and the caller
-becomes responsible for its resources. Rule 2: this module does not use the allocator. Source: Mesos docs/offers
+becomes responsible for its resources. Rule 2: this module does not use the scheduler core. Source: Mesos docs/offers
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ...protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId,
 from ...protocol.messages.values import AgentInfo, Offer, Unavailability
 from ...protocol.resources.bundle import Resources
 from ...protocol.validation.task_queue import MAX_QUEUED
-from ..scheduling.offers.allocation import Allocation
+from ..scheduling import Allocation
 from .change_log import ChangeLog
 
 MAX_VOIDED = 10_000

@@ -11,8 +11,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
 from ...protocol.ownership import TRUSTED
 from ..actor import Context
-from ..scheduling.core import SchedulerCore
-from ..scheduling.offers.backoff import OfferBackoff
+from ..scheduling import OfferBackoff, SchedulerCore
 from ..settings import MasterSettings
 from .change_log import ChangeLog
 from .cluster_state import ClusterState

@@ -23,7 +23,7 @@ from ...protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
 from ...protocol.messages.values import AgentInfo, Demand, Offer, Task
 from ...protocol.validation.quotas import lineage
 from ...protocol.validation.time_limits import FREE_GRACE_MS, TaskSize, exceeds, excess_text, shortest, task_size
-from ..constraints import is_one_per_agent, parse_constraint
+from ..scheduling import Misfit, Peers, Request
 from .entries import AgentEntry, FrameworkEntry, TimeVerdict
 
 MAX_WORK = 20_000
@@ -146,8 +146,7 @@ class TimeLimitTable:
         self._work_left = MAX_WORK
         verdicts = []
         for demand in demands:
-            needs = Needs(demand.role, demand.shape, demand.constraints, together=demand.count if demand.gang else 1)
-            verdicts.append(self._judge(needs, demand.time_limit_ms or None))
+            verdicts.append(self._judge(Needs.of(demand), demand.time_limit_ms or None))
         return tuple(verdicts)
 
     def _refusal(self, role: str, limit_ms: int, partitions: Iterable[str]) -> str:
@@ -180,25 +179,18 @@ class TimeLimitTable:
         if self._work_left <= 0:
             return needs.together
 
-        constraints = [parse_constraint(text) for text in needs.constraints]
-        is_unique = any(map(is_one_per_agent, constraints))
-        wanted = {name: milli for name, milli in needs.resources.scalars().items() if milli > 0}
+        request = Request.of(needs.demand())
+        peers = Peers(request)
         room = 0
         for host in hosts:
-            self._work_left -= WORK_PER_HOST + len(constraints)
+            self._work_left -= WORK_PER_HOST + len(needs.constraints)
             if room >= needs.together or self._work_left <= 0:
                 return needs.together
 
-            info = host.info
-            site = {attribute.name: attribute.value for attribute in info.attributes}
-            site |= {"hostname": info.hostname, "agent": host.agent_id, "isolation": info.isolation}
-            unmet = {constraint.name for constraint in constraints if not constraint.holds_at(site)}
-            if PARTITION in unmet:  # these hosts agree in that attribute
-                return 0
-            if not unmet:
-                sizes = host.total.for_role(needs.role).scalars()
-                count = min((sizes.get(name, 0) // milli for name, milli in wanted.items()), default=1)
-                room += min(count, 1) if is_unique else count
+            result = host.fit_when_empty(request, peers)
+            if result.reason is Misfit.CONSTRAINT and result.constraint and result.constraint.name == PARTITION:
+                return 0  # these hosts agree in that attribute
+            room += min(result.count, needs.together)
         return room
 
     # -- on one host ---------------------------------------------------------------------------------------------------
@@ -250,7 +242,7 @@ class TimeLimitTable:
 
 
 def limited_demands(framework: FrameworkEntry) -> Sequence[Demand]:
-    """The demands for the allocator: with their defaults, and only for the hosts on which they may run so long."""
+    """The demands for the scheduler core: with their defaults, and only for the hosts on which they may run so long."""
     if not framework.time_verdicts:
         return framework.demands
 

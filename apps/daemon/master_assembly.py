@@ -16,8 +16,7 @@ from functools import partial
 from ...actors.master import Master
 from ...actors.metrics.series import Histogram
 from ...actors.registry_client import MAX_SAMPLES
-from ...actors.scheduling.core import SchedulerCore
-from ...actors.scheduling.offers.allocation import Allocation
+from ...actors.scheduling import Allocation, SchedulerCore
 from ...actors.tables.key_table import KeyFiles
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.gateway.metrics.metered_master import MeteredMaster
@@ -178,8 +177,8 @@ class MasterAssembly:
 
         if self.config.http:
             measure = partial(of_leader, runtime, self._registry, self._history)
-            allocator = partial(TimedCore, share_permille)
-            made: Master = MeteredMaster(settings, allocator, measure, keeps_history, extensions)
+            make_core = partial(TimedCore, share_permille)
+            made: Master = MeteredMaster(settings, make_core, measure, keeps_history, extensions)
         else:
             made = Master(settings, partial(SchedulerCore, share_permille), keeps_history, extensions)
         made.cluster_keys = lambda: self.sealing_keys

@@ -42,7 +42,7 @@ SWITCHES = ("master.history_max_age_ms", "agent.oversubscription_permille")
 """Of those, the ones whose value 0 leaves out a part of the process. A change from or to 0 needs a restart."""
 _AT_START = "containerizers get it once, at their start"
 FIXED = {
-    "master.max_outstanding_share_permille": "without a limit, the allocator does not count unanswered offers",
+    "master.max_outstanding_share_permille": "without a limit, the scheduler core does not count unanswered offers",
     "agent.container_pids_limit": _AT_START,
     "agent.disk_watch_interval_ms": _AT_START,
     "agent.home_max_bytes": _AT_START,

@@ -15,8 +15,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from mesos_actor.actors.scheduling.core import SchedulerCore
-from mesos_actor.actors.scheduling.offers.allocation import Allocation
+from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 

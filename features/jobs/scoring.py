@@ -67,7 +67,7 @@ class Sites:
 SPREAD = "spread"
 PACK = "pack"
 EXTRA_CANDIDATES = 32
-"""Agents to request beyond one for each task. The allocator knows no scores, so a choice needs spare offers."""
+"""Agents to request beyond one for each task. The scheduler core knows no scores, so a choice needs spare offers."""
 _Heap = list[tuple[int, int]]
 """For each offer, its agent's score negated, so that the best comes first, and its index."""
 

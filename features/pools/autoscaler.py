@@ -19,10 +19,10 @@ from ...actors.inspection.queries import Candidate, View
 from ...actors.inspection.supply import HostWait, PossibleHosts
 from ...actors.leader_term import LeaderTerm
 from ...actors.metrics.series import Metrics
-from ...actors.problems.obstacles import Host
+from ...actors.problems.obstacles import AnyAgent
 from ...actors.problems.problem import Problem
 from ...actors.registry_client import Operation, request_of
-from ...actors.scheduling.plans import NEVER_US
+from ...actors.scheduling import NEVER_US
 from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address, FrameworkId, local
 from ...protocol.keys import key_id
@@ -170,7 +170,7 @@ class Autoscaler:
     def _is_recovering(self, now_us: int) -> bool:
         return bool(self._cluster.not_reregistered) and now_us < self._term.facts.since_us + RECOVERY_US
 
-    def _delay_us(self, life: Lifecycle, agents: Mapping[str, Host], now_us: int) -> int:
+    def _delay_us(self, life: Lifecycle, agents: Mapping[str, AnyAgent], now_us: int) -> int:
         """Until the pool needs a pass although nothing happens."""
         own = [agents.get(host.name) for host in life.hosts]
         if not life.is_calm or self._is_recovering(now_us) or not all(map(_is_staying, own)):
@@ -215,7 +215,7 @@ class Autoscaler:
 
     # -- hosts that leave
 
-    def _track_idle_hosts(self, agents: Mapping[str, Host], now_us: int) -> None:
+    def _track_idle_hosts(self, agents: Mapping[str, AnyAgent], now_us: int) -> None:
         idle = {}
         for name, agent in agents.items():
             if isinstance(agent, AgentEntry) and agent.connected and not count_work(self._cluster, agent):
@@ -223,7 +223,7 @@ class Autoscaler:
                 idle[name] = max(self._idle_since_us.get(name, now_us), agent.launched_us)
         self._idle_since_us = idle
 
-    def _drain_spare_hosts(self, ctx: Context, life: Lifecycle, agents: Mapping[str, Host]) -> None:
+    def _drain_spare_hosts(self, ctx: Context, life: Lifecycle, agents: Mapping[str, AnyAgent]) -> None:
         """Drain the hosts above `max`, and those above `min` that have been idle for long enough."""
         pool = life.pool
         max_hosts = 0 if life.record.is_removed else pool.max_hosts
@@ -244,7 +244,7 @@ class Autoscaler:
     def _is_being_drained(self, name: str) -> bool:
         return self._term.registry.pending.about(("pool-host", name)) is not None
 
-    def _remove_stopped_agents(self, ctx: Context, life: Lifecycle, agents: Mapping[str, Host]) -> None:
+    def _remove_stopped_agents(self, ctx: Context, life: Lifecycle, agents: Mapping[str, AnyAgent]) -> None:
         for host in life.hosts:
             agent = agents.get(host.name)
             if host.phase == "stopping" and agent is not None and not self._term.failures.is_busy(agent.agent_id):
@@ -280,5 +280,5 @@ class Autoscaler:
             yield name, row.copy, 1
 
 
-def _is_staying(agent: Host | None) -> bool:
+def _is_staying(agent: AnyAgent | None) -> bool:
     return isinstance(agent, AgentEntry) and not (agent.drain is not None and agent.drain.mark_gone)

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
-from ...actors.problems.obstacles import Host
+from ...actors.problems.obstacles import AnyAgent
 from ...actors.tables.entries import AgentEntry
 from ...protocol.backoff import Backoff
 from ...protocol.durations import exact_text
@@ -168,7 +168,7 @@ class Lifecycle:
             return 0
         return max(0, self.pool.max_hosts - len(state.hosts))
 
-    def advance(self, agents: Mapping[str, Host], now_us: int) -> PoolState:
+    def advance(self, agents: Mapping[str, AnyAgent], now_us: int) -> PoolState:
         """Return the state after what has happened. `agents` are those that are not gone, by their hosts' names."""
         away = (host.name for host in self.hosts if host.name in agents and not _is_connected(agents[host.name]))
         self._away_since_us = {name: self._away_since_us.get(name, now_us) for name in away}
@@ -226,7 +226,7 @@ class Lifecycle:
         """Whether a list that can be believed lacks the host."""
         return not self.may_exist(host) and self._listed_us >= host.certain_us
 
-    def _is_lost(self, host: PoolHost, agent: Host | None, now_us: int) -> bool:
+    def _is_lost(self, host: PoolHost, agent: AnyAgent | None, now_us: int) -> bool:
         if agent is None:
             return True
 
@@ -248,14 +248,14 @@ class Lifecycle:
             return not last.error
         return host.name not in self._listed
 
-    def find_strays(self, agents: Mapping[str, Host], now_us: int) -> list[PoolHost]:
+    def find_strays(self, agents: Mapping[str, AnyAgent], now_us: int) -> list[PoolHost]:
         """Return records for the listed hosts that have none. One whose agent may still return gets time for that."""
         unknown = sorted((self._listed or frozenset()) - {host.name for host in self.hosts})
         room = MAX_POOL_HOSTS - len(self.hosts)
         return [PoolHost(name, "running" if name in agents else "starting", now_us, now_us) for name in unknown[:room]]
 
 
-def _is_connected(agent: Host) -> bool:
+def _is_connected(agent: AnyAgent) -> bool:
     return isinstance(agent, AgentEntry) and agent.connected
 
 

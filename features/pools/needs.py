@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from ...actors.actor import SECOND_US
@@ -14,8 +15,8 @@ from ...protocol.ids import FrameworkId
 from ...protocol.messages.hosts import PoolState
 from ...protocol.validation.time_limits import exceeds
 from .lifecycle import Lifecycle
-from .planning import Outcome, Plan, Room, Source
-from .survey import find_host_services, find_hosts_kept_for_gangs, measure_agent, measure_new_host
+from .planning import Outcome, Plan, PlannedHost, Source
+from .survey import count_peers, find_host_services, find_hosts_kept_for_gangs, measure_agent, measure_new_host
 
 UNUSED_US = 60 * SECOND_US
 BARRED_US = 3_600 * SECOND_US
@@ -64,7 +65,7 @@ class Needs:
             if room.info.hostname in self.kept:
                 room.kind = "busy"
 
-        plan = Plan(rooms, QuotaRoom(view))
+        plan = Plan(rooms, QuotaRoom(view), partial(count_peers, view))
         obstacles = {life.pool.name: _obstacle_of(life, state) for life, state in states.items()}
         unused: list[tuple[FrameworkId, str]] = []
         for work in waiting:
@@ -123,7 +124,10 @@ class Needs:
                 self._barred_until_us.setdefault(key, now_us + BARRED_US)
 
         for job, pool in self._barred_until_us:
-            text = f"it left a host of the pool {pool} unused, so that starts none for it for an hour"
+            text = (
+                f"the pool {pool} started a host that this job left unused, so the pool starts no more hosts for "
+                "this job for an hour"
+            )
             self.waits.setdefault(job, HostWait(text, is_starting=False))
 
 
@@ -157,7 +161,7 @@ def _make_sources(view: View, states: Mapping[Lifecycle, PoolState]) -> list[Sou
 
 def _measure_rooms(
     view: View, states: Mapping[Lifecycle, PoolState], sources: Sequence[Source], waiting: Sequence[Unmet]
-) -> list[Room]:
+) -> list[PlannedHost]:
     """Lasting hosts come first, and starting ones last."""
     hosts = {life.pool.name: state.hosts for life, state in states.items()}
     pool_of = {host.name: pool for pool in hosts for host in hosts[pool]}

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from ...actors.actor import SECOND_US
 from ...actors.inspection.queries import amounts
 from ...actors.metrics.series import Metrics, series
-from ...actors.problems.obstacles import Host
+from ...actors.problems.obstacles import AnyAgent
 from ...actors.problems.problem import Problem, command
 from ...protocol.durations import rounded_up
 from ...protocol.messages.hosts import PoolHost
@@ -28,7 +28,7 @@ def _used_us(life: Lifecycle, now_us: int) -> int:
     return life.record.state.used_us + sum(host.used_us(now_us) for host in life.hosts)
 
 
-def describe_pool(life: Lifecycle, agents: Mapping[str, Host], idle: Container[str], now_us: int) -> PoolRow:
+def describe_pool(life: Lifecycle, agents: Mapping[str, AnyAgent], idle: Container[str], now_us: int) -> PoolRow:
     """Return the row of the query `pools/list`."""
 
     def state_of(host: PoolHost) -> str:

@@ -6,16 +6,17 @@ from collections import Counter
 from collections.abc import Sequence
 
 from ...actors.actor import SECOND_US
-from ...actors.constraints import parse_constraint
+from ...actors.inspection.demand import Unmet
 from ...actors.inspection.queries import View
-from ...actors.problems.obstacles import Host
+from ...actors.problems.obstacles import AnyAgent
+from ...actors.scheduling import Peers, Request
 from ...actors.tables.cluster_state import ClusterState
 from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address
 from ...protocol.messages.hosts import POOL_ATTRIBUTE, Pool
 from ...protocol.messages.values import AgentInfo, Demand
 from ...protocol.resources.bundle import Attributes, Resources
-from .planning import Room
+from .planning import PlannedHost
 
 JUST_JOINED_US = 35 * SECOND_US
 """Longer than a host is kept for the services with `every_host`."""
@@ -32,16 +33,19 @@ def describe_host(pool: Pool) -> AgentInfo:
     return AgentInfo(f"{pool.name}-new", Address(""), resources, attributes, isolation=pool.isolation, ephemeral=True)
 
 
-def find_ephemeral_agents(cluster: ClusterState) -> dict[str, Host]:
+def find_ephemeral_agents(cluster: ClusterState) -> dict[str, AnyAgent]:
     """Return those that are not gone, by their hosts' names."""
     unreachable = [record for record in cluster.inactive_agents.values() if record.state == "unreachable"]
-    agents: list[Host] = [*unreachable, *cluster.agents.values()]
+    agents: list[AnyAgent] = [*unreachable, *cluster.agents.values()]
     return {agent.info.hostname: agent for agent in agents if agent.info.ephemeral}
 
 
 def count_work(cluster: ClusterState, agent: AgentEntry) -> int:
-    """How many jobs have tasks or executors there. Services with `every_host` are no reason to keep a host."""
+    """How many jobs have tasks, executors or kept rooms there. Services with `every_host` do not count."""
     users = {*(task.framework_id for task in agent.tasks if task.is_live), *agent.executors}
+    users.update(
+        job.framework_id for job, room in cluster.scheduling.state.kept.on(agent.agent_id).items() if room.held
+    )
     return sum(not cluster.frameworks[user].is_on_every_host for user in users if user in cluster.frameworks)
 
 
@@ -51,6 +55,13 @@ def find_hosts_kept_for_gangs(view: View) -> set[str]:
     plans = (plan for job, plan in state.plans.items() if job.pending is not None and job.pending.is_gang)
     agents = (view.cluster.agents.get(host.agent_id) for plan in plans for host in plan.hosts)
     return {agent.info.hostname for agent in agents if agent is not None}
+
+
+def count_peers(view: View, work: Unmet) -> list[Peers | None]:
+    """Return, for each of the work's demands, where the running tasks are that its relations count."""
+    state = view.scheduling.state
+    job = state.frameworks[work.framework_id].jobs[work.demands[0].role]
+    return [state.count_peers(job, Request.of(demand)) if demand.constraints else None for demand in work.demands]
 
 
 def find_host_services(cluster: ClusterState) -> list[Demand]:
@@ -63,24 +74,28 @@ def find_host_services(cluster: ClusterState) -> list[Demand]:
     return copies
 
 
-def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> Room:
+def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> PlannedHost:
     """Return the room that a new host will have for waiting work."""
     free = Counter(pool.resources.scalars())
-    room = Room(describe_host(pool), "open", free, pool.name, start_after_ms=pool.start_after_ms)
+    info = describe_host(pool)
+    room = PlannedHost(
+        info, "open", free, info.resources.ranges("ports"), pool.name, start_after_ms=pool.start_after_ms
+    )
     if pool.lifetime_ms:
         overhead_ms = min(MAX_OVERHEAD_MS, pool.lifetime_ms // 4)
         room.left_ms = pool.lifetime_ms - overhead_ms
 
     for copy in host_services:
-        if room.count_fitting(copy, [parse_constraint(text) for text in copy.constraints]):
-            room.take(copy, 1)
+        request = Request.of(copy, is_on_every_host=True)
+        if room.count_fitting(request):
+            room.take(request, 1)
 
     # Only now, because a new host with GPUs refuses work without any. These copies run there all the same.
     room.kind = "new"
     return room
 
 
-def measure_agent(view: View, agent: AgentEntry, pool: str) -> Room | None:
+def measure_agent(view: View, agent: AgentEntry, pool: str) -> PlannedHost | None:
     """Return the room on a host of `pool`, or with "" of none. None: it takes no tasks."""
     if not agent.connected or agent.cordon is not None:
         return None
@@ -91,14 +106,18 @@ def measure_agent(view: View, agent: AgentEntry, pool: str) -> Room | None:
     if not (is_open or agent.ready):
         return None
 
-    free = Counter(agent.total.scalars())
-    free.subtract(view.cluster.in_use(agent).scalars())
+    free = agent.total.without(view.cluster.in_use(agent))
+    for keeping in view.scheduling.state.kept.on(agent.agent_id).values():
+        free = free.without(keeping.held)
+
+    scalars = Counter(free.scalars())
     for outstanding in view.offers.on_agent(agent.agent_id):
         if view.cluster.frameworks[outstanding.framework_id].demands:  # those tasks do not count as waiting
-            free.subtract(outstanding.offer.resources.scalars())
+            scalars.subtract(outstanding.offer.resources.scalars())
 
-    tasks = len(agent.executors) + sum(task.is_live for task in agent.tasks)
-    room = Room(agent.info, "open" if is_open else "busy", free, pool, agent.agent_id, tasks=tasks)
+    room = PlannedHost(agent.info, "open" if is_open else "busy", scalars, free.ranges("ports"), pool, agent.agent_id)
+    room.taken_slots = work
+    room.unlisted_ports = agent.unlisted_ports_in_use()
     if agent.info.ends_us:
         room.left_ms = agent.time_left_ms(view.now_us)
     return room

@@ -1,11 +1,12 @@
 """The leader's answer to `--test-only`: when a job would start if it were submitted now.
 
-The allocator has the job while one forecast is made, so fair share, quotas and backfill count as for a real one.
+The job stands in the queue of one forecast, so fair share, quotas and backfill count as for a real one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -13,8 +14,7 @@ from msgspec.structs import replace
 from ...actors.inspection.queries import Candidate, View, number_place
 from ...actors.leader_term import LeaderTerm
 from ...actors.master_parts.offers import constraints_error
-from ...actors.scheduling.forecast import VALID_US_PER_WORK, ForecastCache
-from ...actors.scheduling.queue.nodes import Preferences
+from ...actors.scheduling import VALID_US_PER_WORK, Forecaster, Preferences
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.values import Demand, FrameworkInfo
@@ -23,12 +23,22 @@ from ...protocol.validation.rules import demands_error, framework_error
 from .listing import TRIAL_QUERY, Place
 
 _NEWEST_JOB = FrameworkId(f"trial-{10**15}")
+_KEPT_US = 5_000_000
+"""How long a finished forecast waits for its asker."""
+
+
+class _Trial(NamedTuple):
+    question: tuple[str, Demand, int]
+    """The asker, the demand and the nice value."""
+    forecaster: Forecaster
+    began_us: int
 
 
 class TrialQuery:
     """`match` has a `demand` as JSON, and `nice`. The one row is a `Place`. No row means: ask again soon."""
 
     def __init__(self, term: LeaderTerm) -> None:
+        self._trial: _Trial | None = None
         #: These forecasts cannot be shared, so a pause after each bounds their part of the leader's time.
         self._rests_until_us = 0
         term.operators.sources[TRIAL_QUERY] = (self._answer, number_place)
@@ -40,32 +50,50 @@ class TrialQuery:
             raise InvalidInput(problem)
 
         demand = _read_demand(view, match.get("demand", ""))
-        if after >= 1 or view.now_us < self._rests_until_us:
+        trial = None if after >= 1 else self._trial_for(view, demand, int(nice))
+        if trial is None or not trial.forecaster.is_finished:
             return []
-        row = msgspec.structs.asdict(self._forecast(view, demand, int(nice)))
+
+        self._trial = None
+        self._rests_until_us = view.now_us + trial.forecaster.work * VALID_US_PER_WORK
+        row = msgspec.structs.asdict(_place_in(trial.forecaster))
         return [("1", row.copy, 1)]
 
-    def _forecast(self, view: View, demand: Demand, nice: int) -> Place:
-        state = view.scheduling.state
-        preferences = Preferences(view.viewer.principal, nice=nice, is_queued=True, always_declares=True)
-        view.scheduling.add_framework(_NEWEST_JOB, [demand.role], ())
-        try:
-            state.set_preferences(_NEWEST_JOB, preferences)
-            view.scheduling.set_demand(_NEWEST_JOB, [demand])
-            forecast = ForecastCache(state, view.cluster.flush).at(view.now_us)
-        finally:
-            view.scheduling.remove_framework(_NEWEST_JOB)
-        self._rests_until_us = view.now_us + forecast.work * VALID_US_PER_WORK
+    def _trial_for(self, view: View, demand: Demand, nice: int) -> _Trial | None:
+        """The forecast for this question, which is begun unless another one is under way."""
+        question = (view.viewer.principal, demand, nice)
+        trial = self._trial
+        if trial is not None and not (trial.forecaster.is_finished and view.now_us > trial.began_us + _KEPT_US):
+            return trial if trial.question == question else None
+        if view.now_us < self._rests_until_us:
+            return None
 
-        standing = forecast.standings.get(_NEWEST_JOB)
-        if standing is None:
-            return Place()
+        view.cluster.flush()
+        has_all_rights = not view.cluster.access.enforced or view.cluster.access.has(view.viewer.principal, "all")
+        preferences = Preferences(
+            view.viewer.principal,
+            nice=nice,
+            is_queued=True,
+            always_declares=True,
+            may_use_unlisted_ports=has_all_rights,
+        )
+        forecaster = view.scheduling.forecast_with(_NEWEST_JOB, preferences, demand, view.now_us)
+        view.forecasts.add_trial(forecaster)
+        self._trial = _Trial(question, forecaster, view.now_us)
+        return self._trial
 
-        place = Place(standing.place, len(forecast.standings), standing.reason)
-        if standing.start is None:
-            return place
-        hosts = tuple(view.cluster.agents[pool.agent_id].info.hostname for pool in standing.start.places)
-        return replace(place, start_us=standing.start.start_us, hosts=hosts)
+
+def _place_in(forecaster: Forecaster) -> Place:
+    statuses = forecaster.forecast.statuses
+    status = statuses.get(_NEWEST_JOB)
+    if status is None:
+        return Place()
+
+    place = Place(status.position, len(statuses), status.reason)
+    if status.start is None:
+        return place
+    hosts = tuple(host.spec.site["hostname"] for host in status.start.hosts)
+    return replace(place, start_us=status.start.start_us, hosts=hosts)
 
 
 def _read_demand(view: View, text: str) -> Demand:

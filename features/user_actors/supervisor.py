@@ -193,8 +193,8 @@ class ActorSupervisor(Framework):
         if not names:
             self.suppress()
         elif has_new:
-            for name in names:
-                self.directory.waits_for.setdefault(name, self._no_room())
+            for entry in waiting:
+                self.directory.waits_for.setdefault(entry.name, self._no_room(entry.spec.constraints))
             self._hosts = []
             self.set_timer("hosts", FIRST_LOOK_S)
             self.revive()
@@ -206,14 +206,15 @@ class ActorSupervisor(Framework):
         self._hosts = [] if result.next else host_sizes(result)
         for entry in self.directory.startable(self.now_s):
             if (error := self._size_error(entry.spec.resources)) or entry.name in were_too_large:
-                self.directory.waits_for[entry.name] = error or self._no_room()
+                self.directory.waits_for[entry.name] = error or self._no_room(entry.spec.constraints)
 
     def _size_error(self, resources: Resources) -> str:
         error = size_error("the actor with its worker", resources + WORKER_RESOURCES, self._hosts)
         return error and f"{error}; spawn it with less, or add a larger host"
 
-    def _no_room(self) -> str:
-        return f"no host has room for it yet; see: mesos-actor why {self.name}"
+    def _no_room(self, constraints: Sequence[str]) -> str:
+        hosts = f"no host that meets {', '.join(constraints)}" if constraints else "no host"
+        return f"{hosts} has room for it yet; see: mesos-actor why {self.name}"
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         sites = [_Site(offer) for offer in offers]

@@ -410,7 +410,7 @@ class NothingKeptIsForgotten(ClusterInvariant):
 
 
 class TablesAgree(ClusterInvariant):
-    """The master's tables do not contradict each other, nor does the allocator contradict itself."""
+    """The master's tables do not contradict each other, nor does the scheduler core contradict itself."""
 
     name = "tables-agree"
     looks_at = ("timer",)

@@ -29,7 +29,7 @@ STOOD_STILL_US = 2_000_000
 VAIN_BOUND_US = 100_000_000
 """Maximum wait for an update after an agent returns: the longest reconciliation interval plus slack."""
 OPEN = "share"
-"""The allocator's verdict for an agent that is available to a framework."""
+"""The scheduler core's verdict for an agent that is available to a framework."""
 
 
 class OnlyTheLeaderIsObeyed(ClusterInvariant):

@@ -9,8 +9,7 @@ from typing import ClassVar
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.inspection.consumption import consumption
 from ...actors.master import Master
-from ...actors.scheduling.host import Claim
-from ...actors.scheduling.preemption.victims import is_ending
+from ...actors.scheduling import Claim
 from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...actors.tables.offer_table import Outstanding
 from ...protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
@@ -203,7 +202,7 @@ class WorkersFollowTheirDriver(OffersInvariant):
             return False
 
         tasks = (task for task in job.tasks.values() if task.held and not task.summary.sidecar)
-        is_running = any(not is_ending(cluster.agents[task.agent_id], task) for task in tasks)
+        is_running = any(not cluster.agents[task.agent_id].is_ending(task) for task in tasks)
         return is_running and not master.offers.count_of(parent.framework_id)
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
@@ -235,7 +234,7 @@ class GangsPreemptForAll(ClusterInvariant):
             if job.pending is None or not job.pending.is_gang:
                 continue
             size = total(demand.shape for demand in job.pending.demands for _ in range(demand.count))
-            claimed = sum(sum(claim.vector) for claim in claims if claim.job is job)
+            claimed = sum(sum(claim.load.vector) for claim in claims if claim.job is job)
             if claimed < sum(size.scalars().values()):
                 self.fail(f"{job.framework_id} preempts for only a part of its gang of {size}")
         self._judged = set(claims)

@@ -24,7 +24,7 @@ from ...actors.actor import SECOND_US
 from ...actors.executor import Executor
 from ...actors.framework import Framework
 from ...actors.master import Master
-from ...actors.scheduling.core import SchedulerCore
+from ...actors.scheduling import SchedulerCore
 from ...actors.settings import AgentSettings, MasterSettings
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.history.shell.port import Retention

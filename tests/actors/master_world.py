@@ -1,7 +1,7 @@
 """A master, its registry and an allocator under one virtual clock, for tests: no runtime, no network, no disk.
 
 What the master sends to anybody else lands in `inbox`, by address. After every turn its tables are compared with each
-other and with what the allocator believes.
+other and with what the scheduler core believes.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from mesos_actor.actors.actor import CancelTimer, Context, Log, Persist, Send, SetTimer
 from mesos_actor.actors.master import Master
-from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling import SchedulerCore
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.protocol.ids import (
@@ -153,7 +153,7 @@ class World:
             self.inbox[effect.to].append(effect.message)
 
     def check(self) -> None:
-        """The master agrees with itself, and with the allocator about every resource."""
+        """The master agrees with itself, and with the scheduler core about every resource."""
         self.master.check()
         if not self.master.leading:
             return
@@ -165,6 +165,10 @@ class World:
         for outstanding in self.master.offers.all():
             offer = outstanding.offer
             expected[outstanding.framework_id, offer.agent_id, offer.role].append(offer.resources)
+        for agent_id in self.scheduling.state.hosts:
+            for job, keeping in self.scheduling.state.kept.on(agent_id).items():
+                if keeping.held:
+                    expected[job.framework_id, agent_id, job.role].append(keeping.held)
         taken = {
             (job.framework_id, agent_id, job.role): resources
             for agent_id, host in self.scheduling.state.hosts.items()

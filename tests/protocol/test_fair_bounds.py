@@ -9,13 +9,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.kills import MAX_ORDERS, KillOrder, KillOrders
-from mesos_actor.actors.scheduling.queue.demand import Suitability, Wanted
+from mesos_actor.actors.scheduling.queue.demand import ConstraintBudget, PendingDemand, Preferences
 from mesos_actor.actors.scheduling.vectors import Kinds
 from mesos_actor.isolation.cgroups.isolator import without_other_huge_pages
 from mesos_actor.isolation.cgroups.limits import Limits
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.fair_bounds import evicted, is_full_for
-from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, OperationId, Principal, Role, TaskId
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -80,9 +80,13 @@ def test_a_private_launch_has_only_the_huge_pages_that_it_names() -> None:
 
 
 def test_costly_constraints_leave_checks_for_other_principals() -> None:
-    checks, demands = Suitability(lambda *_: "unmet"), [Demand(Role("r"), Resources(), 1, constraints=("a=b",))]
-    checks.renew(30)
-    eve, ann = (Wanted(demands, Kinds(), name) for name in ("eve", "ann"))
+    budget = ConstraintBudget()
+    budget.renew(30)
+    demands = [Demand(Role("r"), Resources(), 1, constraints=("a==b",))]
+    eve, ann = (PendingDemand(demands, Kinds(), Preferences(name)) for name in ("eve", "ann"))
 
-    assert [checks.exclusion(eve, AgentId("a")) for _ in range(50)].count("unmet") == 10
-    assert checks.exclusion(ann, AgentId("a")) == "unmet"
+    def is_checked(pending: PendingDemand) -> bool:
+        return bool(budget.requests_for_one_host(pending)[0].conditions)
+
+    assert sum(is_checked(eve) for _ in range(50)) == 10
+    assert is_checked(ann)

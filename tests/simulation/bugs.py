@@ -38,8 +38,7 @@ from mesos_actor.actors.master_parts.membership.agents import Agents
 from mesos_actor.actors.master_parts.offers import ALLOCATION_LATE_US, Offers
 from mesos_actor.actors.master_parts.portions import PortionedWork
 from mesos_actor.actors.master_parts.sessions import Sessions
-from mesos_actor.actors.scheduling.core import SchedulerCore
-from mesos_actor.actors.scheduling.offers.allocation import Allocation
+from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.actors.tables.cluster_state import ClusterState, UnreachableTasks
 from mesos_actor.actors.tables.entries import AgentEntry, FrameworkEntry
 from mesos_actor.features.jobs.batch import order as batch_order

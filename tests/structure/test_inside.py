@@ -138,7 +138,7 @@ JOINS = {
     "sandbox._remove_due": "nothing: it divides seconds",
     "confinement/isolator._own": "through directory_name",
     "reuse/task_mounts.__init__": "a number in /proc",
-    "reuse/pool._create": "a random name",
+    "reuse/cache._create": "a random name",
     "privacy/plan._real_path_of_own": "the last name of a path that the agent has made",
     "reuse/keeper._open_message_queues": "a number in /proc",
     "reuse/terms.forbid_reuse": "a number in /proc",

@@ -192,6 +192,16 @@ def _circle_in(graph: dict[str, set[str]]) -> list[str]:
     return []
 
 
+def test_the_scheduler_core_is_imported_only_as_a_whole() -> None:
+    core = "mesos_actor.actors.scheduling"
+    outside = [path for path in modules(*MAY_IMPORT) if not _name(path).startswith(core)]
+    imported = [(_shown(path), name) for path in outside for name, _ in _imports(path)]
+
+    assert any(name == core for _, name in imported)
+    # `fit` is the name of a public function, and of the module that defines it.
+    assert [(path, name) for path, name in imported if name.startswith(f"{core}.") and name != f"{core}.fit"] == []
+
+
 def test_no_modules_import_each_other() -> None:
     graph = {_name(path): {imported for imported, _ in _imports(path)} for path in modules(*MAY_IMPORT)}
     for name, imported in _imported_by_name().items():

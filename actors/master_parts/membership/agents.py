@@ -94,7 +94,7 @@ def take_tasks(
     """Merge some of the agent's tasks into the cluster state; the agent's report takes precedence. `by_us` is the
     offset to add to the times in `tasks` (history.py).
 
-    Returns the tasks that were new to the master, and their resources, which the caller reports to the allocator.
+    Returns the tasks that were new to the master, and their resources, which the caller reports to the scheduler core.
     """
     returned: list[TaskEntry] = []
     held: dict[tuple[FrameworkId, Role], list[Resources]] = {}
@@ -517,7 +517,7 @@ class Agents(TermPart):
         self._note_return(ctx, entry)
         _note_link(ctx, entry, sender, has_broken, bool(joined.launched))
         self.operations.on_registration(ctx, entry, sender, message)
-        self._update_allocator(entry)
+        self._update_scheduling(entry)
         self.cluster.connect_agent(entry, sender)
         entry.reregistered_us = ctx.now_us if entry.registered_us else 0
         entry.registered_us = entry.registered_us or ctx.now_us
@@ -615,7 +615,7 @@ class Agents(TermPart):
             for (framework_id, role), resources in held.items():
                 self.scheduling.add_used(entry.agent_id, framework_id, role, resources)
 
-    def _update_allocator(self, entry: AgentEntry) -> None:
+    def _update_scheduling(self, entry: AgentEntry) -> None:
         agent_id = entry.agent_id
         info = entry.info
         if not entry.registered:

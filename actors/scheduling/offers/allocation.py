@@ -27,7 +27,8 @@ class Refusal(msgspec.Struct, frozen=True, gc=False):
     and launches make up all that it asked for), `quota` (a limit, or the guarantees of other roles), `claimed`
     (kept for another framework), `gang` (not all of it fits), `priority` (another of its team goes first),
     `constraint` (the agent suits none of its demands), `planned` (kept for a planned start), `maintenance` (a task
-    would run into it), `outlasts` (the host ends before a task's time limit).
+    would run into it), `port` (a port is taken or closed), `exclusive` (an exclusive task has the host),
+    `outlasts` (the host ends before a task's time limit).
     """
 
     agent_id: AgentId

@@ -1,4 +1,4 @@
-"""Chooses the hosts for declared demand in one run: filter, then best fit.
+"""Chooses the hosts for declared demand in one run: best fit among the hosts on which a task fits.
 
 A gang gets resources for all of its tasks at once, or nothing. It never holds a part while it waits for the rest, so
 two gangs cannot deadlock.
@@ -7,17 +7,22 @@ two gangs cannot deadlock.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cached_property
-from operator import add, sub
+from operator import add, attrgetter, sub
 
 import msgspec
 
 from ....protocol.resources.bundle import Resources
+from ..fit import fit, orders_to_try
 from ..host import Bundle, Host, trimmed
-from ..queue.demand import PendingDemand, most_on_one_agent
+from ..queue.demand import UNLIMITED_BATCH_US, PendingDemand
 from ..queue.nodes import QueueEntry
-from ..state import SchedulingState
+from ..queue.quota_book import Account
+from ..queue.trial_quotas import TrialQuotas
+from ..request import Peers, Request
+from ..room import Room
+from ..state import SchedulingState, Withheld
 from ..vectors import Vector, contains
 from .backfill import Backfill, rest_us
 
@@ -26,42 +31,64 @@ LASTING_PATIENCE_US = 500_000
 
 
 class Part(msgspec.Struct, gc=False):
-    """What a job gets on one agent."""
+    """What a job gets on one host."""
 
     host: Host
     bundle: Bundle
     counts: list[int] = []
-    """If the bundle is cut to tasks, their number for each shape."""
+    """The tasks of each shape for which it is meant. Empty: as many as it holds."""
+
+
+class _Attempt(msgspec.Struct):
+    """A search for one offer, or for all parts of a gang."""
+
+    job: QueueEntry
+    pending: PendingDemand
+    missing: list[int]
+    """For each demand, the tasks that have no part yet."""
+    peers: list[Peers | None]
+    taken: Vector
+    """What the gang's earlier parts hold."""
+    account: Account | None = None
+    """A copy of the job's account, with the gang's earlier parts."""
+    is_for_replacements: bool = False
 
 
 class Placer:
-    """Finds offers, and allocates nothing. `candidates` are the agents that have changed since the last run."""
+    """Finds offers, and allocates nothing. `candidates` are the hosts that have changed since the last run."""
 
     def __init__(self, state: SchedulingState, candidates: list[Host], backfill: Backfill) -> None:
         self._state = state
         self._candidates = candidates
         self._backfill = backfill
         self._ephemeral = state.facts.ephemeral_hosts()
-        self._untried: dict[str, deque[Host]] = {}
+        self._untried: dict[tuple[str, bool], deque[Host]] = {}
         """Free resources only shrink during a run, so a search continues where the last equal one has stopped."""
+        self._peers: dict[QueueEntry, list[Peers | None]] = {}
         self.work = 0
         """The jobs, hosts and constraints that were examined."""
 
-    def place(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
-        """Return the job's next offer, or all offers for its gang; empty if there is no room."""
+    def place(self, job: QueueEntry, pending: PendingDemand, *, only_replacements: bool = False) -> list[Part]:
+        """Return the job's next offer, or all offers for its gang; empty if there is no room.
+
+        With `only_replacements`, the offer is for a task that replaces a service's copy, and passes planned starts.
+        """
         self.work += 1
-        if not pending.fits(self._largest_free):
+        if not pending.is_large_enough(self._largest_free):
             return []
         if pending.is_gang:
             return self._place_gang(job, pending)
 
-        signature = self._state.search_signature(job)
-        if signature not in self._untried:
-            self._untried[signature] = deque(self._best_first(job, pending, self._candidates))
+        key = (self._state.search_signature(job), only_replacements)
+        if key not in self._untried:
+            self._untried[key] = deque(self._best_first(job, pending, self._candidates))
 
-        untried = self._untried[signature]
+        missing = pending.replacement_counts if only_replacements else pending.missing_counts
+        attempt = _Attempt(job, pending, missing, self._peers_of(job, pending), self._state.kinds.zero)
+        attempt.is_for_replacements = only_replacements
+        untried = self._untried[key]
         while untried:
-            part = self._part_on(job, pending, untried[0], pending.missing_counts, self._state.kinds.zero)
+            part = self._part_on(attempt, untried[0])
             if part is not None:
                 if self._ephemeral and not pending.is_exact and part.host.agent_id not in self._ephemeral:
                     self._lasting_on_offer.append(part.bundle[1])
@@ -76,6 +103,13 @@ class Placer:
     @cached_property
     def _total_free(self) -> Vector:
         return tuple(map(sum, zip(*[host.free_vector for host in self._state.open], strict=True)))
+
+    def _peers_of(self, job: QueueEntry, pending: PendingDemand) -> list[Peers | None]:
+        if job not in self._peers:
+            self._peers[job] = [self._state.count_peers(job, request) for request in pending.requests]
+            if any(self._peers[job]):
+                self.work += job.holds
+        return self._peers[job]
 
     def _best_first(self, job: QueueEntry, pending: PendingDemand, hosts: Iterable[Host]) -> list[Host]:
         """Each sort keeps the order of the one before among equals, so the last counts most."""
@@ -98,118 +132,143 @@ class Placer:
         if pending.is_packed:
             ordered.sort(key=lambda host: state.facts.is_suspect(job, host.agent_id))
 
-        claimed = {host for host, claim in state.claims.items() if claim.job is job}
-        if claimed:
-            ordered.sort(key=lambda host: host not in claimed)
+        own = {host.agent_id for host, claim in state.claims.items() if claim.job is job}
+        own.update(state.kept.of(job))
+        if own:
+            ordered.sort(key=lambda host: host.agent_id not in own)
         return ordered
+
+    # -- gangs
 
     def _place_gang(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
         state = self._state
-        missing = pending.missing_counts
-        if not pending.is_untouched or not contains(self._total_free, pending.size_of(missing)):
+        if not pending.is_untouched or not contains(self._total_free, pending.size_of(pending.missing_counts)):
             return []
         if state.now_us < job.rests_until_us:
             state.wake_at(job.rests_until_us)
             return []
 
-        # Plans read the quotas, so they must be made before the gang's parts are charged.
-        self._backfill.plan_all()
         work_before = self.work
+        hosts = self._best_first(job, pending, state.open)
+        most_bound = max(pending.requests, key=lambda request: len(request.relations))
+        for order in orders_to_try(most_bound, hosts, attrgetter("spec")):
+            parts = self._try_gang(job, pending, order)
+            if parts:
+                return parts
+
+        job.rests_until_us = state.now_us + rest_us(2 * (self.work - work_before))
+        return []
+
+    def _try_gang(self, job: QueueEntry, pending: PendingDemand, hosts: Sequence[Host]) -> list[Part]:
+        kinds = self._state.kinds
+        peers = [counted and counted.copy() for counted in self._peers_of(job, pending)]
+        attempt = _Attempt(job, pending, pending.missing_counts, peers, kinds.zero)
+        attempt.account = TrialQuotas(kinds.zero).account_of(job)
+
         parts = []
-        taken = state.kinds.zero
-        for host in self._best_first(job, pending, state.open):
-            part = self._part_on(job, pending, host, missing, taken)
-            if part is not None:
-                parts.append(part)
-                self._charge(job, part, 1)
-                taken = tuple(map(add, taken, part.bundle[1]))
-                missing = list(map(sub, missing, part.counts))
-                if not any(missing):
-                    break
+        for host in hosts:
+            part = self._part_on(attempt, host)
+            if part is None:
+                continue
 
-        # The charges only made each further part respect the quotas. Granting the parts charges them for good.
-        for part in parts:
-            self._charge(job, part, -1)
-        if any(missing):
-            job.rests_until_us = state.now_us + rest_us(self.work - work_before)
-            return []
-        return parts
+            parts.append(part)
+            resources, vector = part.bundle
+            attempt.taken = tuple(map(add, attempt.taken, vector))
+            attempt.missing = list(map(sub, attempt.missing, part.counts))
+            if not any(attempt.missing):
+                return parts
 
-    def _charge(self, job: QueueEntry, part: Part, sign: int) -> None:
-        """Count a part against the quotas, or take that back. The role's own reservations count already."""
-        if job.account is not None:
-            resources, _ = part.bundle
-            uncounted = resources - resources.reserved(job.account.role)
-            job.account.charge(self._state.kinds.vector(uncounted), sign)
+            for counted, count in zip(peers, part.counts, strict=True):
+                if counted is not None:
+                    counted.add(host.spec, count)
+            if attempt.account is not None:  # the role's own reservations count in its quota already
+                attempt.account.charge(kinds.vector(resources - resources.reserved(attempt.account.role)))
+        return []
 
-    def _part_on(
-        self, job: QueueEntry, pending: PendingDemand, host: Host, missing: list[int], taken: Vector
-    ) -> Part | None:
+    # -- one host
+
+    def _part_on(self, attempt: _Attempt, host: Host) -> Part | None:
         state = self._state
+        job = attempt.job
+        pending = attempt.pending
         if host not in state.open:
             return None
-        offer = state.offer_for(job, host)
-        if isinstance(offer, str):  # the reason why there is none
+        offer = state.offer_for(job, host, attempt.account)
+        if isinstance(offer, Withheld) or self._awaits_lasting_host(attempt, host):
             return None
 
-        if host.agent_id in self._ephemeral:
-            missing = self._missing_for_ephemeral(job, pending, host, missing)
-        limits = self._limits_on(pending, host, missing)
-        if not any(limits):
-            return None
-        bundle = self._backfill.cut(job, host, offer, len(self._backfill.blocked), taken)
-        if bundle is None or (pending.is_exact and _must_wait_for_ports(pending, host)):
+        # Plans are costly, so they are made only for a host on which a task would fit without them.
+        requests = self._requests_for_one_host(pending)
+        counts = self._count_fitting(attempt, requests, host, state.room_in(job, host, offer))
+        if not any(counts):
             return None
 
-        counts = []
-        if pending.is_exact:
-            counts = pending.packed(bundle[1], limits)
-            if not any(counts):
+        bundle = offer
+        if self._backfill.blocked and not attempt.is_for_replacements:
+            spare = self._backfill.cut(job, host, offer, len(self._backfill.blocked), attempt.taken)
+            if spare is None:
                 return None
-            bundle = self._cut_to_tasks(pending, bundle, counts)
+            if spare.bundle is not offer or spare.room is not None:
+                bundle = spare.bundle
+                room = state.room_in(job, host, bundle)
+                counts = self._count_fitting(attempt, requests, host, room & spare.room if spare.room else room)
+                if not any(counts):
+                    return None
 
+        if pending.is_exact:
+            bundle = self._cut_to_tasks(pending, bundle, counts)
         if bundle is not offer and job.has_declined(host.agent_id, bundle[0]):
             return None
-        return Part(host, bundle, counts)
+        return Part(host, bundle, counts if pending.is_exact or attempt.is_for_replacements else [])
 
-    def _missing_for_ephemeral(
-        self, job: QueueEntry, pending: PendingDemand, host: Host, missing: list[int]
-    ) -> list[int]:
-        """The tasks that may go to an ephemeral host now. They wait a moment for a lasting one that is on offer."""
+    def _requests_for_one_host(self, pending: PendingDemand) -> list[Request]:
+        """An offer that is cut to several tasks would be wrong if their constraints were left out."""
+        if pending.is_gang or (pending.is_exact and len(pending.demands) > 1):
+            self.work += len(pending.demands) + pending.constraint_work
+            return pending.requests
+        return self._state.constraint_budget.requests_for_one_host(pending)
+
+    def _count_fitting(self, attempt: _Attempt, requests: list[Request], host: Host, room: Room) -> list[int]:
+        """For each demand, how many of its missing tasks fit in `room` together with those of the earlier demands."""
         state = self._state
-        until_us = job.waits_since_us + LASTING_PATIENCE_US
-        if state.now_us < until_us and any(map(pending.fits, self._lasting_on_offer)):
-            state.dirty[host] = None
-            state.wake_at(until_us)
-            return [0] * len(missing)
+        windows = state.facts.windows(host.agent_id)
+        is_uncut = not (attempt.pending.is_exact or attempt.is_for_replacements)
+        counts = []
+        for request, missing, peers in zip(requests, attempt.missing, attempt.peers, strict=True):
+            # Launches are deducted by their size alone, and so perhaps from the wrong demand. So for an offer that the
+            # framework may use as it likes, a demand that seems met counts too.
+            most = 1 if is_uncut else missing
+            if attempt.is_for_replacements and request.demand.spread:
+                most = min(most, 1)
 
-        return [
-            count if state.facts.lasts_for(demand, host.agent_id) else 0
-            for demand, count in zip(pending.demands, missing, strict=True)
-        ]
+            count = 0
+            if most:
+                result = fit(request, host.spec, room, peers, windows, state.now_us)
+                count = min(most, result.count)
+                if result.window is not None:
+                    state.wake_at(min(result.window.end_us, state.now_us + UNLIMITED_BATCH_US))
+            if count and len(requests) > 1:
+                room -= request.load_on(host.spec, room, count)
+            counts.append(count)
+        return counts
+
+    def _awaits_lasting_host(self, attempt: _Attempt, host: Host) -> bool:
+        """Whether the host is ephemeral, and the job waits a moment for a lasting one that is on offer to another."""
+        state = self._state
+        until_us = attempt.job.waits_since_us + LASTING_PATIENCE_US
+        if host.agent_id not in self._ephemeral or state.now_us >= until_us:
+            return False
+        if not any(map(attempt.pending.is_large_enough, self._lasting_on_offer)):
+            return False
+
+        state.dirty[host] = None
+        state.wake_at(until_us)
+        return True
 
     @cached_property
     def _lasting_on_offer(self) -> list[Vector]:
         """The unanswered offers of lasting hosts of which a part may come back."""
         return [self._state.kinds.vector(offered) for offered in self._state.facts.uncut_lasting_offers()]
-
-    def _limits_on(self, pending: PendingDemand, host: Host, missing: list[int]) -> list[int]:
-        """How many tasks of each shape the constraints allow on the agent."""
-        suitability = self._state.suitability
-        if not pending.is_gang:
-            if suitability.exclusion(pending, host.agent_id):
-                return []
-            if not pending.is_exact or len(missing) == 1:
-                return missing
-
-        self.work += len(missing) + pending.constraint_work
-        limits = []
-        for demand, count in zip(pending.demands, missing, strict=True):
-            if not count or suitability.unmet(demand, host.agent_id):
-                limits.append(0)
-            else:
-                limits.append(most_on_one_agent(demand, count, host.free))
-        return limits
 
     def _cut_to_tasks(self, pending: PendingDemand, bundle: Bundle, counts: list[int]) -> Bundle:
         """The rest stays free, so the next job can be packed beside this one without waiting for its answer."""
@@ -220,12 +279,3 @@ class Placer:
         if not pending.needs_ports:
             resources = Resources(tuple(entry for entry in resources.entries if entry.name != "ports"))
         return resources, vector
-
-
-def _must_wait_for_ports(pending: PendingDemand, host: Host) -> bool:
-    """Whether the agent's ports are in an unanswered offer. Without them the job would decline, and lose its
-    turn."""
-    if not pending.needs_ports or host.free.ranges("ports") or not host.total.ranges("ports"):
-        return False
-    others = (holder.pending for holder in host.taken if holder.pending is not None)
-    return any(other.needs_ports and host.agent_id in other.offered_counts for other in others)

@@ -1,9 +1,11 @@
 """One allocation run: assigns free resources to jobs, in this order.
 
-1. On an agent with a claim, the job that has preempted there.
-2. The roles below their guarantee.
-3. The jobs with a firm planned start (backfill.py), and then the overdue ones.
-4. Everybody, by fair share (role_tree.py).
+1. The copies of services that are due to start in their own room (kept_rooms.py).
+2. On a host with a claim, the job that has preempted there.
+3. The roles below their guarantee.
+4. The replacements of services' copies.
+5. The jobs with a firm planned start (backfill.py), and then the overdue ones.
+6. Everybody, by fair share (queue/role_tree.py).
 
 A job's turn goes first to the higher priorities of its group, and to the jobs before it in its user's queue. That of
 elastic work goes first to those who could take the room back (elastic.py).
@@ -20,6 +22,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator
 from functools import partial
 from itertools import takewhile
+from typing import NamedTuple
 
 from ....protocol.resources.details import REVOCABLE
 from ..elastic import is_owed, poorer_rivals, share_with_next
@@ -27,7 +30,7 @@ from ..host import Host
 from ..queue.demand import PendingDemand
 from ..queue.nodes import Group, JobQueue, Node, QueueEntry, UserNode
 from ..quota_rules import OwedRoles, counts_towards_guarantee
-from ..state import SchedulingState
+from ..state import SchedulingState, Withheld
 from .allocation import Allocation
 from .backfill import Backfill
 from .placement import Part, Placer
@@ -52,6 +55,39 @@ Selection = Callable[[QueueEntry], bool] | None
 _UNRESERVED = frozenset("*")
 
 
+def offer_kept_rooms(state: SchedulingState) -> list[Allocation]:
+    """Offer each service the rooms in which its copies are due to start. Nobody else ever sees those rooms free."""
+    offers: list[Allocation] = []
+    for job in list(state.replacing):
+        opened = state.kept.open_due(job, state.now_us)
+        # A kept room counts in the role's quota, so the copy could not start on another host without that room either.
+        hosts = [host for host in opened if host in state.open]
+        if opened and job.account is not None:
+            hosts = list(state.open)
+
+        placer = Placer(state, hosts, Backfill(state))
+        while hosts and job in state.replacing and job.pending is not None:
+            parts = placer.place(job, job.pending, only_replacements=True)
+            if not parts:
+                break
+            offers += (_grant_part(state, job, part) for part in parts)
+
+        for host in opened:
+            state.kept.fill(host.agent_id, job)
+    return offers
+
+
+def _grant_part(state: SchedulingState, job: QueueEntry, part: Part) -> Allocation:
+    if job.borrows_guarantees and job.account is not None:
+        with job.account.counting_as_reclaimable():
+            state.grant(part.host, job, part.bundle, part.counts)
+    else:
+        state.grant(part.host, job, part.bundle, part.counts)
+
+    resources, _ = part.bundle
+    return Allocation(job.framework_id, part.host.agent_id, job.role, resources)
+
+
 def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budget: int) -> list[Allocation]:
     """Make all possible offers on `candidates`, which are open agents. Reorders `candidates`."""
     if not state.tree.root.order:
@@ -68,7 +104,7 @@ def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budg
     move = state.tree.move
     still_open = state.open
     has_rules = bool(state.offer_limit.is_set or state.waiting or state.claims or state.borrowers or state.kept_for)
-    has_rules |= bool(state.facts.ephemeral_hosts())
+    has_rules |= bool(state.facts.ephemeral_hosts() or state.facts.exclusive_hosts())
     for host in candidates:
         job = owed.first() if owed is not None and owed.order else first()
         if job is None:
@@ -93,6 +129,13 @@ def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budg
     return offers
 
 
+class _Turn(NamedTuple):
+    """A job's place in the order of a run."""
+
+    job: QueueEntry
+    is_for_replacements: bool = False
+
+
 class _Run:
     """The state of one run."""
 
@@ -108,6 +151,7 @@ class _Run:
         self._is_cut_short = False
         self._failed: set[str] = set()
         """The signatures of the searches that have found nothing."""
+        self._unplaced_replacements: set[QueueEntry] = set()
         self._served_priorities: set[tuple[Hashable, int]] = set()
         """The priority groups, each with a priority above which nothing fits."""
         self._blocked_ahead: dict[QueueEntry, int] = {}
@@ -214,11 +258,13 @@ class _Run:
             for job in self._takers_of(turn):
                 if job.pending is None:
                     parts = self._all_of(job, host)
+                elif turn.is_for_replacements and job is turn.job:
+                    parts = self._search_replacements(job, job.pending)
                 else:
                     parts = self._search(job, job.pending)
                 self._backfill.end_search(is_served=bool(parts))
                 if parts:
-                    self._grant(turn, job, parts)
+                    self._grant(turn.job, job, parts)
                     return True
             if self.is_over():
                 break
@@ -227,25 +273,16 @@ class _Run:
     def _grant(self, turn: QueueEntry, job: QueueEntry, parts: list[Part]) -> None:
         state = self.state
         self._blocked_ahead.pop(job, None)
+        state.count_turn((part.bundle[1] for part in parts), is_overdue=turn in state.overdue)
         if turn in state.firm or turn in state.overdue:
             state.end_wait(turn)  # or its owner could send any number of jobs ahead in its name
 
         shares = [(job, part) for part in parts]
         if job.pending is not None and job.pending.has_workers:
             shares = [share for part in parts for share in divide(state, job, part)]
-            self._failed.add(state.search_signature(job))  # once a run, even if no part is its own
+            self._failed.add(state.search_signature(job))  # offer this gang once per run, even if it is all workers
 
-        for taker, part in shares:
-            if taker.borrows_guarantees and taker.account is not None:
-                with taker.account.counting_as_reclaimable():
-                    self._offer(taker, part)
-            else:
-                self._offer(taker, part)
-
-    def _offer(self, job: QueueEntry, part: Part) -> None:
-        self.state.grant(part.host, job, part.bundle, part.counts)
-        resources, _ = part.bundle
-        self.offers.append(Allocation(job.framework_id, part.host.agent_id, job.role, resources))
+        self.offers += (_grant_part(state, taker, part) for taker, part in shares)
 
     def _all_of(self, job: QueueEntry, host: Host) -> list[Part]:
         """The offer for a job without declared demand."""
@@ -255,16 +292,29 @@ class _Run:
 
         ahead = self._blocked_ahead.setdefault(job, len(self._backfill.blocked))
         offer = state.offer_for(job, host)
-        if isinstance(offer, str):
-            if offer == "quota" and self._may_park and state.has_no_room(job):
+        if isinstance(offer, Withheld):
+            if offer is Withheld.QUOTA and self._may_park and state.has_no_room(job):
                 self._to_park.append(job)
                 self._has_parked_for_quota = True
             return []
 
-        bundle = self._backfill.cut(job, host, offer, ahead, state.kinds.zero)
-        if bundle is None or (bundle is not offer and job.has_declined(host.agent_id, bundle[0])):
+        spare = self._backfill.cut(job, host, offer, ahead, state.kinds.zero)
+        if spare is None or (spare.bundle is not offer and job.has_declined(host.agent_id, spare.bundle[0])):
             return []
-        return [Part(host, bundle)]
+        return [Part(host, spare.bundle)]
+
+    def _search_replacements(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
+        """The offer for a copy that replaces another. If there is none, room is kept for it before all other jobs."""
+        if job in self._unplaced_replacements or self._is_out_of_work(job.user):
+            return []
+
+        work_before = self._placer.work
+        parts = self._placer.place(job, pending, only_replacements=True)
+        if not parts:
+            self._work[job.user.principal] += self._placer.work - work_before
+            self._unplaced_replacements.add(job)
+            self._backfill.blocked.append(job)
+        return parts
 
     def _search(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
         """The offers for declared demand."""
@@ -281,7 +331,8 @@ class _Run:
 
             self._work[job.user.principal] += self._placer.work - work_before
             self._failed.add(signature)
-            self._backfill.blocked.append(job)
+            if job not in self._unplaced_replacements:
+                self._backfill.blocked.append(job)
 
         if not job.preferences.is_queued:
             self._to_park.append(job)
@@ -296,36 +347,39 @@ class _Run:
 
     # -- the order
 
-    def _turns(self, host: Host, only_reserved: bool) -> Iterator[QueueEntry]:
+    def _turns(self, host: Host, only_reserved: bool) -> Iterator[_Turn]:
         """Yield the jobs in allocation order. The state must not change during the iteration."""
         state = self.state
         claim = state.claims.get(host)
         if claim is not None and claim.job.sort_key is not None:
-            yield claim.job
+            yield _Turn(claim.job, claim.job in state.replacing)
 
         roles = _UNRESERVED if host.is_plain else host.free.roles()
         has_unreserved = host.is_plain or ("*" in roles and state.is_allocatable(host.unreserved_vector()))
         if state.waiting or (has_unreserved and not only_reserved):  # a search is not confined to this agent
             yield from self._owed_turns()
-            yield from state.preferred()
-            yield from self._walk(state.tree.root)
+            yield from (_Turn(job, is_for_replacements=True) for job in state.replacing)
+            yield from map(_Turn, state.preferred())
+            yield from map(_Turn, self._walk(state.tree.root))
             return
 
         roles -= _UNRESERVED
         if REVOCABLE in roles:
             roles |= {role for framework in state.borrowers for role in state.frameworks[framework].roles}
         for role in state.tree.outermost(roles):
-            yield from self._walk(role)
+            yield from map(_Turn, self._walk(role))
 
-    def _owed_turns(self) -> Iterator[QueueEntry]:
+    def _owed_turns(self) -> Iterator[_Turn]:
         state = self.state
         if self.owed is None or state.book is None:
             return
 
         for role in self.owed.roles():
             counts = partial(counts_towards_guarantee, state.book.account_of(role.path))
-            yield from (job for job in state.preferred() if role.path in job.scopes and counts(job))
-            yield from self._walk(role, counts)
+            replacing = (job for job in state.replacing if role.path in job.scopes and counts(job))
+            yield from (_Turn(job, is_for_replacements=True) for job in replacing)
+            yield from (_Turn(job) for job in state.preferred() if role.path in job.scopes and counts(job))
+            yield from map(_Turn, self._walk(role, counts))
 
     def _walk(self, group: Group, selects: Selection = None) -> Iterator[QueueEntry]:
         for _, _, _, node in group.order:
@@ -356,25 +410,28 @@ class _Run:
         if selects is None:
             self._to_park.append(queue)
 
-    def _takers_of(self, turn: QueueEntry) -> Iterator[QueueEntry]:
-        """Yield those who may use this job's turn, in order."""
+    def _takers_of(self, turn: _Turn) -> Iterator[QueueEntry]:
+        """Yield the jobs that may use this turn, in order."""
         state = self.state
-        if turn.is_elastic and not is_owed(turn):
-            for rival, share in poorer_rivals(state.tree, turn):
-                yield from self._walk(rival, partial(self._could_reclaim, turn, rival, share))
+        job = turn.job
+        if job.is_elastic and not turn.is_for_replacements and not is_owed(job):
+            for rival, share in poorer_rivals(state.tree, job):
+                yield from self._walk(rival, partial(self._could_reclaim, job, rival, share))
 
-        # These are all of its role, so that gains nothing.
-        priority = turn.preferences.priority
+        # Priority only reorders jobs within one role, so it cannot take another role's share.
+        priority = job.preferences.priority
         if state.prioritized and priority < max(state.priorities, default=priority):
-            level = (state.priority_group(turn), priority)
+            level = (state.priority_group(job), priority)
             if level not in self._served_priorities:
-                yield from self._outranking(turn)
+                yield from self._outranking(job)
                 self._served_priorities.add(level)
 
-        if turn.preferences.is_queued and (turn in state.firm or turn in state.overdue):
-            place = state.tree.sort_key_of(turn)
-            yield from takewhile(lambda job: state.tree.sort_key_of(job) < place, self._walk_queue(turn.user.queue))
-        yield turn
+        # A user's own order holds even for a job that goes before other users.
+        if job.preferences.is_queued and (job in state.firm or job in state.overdue):
+            sort_key = state.tree.sort_key_of(job)
+            queue = self._walk_queue(job.user.queue)
+            yield from takewhile(lambda earlier: state.tree.sort_key_of(earlier) < sort_key, queue)
+        yield job
 
     def _could_reclaim(self, elastic: QueueEntry, owner: Group, share: int, job: QueueEntry) -> bool:
         """Whether `job`, of the role or user `owner`, could preempt elastic work whose own has `share`."""

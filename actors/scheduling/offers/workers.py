@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from ....protocol.resources import ranges
 from ....protocol.resources.bundle import Resources
-from ..host import trimmed
+from ..host import only_ports, trimmed
+from ..queue.demand import PendingDemand
 from ..queue.nodes import QueueEntry
 from ..state import SchedulingState
 from .placement import Part
@@ -50,7 +49,8 @@ def divide(state: SchedulingState, driver: QueueEntry, part: Part) -> Iterator[t
         size = pending.size_of([count if other == position else 0 for other in range(len(own_counts))])
         scalars = Resources(tuple(entry for entry in rest if entry.scalar and entry.is_general))
         resources, vector = trimmed((scalars, state.kinds.vector(scalars)), size, state.kinds)
-        resources += _lowest_ports(rest, count * demand.picked_ports)
+        resources += only_ports(rest, demand.shape.ranges("ports"))
+        resources += _lowest_ports(rest - resources, count * demand.picked_ports, pending)
         rest -= resources
         if resources and demand.for_workers in known:
             yield known[demand.for_workers], Part(part.host, (resources, vector))
@@ -59,8 +59,10 @@ def divide(state: SchedulingState, driver: QueueEntry, part: Part) -> Iterator[t
         yield driver, Part(part.host, (rest, state.kinds.vector(rest)), own_counts)
 
 
-def _lowest_ports(resources: Resources, count: int) -> Resources:
-    chosen = ranges.lowest(resources.ranges("ports"), count) if count else None
-    ports = (entry for entry in resources if entry.name == "ports")
-    cut = (replace(entry, ranges=ranges.intersect(entry.ranges, chosen or ())) for entry in ports)
-    return Resources(tuple(entry for entry in cut if entry.ranges))
+def _lowest_ports(resources: Resources, count: int, pending: PendingDemand) -> Resources:
+    """Pick ports that no task of the gang needs as a fixed one."""
+    free_ports = resources.ranges("ports")
+    for request in pending.requests:
+        free_ports = ranges.subtract(free_ports, request.fixed_ports)
+    chosen = ranges.lowest(free_ports, count) if count else None
+    return only_ports(resources, chosen or ())

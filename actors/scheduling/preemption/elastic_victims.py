@@ -1,65 +1,44 @@
-"""Plans which elastic tasks yield, by the rules in allocator/elastic.py. Pure: a plan changes nothing."""
+"""Plans which elastic tasks yield, by the rules in ../elastic.py. A plan changes nothing."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cached_property
-from operator import add, neg
+from operator import add, neg, sub
 
-from ....protocol.ids import is_sidecar
-from ....protocol.messages.values import Demand
-from ....protocol.task_state import TaskState
-from ...sharing.host_facts import running_since_us
-from ...tables.entries import TaskEntry
-from ...tables.term_tables import TermTables
-from ..elastic import next_size, owners_of
-from ..offers.backfill import binds
-from ..queue.nodes import Group, QueueEntry
-from ..queue.quota_book import Meter
-from ..state import SchedulingState
-from ..vectors import Vector
-from .victims import Holding, Need, Site, VictimPlanner, is_ending
+from ..elastic import is_overdue, next_size, owners_of
+from ..queue.nodes import Node, QueueEntry
+from ..queue.quota_book import Account
+from ..request import Need, Request
+from ..room import Load
+from ..snapshot import Snapshot
+from ..vectors import Vector, contains
+from .candidates import Candidate, Holding
+from .victims import Offered, VictimPlanner
 
 
 class ElasticTasks:
-    """Reads the master's tables for one pass."""
+    """Knows which tasks may yield, for one pass."""
 
-    def __init__(self, tables: TermTables, state: SchedulingState, now_us: int) -> None:
-        self._tables = tables
-        self._state = state
-        self.now_us = now_us
-        self._minimums: dict[QueueEntry, set[TaskEntry]] = {}
+    def __init__(self, snapshot: Snapshot, min_age_us: int) -> None:
+        self._state = snapshot.state
+        self._now_us = snapshot.now_us
+        self._min_age_us = min_age_us
+        self._unyielding: dict[QueueEntry, Collection[Hashable]] = {}
 
     def includes(self, holding: Holding) -> bool:
-        """Whether this is a task of a preemptible framework, and not of its minimum."""
+        """Whether this is a task of a preemptible job, and not of its minimum."""
         job = holding.job
-        if not job.is_elastic or not isinstance(holding.subject, TaskEntry):
-            return False
-        if job.preferences.is_service and is_sidecar(holding.subject.task_id):  # it reads the number to scale by
+        if not job.is_elastic or holding.occupant.kind != "task":
             return False
 
-        if job not in self._minimums:
-            self._minimums[job] = self._minimum_of(job)
-        return holding.subject not in self._minimums[job]
-
-    def _minimum_of(self, job: QueueEntry) -> set[TaskEntry]:
-        """The oldest of its tasks that work."""
-        if not job.preferences.min_tasks:
-            return set()
-
-        cluster = self._tables.cluster
-        tasks = cluster.frameworks[job.framework_id].tasks.values()
-        held = (task for task in tasks if task.held and task.role == job.role and not is_sidecar(task.task_id))
-        staying = [task for task in held if not is_ending(cluster.agents[task.agent_id], task)]
-        staying.sort(key=running_since_us)
-        staying.sort(key=lambda task: task.state is not TaskState.RUNNING or task.healthy is False)
-        return set(staying[: job.preferences.min_tasks])
+        if job not in self._unyielding:
+            self._unyielding[job] = self._state.facts.unyielding_tasks(job)
+        return holding.occupant.subject not in self._unyielding[job]
 
     def has_min_age(self, holding: Holding) -> bool:
-        assert isinstance(holding.subject, TaskEntry)
-        age_us = self.now_us - running_since_us(holding.subject)
-        return age_us >= self._tables.settings.preemption_min_age_ms * 1_000
+        return self._now_us - holding.occupant.since_us >= self._min_age_us
 
     @cached_property
     def holders(self) -> list[QueueEntry]:
@@ -67,230 +46,278 @@ class ElasticTasks:
         return [job for job in self._state.preemptible_jobs() if job.is_elastic and job.holds]
 
     @cached_property
-    def offered(self) -> dict[Group, Vector]:
-        """What each role and user has in unanswered offers."""
-        state = self._state
-        amounts: dict[Group, Vector] = {}
-        for outstanding in self._tables.outstanding.all():
-            job = state.frameworks[outstanding.framework_id].jobs[outstanding.offer.role]
-            _add_to_owners(amounts, job, state.kinds.vector(outstanding.offer.resources))
+    def offered(self) -> dict[Node, Vector]:
+        """What each role, user, queue and job has in unanswered offers."""
+        amounts: dict[Node, Vector] = {}
+        for job, resources in self._state.facts.offers():
+            _add_to_path(amounts, job, self._state.kinds.vector(resources))
         return amounts
 
 
-def _add_to_owners(amounts: dict[Group, Vector], job: QueueEntry, vector: Vector) -> None:
-    for owner in owners_of(job):
-        if owner in amounts:
-            amounts[owner] = tuple(map(add, amounts[owner], vector))
-        else:
-            amounts[owner] = vector
+def _path_of(job: QueueEntry) -> list[Node]:
+    """The job's roles from the top, its user, its queue if it stands in one, and the job itself."""
+    if job.preferences.is_queued:
+        return [*owners_of(job), job.user.queue, job]
+    return [*owners_of(job), job]
+
+
+def _add_to_path(amounts: dict[Node, Vector], job: QueueEntry, vector: Vector) -> None:
+    for node in _path_of(job):
+        amounts[node] = tuple(map(add, amounts[node], vector)) if node in amounts else vector
 
 
 class ElasticPlanner(VictimPlanner):
-    """Takes only elastic tasks: for a guarantee or a priority at once, and for fair share after their minimum age."""
-
-    respects_planned_starts = True
+    """Takes only elastic tasks: for a guarantee, a priority or a replacement at once, and otherwise after their minimum
+    age. With `is_for_replacements`, all needs are replacements of a service's copies."""
 
     def __init__(
-        self, state: SchedulingState, job: QueueEntry, offered: Callable[[Meter], int], tasks: ElasticTasks
+        self,
+        snapshot: Snapshot,
+        job: QueueEntry,
+        offered: Offered,
+        tasks: ElasticTasks,
+        *,
+        is_for_replacements: bool = False,
     ) -> None:
-        super().__init__(state, job, offered)
+        super().__init__(snapshot, job, offered)
         self._tasks = tasks
+        self._is_for_replacements = is_for_replacements
         self.has_spared_young_tasks = False
-        self._owners = owners_of(job)
-        self._changes: dict[Group, Vector] = {}
-        """What the victims, and the claims of other plans, will change in the holdings of roles and users."""
-        self._shape = state.kinds.zero
+        self.is_rescue = False
+        """Whether a victim was chosen although the job will hold more than its fair share (rule 4)."""
+        self._path = _path_of(job)
+        self._changes: dict[Node, Vector] = {}
+        """What the victims, and the claims of other plans, will change in the holdings of roles, users and jobs."""
+        self._shape = self._state.kinds.zero
         """That of the task that is being placed."""
 
     def plan(
-        self,
-        needs: Sequence[Need],
-        sites: Sequence[Site],
-        room_on: Callable[[Demand, Site], int],
-        underway: Iterable[tuple[QueueEntry, Vector]],
+        self, needs: Sequence[Need], candidates: Sequence[Candidate], underway: Iterable[tuple[QueueEntry, Vector]]
     ) -> int:
         changes = list(underway)
         for job, vector in changes:
-            _add_to_owners(self._changes, job, vector)
+            _add_to_path(self._changes, job, vector)
 
-        for site in sites:
-            site.holdings = list(filter(self._tasks.includes, site.holdings))
-            self._respect_planned_starts(site)
-        return super().plan(needs, sites, room_on, changes)
+        for candidate in candidates:
+            candidate.holdings = list(filter(self._tasks.includes, candidate.holdings))
+        return super().plan(needs, candidates, changes)
 
-    def recall(self, sites: Iterable[Site], most: int) -> list[tuple[Site, Holding]]:
-        """Return the tasks that must end for all idle guarantees to be free."""
+    def recall(self, candidates: Iterable[Candidate], most: int) -> list[Candidate]:
+        """Choose at most so many victims, until all idle guarantees are free. Returns the candidates that have any."""
         assert self._state.book is not None
-        meters = self._state.book.root.meters
+        meters = self._quotas.copy_of(self._state.book.root).meters
 
         def overdraft() -> int:
             return sum(max(0, meter.load - meter.limit) for meter in meters)
 
-        victims: list[tuple[Site, Holding]] = []
-        if not overdraft():
-            return victims
+        chosen = []
+        count = 0
+        for candidate in candidates if overdraft() else ():
+            for holding in filter(self._tasks.includes, candidate.holdings):
+                before = overdraft()
+                if not before or count == most:
+                    break
 
-        elastic = ((site, holding) for site in sites for holding in site.holdings if self._tasks.includes(holding))
-        for site, holding in elastic:
-            before = overdraft()
-            if not before or len(victims) == most:
+                self._free(candidate, [holding], 1)
+                if overdraft() < before:
+                    candidate.victims.append(holding)
+                    count += 1
+                else:
+                    self._free(candidate, [holding], -1)
+
+            if candidate.victims:
+                chosen.append(candidate)
+            if not overdraft() or count == most:
                 break
-
-            self._free(site, [holding], 1)
-            if overdraft() < before:
-                victims.append((site, holding))
-            else:
-                self._free(site, [holding], -1)
-
-        self._take_back(0)
-        return victims
-
-    def _respect_planned_starts(self, site: Site) -> None:
-        """A firm plan counts on what is free and on the ends of batches, but never on a service's room."""
-        state = self._state
-        plans = (state.plans[other] for other in state.firm if other in state.plans and not other.is_elastic)
-        for plan in plans:
-            if site.host in plan.hosts and binds(plan, self._job, self._tasks.now_us):
-                site.free = tuple(max(0, amount) for amount in map(min, site.free, plan.spare[site.host]))
-                site.reserved = tuple(map(min, site.reserved, site.free))
-                site.holdings = [holding for holding in site.holdings if _runs_until_stopped(holding.job)]
+        return chosen
 
     def evictable(self, shape: Vector, holders: Iterable[QueueEntry]) -> list[QueueEntry]:
         self._level = self._guaranteeing(shape)
         self._shape = shape
         elastic = (holder for holder in holders if holder.is_elastic and holder is not self._job)
-        return [holder for holder in elastic if self._is_victim(holder) or self._is_richer(holder)]
+        return [holder for holder in elastic if self._is_victim(holder) or self._may_take_from(holder)]
 
-    def _place_all(self, need: Need, sites: Sequence[Site], room_on: Callable[[Demand, Site], int]) -> int:
-        room = {site: room_on(need.demand, site) for site in sites if not site.is_unwanted}
+    # -- placing tasks
+
+    def _place_all(self, need: Need, candidates: Sequence[Candidate]) -> int:
+        request = need.request
         placed = 0
 
-        def place_on(site: Site, *, with_victims: bool) -> bool:
+        def place_on(candidate: Candidate, *, with_victims: bool) -> bool:
             nonlocal placed
-            self._shape = need.shape_on(site)
-            if placed == need.count or room[site] <= 0 or not self._place(site, self._shape, with_victims):
+            self._shape = candidate.load_of(request).vector
+            if placed == need.count or not self._place(candidate, request, with_victims=with_victims):
                 return False
             placed += 1
-            room[site] -= 1
             return True
 
-        def fill_free_room(site: Site) -> None:
-            while place_on(site, with_victims=False):
+        def fill_free_room(candidate: Candidate) -> None:
+            # A job that has declined a host's free room would do so again.
+            while not (candidate.is_unwanted and not candidate.victims) and place_on(candidate, with_victims=False):
                 pass
 
         # First the room that is free, or soon will be: an earlier leader may have made it for this very job.
-        for site in room:
-            fill_free_room(site)
-        for site in room:
-            running = [holding for holding in site.holdings if not holding.is_ending]
-            site.holdings = [holding for holding in site.holdings if holding.is_ending]
-            while site.holdings and place_on(site, with_victims=True):
-                fill_free_room(site)
-            site.holdings += running
+        for candidate in candidates:
+            fill_free_room(candidate)
+        for candidate in candidates:
+            running = [holding for holding in candidate.holdings if not holding.occupant.is_ending]
+            candidate.holdings = [holding for holding in candidate.holdings if holding.occupant.is_ending]
+            while candidate.holdings and not self._has_declined_room(candidate, request):
+                if not place_on(candidate, with_victims=True):
+                    break
+                fill_free_room(candidate)
+            candidate.holdings += running
 
         # Then from whoever holds most, a task at a time. Otherwise the first to yield would take from the next.
-        sites_of = _sites_by_holder(room)
-        while sites_of and placed < need.count:
-            richest = max(sites_of, key=self._rank)
-            site = sites_of[richest][0]
-            if _put_first(site, richest) and place_on(site, with_victims=True):
-                fill_free_room(site)  # a large victim makes room for several tasks
+        candidates_of = _candidates_by_holder(candidates)
+        while candidates_of and placed < need.count:
+            richest = max(candidates_of, key=self._rank)
+            candidate = candidates_of[richest][0]
+            may_try = _put_first(candidate, richest) and not self._has_declined_room(candidate, request)
+            if may_try and place_on(candidate, with_victims=True):
+                fill_free_room(candidate)  # a large victim makes room for several tasks
             else:
-                sites_of[richest].popleft()
-            if not sites_of[richest]:
-                del sites_of[richest]
+                candidates_of[richest].popleft()
+            if not candidates_of[richest]:
+                del candidates_of[richest]
         return placed
+
+    def _has_declined_room(self, candidate: Candidate, request: Request) -> bool:
+        """Whether the host has room for the task already, and the job has declined the host nevertheless."""
+        return candidate.is_unwanted and not candidate.victims and self._shortfall(candidate, request) is None
 
     def _rank(self, holder: QueueEntry) -> tuple[list[int], int]:
         """The highest yields first."""
         return [self._held_share(owner) for owner in owners_of(holder)], -holder.preferences.priority
 
+    # -- who yields
+
     def _next_victims(
-        self, holdings: list[Holding], start: int, lacking: list[int], at_most: int
+        self, holdings: list[Holding], start: int, shortfall: Load, at_most: int
     ) -> tuple[list[Holding], int]:
         """One at a time, since each changes the shares."""
         for index in range(start, len(holdings)):
             holding = holdings[index]
-            if any(holding.usable[place] for place in lacking) and self._must_yield(holding):
+            if holding.load.relieves(shortfall) and self._must_yield(holding):
                 return [holding], index + 1
         return [], start
 
     def _must_yield(self, holding: Holding) -> bool:
-        if self._is_victim(holding.job, by_use=True):
+        holder = holding.job
+        if self._is_victim(holder, by_use=True):
             return True
-        if not self._is_richer(holding.job) or self._is_within_guarantee(holding):
+        if not self._may_take_from(holder) or self._is_within_guarantee(holding) or self._is_foothold(holding):
             return False
-        if holding.is_ending or self._tasks.has_min_age(holding):
-            return True
 
-        self.has_spared_young_tasks = True
-        return False
+        # The replacement of an elastic copy is elastic itself, and two of those could kill each other in turn.
+        is_urgent = self._is_for_replacements and not self._job.is_elastic
+        if not (is_urgent or holding.occupant.is_ending or self._tasks.has_min_age(holding)):
+            self.has_spared_young_tasks = True
+            return False
+
+        self.is_rescue |= not (self._is_for_replacements or self._is_richer(holder))
+        return True
+
+    def _may_take_from(self, holder: QueueEntry) -> bool:
+        """Whether the holder's elastic tasks yield to the job for any reason but a guarantee or a priority."""
+        job = self._job
+        if self._state.outranks(holder, job) or holder.framework_id == job.preferences.driver:
+            return False  # the holder would take the room back, or the job would end with the victim
+        return self._is_for_replacements or self._is_richer(holder) or self._needs_rescue_from(holder)
+
+    def _parting_nodes(self, holder: QueueEntry) -> tuple[Node, Node] | None:
+        """The job's and the holder's role, user or the like at the point where their paths in the tree part.
+
+        None for the user's own batch, which ends by itself. It may even be the program that has submitted the job.
+        """
+        if holder.user is self._job.user and not holder.preferences.is_service:
+            return None
+        return next(pair for pair in zip(self._path, _path_of(holder), strict=False) if pair[0] is not pair[1])
 
     def _is_richer(self, holder: QueueEntry) -> bool:
+        """Rule 1."""
         job = self._job
-        if self._state.outranks(holder, job):  # it would take the room back
+        nodes = self._parting_nodes(holder)
+        if nodes is None:
             return False
 
+        gain = tuple(map(add, self._planned, self._shape))
         if job.pending is not None and job.pending.is_gang:
             gain = next_size(job)
-        else:
-            gain = tuple(map(add, self._planned, self._shape))
+        if not job.is_elastic:  # an idle GPU is taken from nobody, and nobody can take this job's room back
+            gain = tuple(amount if held else 0 for amount, held in zip(gain, holder.amounts, strict=True))
 
-        for own, other in zip(self._owners, owners_of(holder), strict=False):
-            if own is not other:
-                return self._share(own, gain) < self._held_share(other)
-        return False
+        own, other = nodes
+        return self._share(own, gain) < self._held_share(other)
+
+    def _needs_rescue_from(self, holder: QueueEntry) -> bool:
+        """Rule 4."""
+        job = self._job
+        is_gang = job.pending is not None and job.pending.is_gang
+        if (any(self._planned) and not is_gang) or (job.is_elastic and job.holds):
+            return False
+        if is_overdue(self._state, job, self._now_us):
+            return True
+
+        nodes = self._parting_nodes(holder)
+        running = job.user.queue.amounts if job.preferences.is_queued else job.amounts
+        if nodes is None or not holder.preferences.is_service or any(running):
+            return False
+        own, other = nodes
+        holds_less = self._held_share(own) < self._held_share(other)
+        return holds_less and self._state.tree.key_of(own, own.amounts) < self._state.tree.key_of(other, other.amounts)
+
+    def _is_foothold(self, holding: Holding) -> bool:
+        """Whether the task is what its job has got by rule 4, and the waiting job is elastic too."""
+        holder = holding.job
+        if not (holder.foothold and self._job.is_elastic):
+            return False
+        held = map(add, holder.amounts, self._changes.get(holder, self._state.kinds.zero))
+        return not contains(map(sub, held, holding.load.vector), holder.foothold)
 
     def _is_within_guarantee(self, holding: Holding) -> bool:
         """Whether a role would fall below a guarantee that the job does not share."""
-        own = self._job.account
-        other = holding.job.account
+        own = self._quotas.account_of(self._job)
+        other = self._quotas.account_of(holding.job)
         if own is None or other is None:
             return False
+        return any(self._is_needed_for(account, holding) for account in other.chain if account not in own.chain)
 
-        def is_needed(meter: Meter) -> bool:
-            used = meter.consumed - self._offered(meter) - self._promised[meter]
-            return used - holding.unreserved[meter.resource_index] < meter.guarantee
+    def _is_needed_for(self, account: Account, holding: Holding) -> bool:
+        meters = [meter for meter in account.guaranteed if holding.unreserved[meter.resource_index]]
+        for meter in meters:
+            if self._used(account, meter) - holding.unreserved[meter.resource_index] >= meter.guarantee:
+                return False
+        return bool(meters)
 
-        for account in other.chain:
-            meters = [meter for meter in account.guaranteed if holding.unreserved[meter.resource_index]]
-            if meters and account not in own.chain and all(map(is_needed, meters)):
-                return True
-        return False
+    # -- shares
 
-    def _held_share(self, owner: Group) -> int:
+    def _held_share(self, node: Node) -> int:
         """Without offers, which may be of whole hosts and come back unused."""
-        return self._share(owner, map(neg, self._tasks.offered.get(owner, self._state.kinds.zero)))
+        return self._share(node, map(neg, self._tasks.offered.get(node, self._state.kinds.zero)))
 
-    def _share(self, owner: Group, more: Iterable[int]) -> int:
-        amounts = map(add, owner.amounts, self._changes.get(owner, self._state.kinds.zero))
-        return self._state.tree.present_share(owner, map(add, amounts, more))
+    def _share(self, node: Node, more: Iterable[int]) -> int:
+        amounts = map(add, node.amounts, self._changes.get(node, self._state.kinds.zero))
+        return self._state.tree.present_share(node, map(add, amounts, more))
 
-    def _free(self, site: Site, holdings: Sequence[Holding], sign: int) -> None:
-        super()._free(site, holdings, sign)
+    def _free(self, candidate: Candidate, holdings: Sequence[Holding], sign: int) -> None:
+        super()._free(candidate, holdings, sign)
         for holding in holdings:
-            _add_to_owners(self._changes, holding.job, tuple(-sign * amount for amount in holding.usable))
+            _add_to_path(self._changes, holding.job, tuple(-sign * amount for amount in holding.load.vector))
 
 
-def _runs_until_stopped(job: QueueEntry) -> bool:
-    return job.preferences.is_service and not job.preferences.driver
+def _candidates_by_holder(candidates: Iterable[Candidate]) -> dict[QueueEntry, deque[Candidate]]:
+    """For each holder its hosts, that with its youngest task first. The hosts that the job has declined come last."""
+    tasks = [(holding, candidate) for candidate in candidates for holding in candidate.holdings]
+    tasks.sort(key=lambda task: (task[1].is_unwanted, -task[0].occupant.since_us))
 
-
-def _sites_by_holder(sites: Iterable[Site]) -> dict[QueueEntry, deque[Site]]:
-    """For each holder its sites, that with its youngest task first."""
-    tasks = [
-        (running_since_us(holding.subject), holding.job, site)
-        for site in sites
-        for holding in site.holdings
-        if isinstance(holding.subject, TaskEntry)
-    ]
-    found: dict[QueueEntry, dict[Site, None]] = {}
-    for _, holder, site in sorted(tasks, key=lambda task: -task[0]):
-        found.setdefault(holder, {})[site] = None
+    found: dict[QueueEntry, dict[Candidate, None]] = {}
+    for holding, candidate in tasks:
+        found.setdefault(holding.job, {})[candidate] = None
     return {holder: deque(own) for holder, own in found.items()}
 
 
-def _put_first(site: Site, holder: QueueEntry) -> bool:
+def _put_first(candidate: Candidate, holder: QueueEntry) -> bool:
     """Let the holder's tasks be chosen first, after those that are ending. Returns whether it has any left there."""
-    site.holdings.sort(key=lambda holding: (not holding.is_ending, holding.job is not holder))
-    return any(holding.job is holder for holding in site.holdings)
+    candidate.holdings.sort(key=lambda holding: (not holding.occupant.is_ending, holding.job is not holder))
+    return any(holding.job is holder for holding in candidate.holdings)

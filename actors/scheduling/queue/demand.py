@@ -1,41 +1,55 @@
-"""A framework's remaining demand: task counts by shape, minus the tasks that were launched or fit in its offers.
-
-Only the scalars of a shape count, regardless of their role. Revocable ones are kinds of their own.
-"""
+"""A job's remaining demand: its declared tasks, minus those that were launched or fit in its unanswered offers."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from hashlib import blake2b
+from operator import add, sub
 
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.ids import AgentId
-from ....protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
+from ....protocol.ids import AgentId, FrameworkId
+from ....protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_SHAPES_PER_ROLE
 from ....protocol.messages.values import Demand
-from ....protocol.resources import ranges
-from ....protocol.resources.bundle import Resources
 from ....protocol.validation.time_limits import FREE_GRACE_MS
-from ..vectors import Kinds, Vector
+from ..request import Need, Request
+from ..vectors import Kinds, Vector, contains, count_fitting
 
-MAX_SHAPES_PER_ROLE = 100
-"""Limit on shapes per framework and role; further ones are ignored."""
 WORK_PER_DEMAND = 2
 WORK_PER_PATTERN = 20
-"""The cost of checking an agent against a demand, and against a regular expression. Other constraints cost 1."""
-NOWHERE = 1 << 200
-"""More than any agent has."""
+"""The cost of checking a host against a demand, and against a regular expression. Other constraints cost 1."""
 WORK_PER_BATCH = 40_000
-"""The work of one payer's checks between two batch allocations, or for one explanation. A unit is about 1 us."""
-Unmet = Callable[[Demand, AgentId], str | None]
-"""Returns the constraint of a demand that an agent does not meet, with the agent's value; or None."""
+"""The work of one user's checks between two batch allocations, or for one explanation. A unit is about 1 us."""
+UNLIMITED_BATCH_US = 24 * 3600 * 1_000_000
+"""How long a batch's task without a time limit is taken to run."""
 
 
-def is_pattern(constraint: str) -> bool:
-    """Whether the text of a constraint may have a regular expression."""
-    return "~" in constraint or "LIKE" in constraint
+class Preferences(msgspec.Struct, frozen=True):
+    """Whose a framework is, and how it takes its turns."""
+
+    principal: str = ""
+    priority: int = 0
+    nice: int = 0
+    takes_revocable: bool = False
+    is_queued: bool = False
+    """Whether it waits in its user's job queue. Any other framework shares with that queue by DRF."""
+    always_declares: bool = False
+    """Whether it is of a kind that declares its demand, and so needs no offer before."""
+    is_service: bool = False
+    is_on_every_host: bool = False
+    may_use_unlisted_ports: bool = False
+    """Whether its fixed ports may lie outside a host's resources."""
+    min_tasks: int | None = None
+    """If it is preemptible, how many of its tasks never yield."""
+    driver: FrameworkId = FrameworkId("")
+    """The framework whose workers it runs (offers/workers.py)."""
+
+
+def constraint_work(constraints: Sequence[str]) -> int:
+    """Return the cost of checking one host against the texts of these constraints, in units of about 1 us."""
+    return sum(WORK_PER_PATTERN if "~" in text or "LIKE" in text else 1 for text in constraints)
 
 
 def _without_repetition(demand: Demand) -> Demand:
@@ -45,32 +59,23 @@ def _without_repetition(demand: Demand) -> Demand:
     return replace(demand, constraints=tuple(dict.fromkeys(demand.constraints)))
 
 
-def most_on_one_agent(demand: Demand, count: int, resources: Resources) -> int:
-    """How many of `count` tasks may share an agent with these resources, apart from the scalars."""
-    if demand.spread:
-        count = min(count, 1)
-    if demand.picked_ports:
-        count = min(count, ranges.size(resources.ranges("ports")) // demand.picked_ports)
-    return count
-
-
 def _longest_stay_ms(demand: Demand) -> int:
     if not demand.time_limit_ms:
         return 0
     return demand.time_limit_ms + max(0, demand.kill_grace_ms - FREE_GRACE_MS)
 
 
-def _signature(demands: Sequence[Demand]) -> str:
+def _signature(demands: Sequence[Demand], preferences: Preferences) -> str:
     needs = [demand if demand.gang else replace(demand, count=1) for demand in demands]
-    return blake2b(msgspec.msgpack.encode(needs), digest_size=16).hexdigest()
+    has_fixed_ports = any(demand.shape.ranges("ports") for demand in demands)
+    rights = has_fixed_ports and preferences.may_use_unlisted_ports
+    return blake2b(msgspec.msgpack.encode((needs, rights)), digest_size=16).hexdigest()
 
 
 class PendingDemand:
     """The demand of one framework in one role."""
 
-    def __init__(self, demands: Sequence[Demand], kinds: Kinds, payer: str = "") -> None:
-        self.payer = payer
-        """The principal for which the checks of its constraints count."""
+    def __init__(self, demands: Sequence[Demand], kinds: Kinds, preferences: Preferences) -> None:
         self._kinds = kinds
         self.demands = [_without_repetition(demand) for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
         self.is_gang = any(demand.gang for demand in self.demands)
@@ -79,31 +84,60 @@ class PendingDemand:
         self.is_packed = all(demand.pack for demand in self.demands)
         self.is_exact = self.is_gang or (self.is_packed and not any(demand.spread for demand in self.demands))
         """Whether its offers are cut to its tasks."""
-        self.needs_ports = not self.is_packed or any(demand.needs_ports for demand in self.demands)
+
         limits_ms = [_longest_stay_ms(demand) for demand in self.demands]
         self.time_limit_us = max(limits_ms, default=0) * 1_000 if all(limits_ms) else 0
         """The longest, because the framework may use an offer for any of its tasks. 0: one has no limit."""
-        self.shortest_limit_us = min((demand.time_limit_ms for demand in self.demands), default=0) * 1_000
-        self.signature = _signature(self.demands)
-        """Equal for demands that fit in the same places."""
+        self.constraint_work = sum(constraint_work(demand.constraints) for demand in self.demands)
+        """The cost of all constraints for one host."""
+        self.use_preferences(preferences)
+
+        self.has_ports = any(request.has_ports for request in self._requests)
+        """Whether a task is known to need ports."""
+        self.needs_ports = not self.is_packed or self.has_ports or any(demand.needs_ports for demand in self.demands)
+        """Whether its offers must have the host's ports."""
         self.answered_with_filter: dict[AgentId, None] = {}
-        """The agents on which it has returned any part of an offer with a filter."""
+        """The hosts on which it has returned any part of an offer with a filter."""
         self.declined_until_us: dict[AgentId, int] = {}
-        """The agents that it has declined, and until when no start is planned on them."""
-        texts = (text for demand in self.demands for text in demand.constraints)
-        self.constraint_work = sum(WORK_PER_PATTERN if is_pattern(text) else 1 for text in texts)
-        """The cost of all constraints for one agent."""
-        self.check_work = 0
-        """The cost of checking one agent against all constraints (`Suitability`); 0 if a demand has none."""
-        if all(demand.constraints or demand.needs_lasting_host for demand in self.demands):
-            self.check_work = WORK_PER_DEMAND * len(self.demands) + self.constraint_work
+        """The hosts that it has declined, and until when no start is planned on them."""
         self._missing = [demand.count for demand in self.demands]
         """Tasks of each shape that no offer covers yet; negative if more were launched than an offer was made for."""
-        self._held: dict[AgentId, list[int]] = {}
-        """How many of each shape fit in the unanswered offers of an agent."""
-        self._shapes: list[tuple[tuple[int, int], ...]] = []
-        self._kind_count = 0
-        self._measure()
+        self._offered: dict[AgentId, list[int]] = {}
+
+    def use_preferences(self, preferences: Preferences) -> None:
+        """Make the requests for a job with these preferences, and for the present kinds of resources."""
+        self._preferences = preferences
+        self.signature = _signature(self.demands, preferences)
+        """Equal for demands that fit in the same places."""
+
+        # A service moves when its host is drained, and other frameworks find the maintenance in their offers.
+        stay_us = self.time_limit_us
+        if not stay_us and preferences.always_declares:
+            stay_us = UNLIMITED_BATCH_US
+
+        self._kind_count = len(self._kinds.zero)
+        self._requests = [
+            Request.of(
+                demand,
+                self._kinds,
+                stay_us=stay_us,
+                is_on_every_host=preferences.is_on_every_host,
+                may_use_unlisted_ports=preferences.may_use_unlisted_ports,
+            )
+            for demand in self.demands
+        ]
+
+    @property
+    def payer(self) -> str:
+        """The principal for which the checks of its constraints count."""
+        return self._preferences.principal
+
+    @property
+    def requests(self) -> list[Request]:
+        """One for each of `demands`."""
+        if len(self._kinds.zero) != self._kind_count:
+            self.use_preferences(self._preferences)
+        return self._requests
 
     @property
     def is_met(self) -> bool:
@@ -121,106 +155,95 @@ class PendingDemand:
         return [max(0, missing) for missing in self._missing]
 
     @property
-    def offered_counts(self) -> Mapping[AgentId, list[int]]:
-        """For each agent with unanswered offers, how many tasks of each shape they cover."""
-        return self._held
-
-    def missing(self) -> list[tuple[Demand, Vector, int]]:
-        """The demands of which tasks are missing, apart from spare ones, with their shapes and those numbers."""
-        if len(self._kinds.zero) != self._kind_count:
-            self._measure()
+    def replacement_counts(self) -> list[int]:
+        """For each demand, how many of the missing tasks replace copies of a service."""
         return [
-            (
-                demand,
-                tuple(dict(shape).get(resource_index, 0) for resource_index in range(self._kind_count)),
-                missing - demand.spare,
-            )
-            for demand, shape, missing in zip(self.demands, self._shapes, self._missing, strict=True)
-            if missing > demand.spare
+            max(0, missing - demand.spare) if demand.is_replacement and self._preferences.is_service else 0
+            for demand, missing in zip(self.demands, self._missing, strict=True)
+        ]
+
+    @property
+    def offered_counts(self) -> Mapping[AgentId, list[int]]:
+        """For each host with unanswered offers, how many tasks of each shape they cover."""
+        return self._offered
+
+    def missing(self) -> list[Need]:
+        """Return the tasks that are missing. Spare ones, which only ask for a choice of hosts, are left out."""
+        return [
+            Need(request, missing - request.demand.spare)
+            for request, missing in zip(self.requests, self._missing, strict=True)
+            if missing > request.demand.spare
         ]
 
     def size_of(self, counts: Sequence[int]) -> Vector:
-        """The resources of this many tasks of each shape."""
-        if len(self._kinds.zero) != self._kind_count:
-            self._measure()
-        size = [0] * self._kind_count
-        for shape, count in zip(self._shapes, counts, strict=True):
-            for resource_index, amount in shape if count else ():
-                size[resource_index] += count * amount
-        return tuple(size)
+        """Return the scalars of this many tasks of each shape."""
+        size = self._kinds.zero
+        for request, count in zip(self.requests, counts, strict=True):
+            if count:
+                size = tuple([total + count * amount for total, amount in zip(size, request.shape, strict=True)])
+        return size
 
-    def fits(self, vector: Vector) -> bool:
-        """Whether at least one missing task fits in `vector`."""
-        if len(vector) != self._kind_count:
-            self._measure()
-        return any(
-            missing > 0 and all(vector[resource_index] >= amount for resource_index, amount in shape)
-            for missing, shape in zip(self._missing, self._shapes, strict=True)
-        )
+    def is_large_enough(self, vector: Vector) -> bool:
+        """Whether `vector` has the scalars of a missing task. This quick test spares most calls of `fit`."""
+        for request, missing in zip(self.requests, self._missing, strict=True):
+            if missing > 0 and contains(vector, request.shape):
+                return True
+        return False
 
     def smallest(self) -> Vector:
-        """The smallest shape of which a task is missing; zeros if none is."""
-        return min((shape for _, shape, _ in self.missing()), default=self._kinds.zero)
+        """Return the smallest shape of which a task is missing; zeros if none is."""
+        return min((need.request.shape for need in self.missing()), default=self._kinds.zero)
 
     def cover(self, agent: AgentId, vector: Vector, counts: list[int] | None = None) -> None:
-        """Record an offer of `vector` on `agent`, for `counts` tasks of each shape or else for as many as fit."""
-        limits = [max(0, min(m, 1) if d.spread else m) for m, d in zip(self._missing, self.demands, strict=True)]
-        counts = counts or self.packed(vector, limits)
-        self._missing = [missing - count for missing, count in zip(self._missing, counts, strict=True)]
-        held = self._held.get(agent)
-        self._held[agent] = counts if held is None else [a + b for a, b in zip(held, counts, strict=True)]
+        """Record an offer of `vector` on `agent`, for `counts` tasks of each shape or else for as many as it holds."""
+        if not counts:
+            pairs = zip(self.demands, self.missing_counts, strict=True)
+            counts = self._divide(vector, [min(missing, 1) if demand.spread else missing for demand, missing in pairs])
+
+        self._missing = list(map(sub, self._missing, counts))
+        earlier = self._offered.get(agent)
+        self._offered[agent] = counts if earlier is None else list(map(add, earlier, counts))
 
     def launched(self, agent: AgentId, vector: Vector) -> None:
-        """Record that `vector` of the offers on `agent` is in use. Tasks that do not fit in it are missing again."""
-        held = self._held.pop(agent, None)
-        if held is not None:
-            # With `spread`, one task was expected on this agent, but all may have been launched here.
-            limits = [d.count if d.spread and not d.exclusive else h for h, d in zip(held, self.demands, strict=True)]
-            counts = self.packed(vector, limits)
-            self._missing = [m + h - c for m, h, c in zip(self._missing, held, counts, strict=True)]
+        """Record that `vector` of the offers on `agent` is in use. Tasks that it does not hold are missing again."""
+        offered = self._offered.get(agent)
+        if offered is None:
+            return
+
+        limits = []
+        for demand, count in zip(self.demands, offered, strict=True):
+            # With `spread`, one task was expected on this host, but all may have been launched here.
+            limits.append(demand.count if demand.spread and not demand.exclusive else count)
+
+        self.uncover(agent)
+        self._missing = list(map(sub, self._missing, self._divide(vector, limits)))
 
     def uncover(self, agent: AgentId) -> None:
         """Record that the offers on `agent` were returned."""
-        held = self._held.pop(agent, None)
-        if held is not None:
-            self._missing = [missing + count for missing, count in zip(self._missing, held, strict=True)]
+        offered = self._offered.pop(agent, None)
+        if offered is not None:
+            self._missing = list(map(add, self._missing, offered))
 
-    def packed(self, vector: Vector, limits: list[int]) -> list[int]:
-        """How many of each shape fit in `vector` together, first come first served, at most `limits`."""
-        left = list(vector)
+    def _divide(self, vector: Vector, limits: list[int]) -> list[int]:
+        """Guess how many tasks of each shape `vector` stands for: the earlier shapes first, each up to its limit."""
         counts = []
-        for shape, limit in zip(self._shapes, limits, strict=True):
-            count = min([limit, *(left[resource_index] // amount for resource_index, amount in shape)])
-            for resource_index, amount in shape:
-                left[resource_index] -= count * amount
+        for request, limit in zip(self.requests, limits, strict=True):
+            count = count_fitting(vector, request.shape, limit)
             counts.append(count)
+            if count and len(limits) > 1:
+                vector = tuple([left - count * amount for left, amount in zip(vector, request.shape, strict=True)])
         return counts
 
-    def _measure(self) -> None:
-        """Convert shapes to (vector index, thousandths). A shape with a kind that no agent has fits nowhere."""
-        index = self._kinds.index
-        self._kind_count = len(index)
-        self._shapes = []
-        for demand in self.demands:
-            amounts: Counter[str] = Counter()
-            for entry in demand.shape.entries:
-                amounts.update({entry.kind_name: entry.scalar} if entry.scalar else {})
-            known = tuple((index[name], amount) for name, amount in amounts.items() if name in index)
-            self._shapes.append(known if len(known) == len(amounts) else ((0, NOWHERE),))
 
+class ConstraintBudget:
+    """Bounds the time that offers spend on users' constraints, which may be many regular expressions.
 
-# Keeps from a framework the agents that the constraints of its declared demand exclude.
-#
-# A demand of one task is offered one agent at a time. Without this check, a task for a certain host would be offered
-# random agents, one per round trip, and the first would return after their filters ran out.
+    Without these checks, a task for a certain host would be offered random hosts, one per round trip. That is what
+    happens when the budget is used up: no host is excluded, and the frameworks decline. One user may spend the work of
+    a period, and each further user half as much as the last, so nobody can use up the others' part.
+    """
 
-
-class Suitability:
-    """Checks agents until its work is used up. After that none is excluded, and frameworks decline instead.
-    A `PendingDemand.payer` may do `work`, and each further one half as much as the last, so none can use up the others'."""
-
-    def __init__(self, unmet: Unmet) -> None:
-        self.unmet = unmet
+    def __init__(self) -> None:
         self.renew(WORK_PER_BATCH)
 
     def renew(self, work: int) -> None:
@@ -228,12 +251,15 @@ class Suitability:
         self._left = 2 * work
         self._spent: Counter[str] = Counter()
 
-    def exclusion(self, pending: PendingDemand | None, agent: AgentId) -> str | None:
-        """Return why the agent suits none of the demands, or None. Demands that seem met count too: launches are
-        deducted by their size alone, and so perhaps from the wrong demand."""
-        if pending is None or not 0 < pending.check_work <= self._left - self._spent[pending.payer]:
-            return None
-        self._left -= pending.check_work
-        self._spent[pending.payer] += pending.check_work
-        reasons = [self.unmet(demand, agent) for demand in pending.demands]
-        return reasons[0] if all(reasons) else None
+    def requests_for_one_host(self, pending: PendingDemand) -> list[Request]:
+        """Charge one host's check, and return the requests; without their conditions if the budget is used up."""
+        if not pending.constraint_work:
+            return pending.requests
+
+        work = WORK_PER_DEMAND * len(pending.demands) + pending.constraint_work
+        if work > self._left - self._spent[pending.payer]:
+            return [request.without_conditions() for request in pending.requests]
+
+        self._left -= work
+        self._spent[pending.payer] += work
+        return pending.requests

@@ -10,7 +10,7 @@ import msgspec
 from ....protocol.ids import AgentId, FrameworkId, Role, id_number
 from ....protocol.resources.bundle import Resources
 from ..vectors import Vector
-from .demand import PendingDemand
+from .demand import PendingDemand, Preferences
 from .quota_book import Account
 
 DEFAULT_WEIGHT_MILLI = 1_000
@@ -18,24 +18,6 @@ DEFAULT_WEIGHT_MILLI = 1_000
 SortKey: TypeAlias = "tuple[int, int, str, Node]"
 """(weighted share, times chosen, name, node): how siblings are sorted. Names differ, so nodes are never compared.
 In a job queue the first two are the negative priority and the nice value."""
-
-
-class Preferences(msgspec.Struct, frozen=True):
-    """Whose a framework is, and how it takes its turns."""
-
-    principal: str = ""
-    priority: int = 0
-    nice: int = 0
-    takes_revocable: bool = False
-    is_queued: bool = False
-    """Whether it waits in its user's job queue. Any other framework shares with that queue by DRF."""
-    always_declares: bool = False
-    """Whether it is of a kind that declares its demand, and so needs no offer before."""
-    is_service: bool = False
-    min_tasks: int | None = None
-    """If it is preemptible, how many of its tasks never yield."""
-    driver: FrameworkId = FrameworkId("")
-    """The framework whose workers it runs (workers.py)."""
 
 
 class Node:
@@ -97,7 +79,7 @@ class UserNode(Group):
 class JobQueue(Group):
     """One user's batches in one role. What each of them holds does not change their order."""
 
-    __slots__ = ("advanced_us", "signatures")
+    __slots__ = ("advanced_us", "rescued_us", "signatures")
 
     def __init__(self, user: UserNode, amounts: Vector) -> None:
         super().__init__("", user, amounts)
@@ -105,6 +87,8 @@ class JobQueue(Group):
         """How many of its waiting jobs have each `Waiting.signature`."""
         self.advanced_us = 0
         """When its head was last offered anything."""
+        self.rescued_us = 0
+        """When elastic work last yielded to one of its jobs beyond the user's share."""
 
     def head(self) -> QueueEntry | None:
         """Return the first waiting job, apart from those that are known to fit at no time."""
@@ -137,6 +121,7 @@ class QueueEntry(Node):
         "all_filtered_at",
         "borrows_guarantees",
         "filters",
+        "foothold",
         "framework_id",
         "has_driver",
         "has_run",
@@ -145,6 +130,7 @@ class QueueEntry(Node):
         "is_unplaceable",
         "pending",
         "preferences",
+        "refused_hosts",
         "rests_until_us",
         "role",
         "scopes",
@@ -181,6 +167,10 @@ class QueueEntry(Node):
         self.is_elastic = False
         self.borrows_guarantees = False
         """Whether it is preemptible and has its minimum, and whether it may use idle guarantees now (elastic.py)."""
+        self.foothold: Vector = ()
+        """What it has taken from elastic work beyond its share. Elastic work cannot take that back (elastic.py)."""
+        self.refused_hosts: dict[AgentId, None] = {}
+        """The hosts that it has declined after a preemption for its present demand. None of them is emptied again."""
         self.waits_since_us = 0
         """When it was last offered anything, or began to wait."""
         self.is_unplaceable = False
@@ -189,16 +179,6 @@ class QueueEntry(Node):
         """Until then, a costly search for its gang is not repeated."""
         self.all_filtered_at = -1
         """The value of `SchedulingState.growth` when filters blocked every agent; valid until `growth` changes."""
-
-    def charge_quota(self, vector: Vector, sign: int) -> None:
-        """For planning: count tasks of this job in the quotas, or with `sign` -1 as ended."""
-        if self.account is None:
-            return
-        if self.borrows_guarantees:
-            with self.account.counting_as_reclaimable():
-                self.account.charge(vector, sign)
-        else:
-            self.account.charge(vector, sign)
 
     def has_declined(self, agent: AgentId, resources: Resources) -> bool:
         """Whether one of its filters covers these resources."""

@@ -46,6 +46,19 @@ class Meter:
         if parent is not None:
             parent.add(0, guarantee)
 
+    def copy(self, parent: Meter | None) -> Meter:
+        """Return a meter with the same amounts, below the copy `parent` of this one's parent."""
+        copy = Meter.__new__(Meter)
+        copy.resource_index = self.resource_index
+        copy.chain = (copy,) if parent is None else (*parent.chain, copy)
+        copy.parent = parent
+        copy.guarantee = self.guarantee
+        copy.limit = self.limit
+        copy.reclaimable = self.reclaimable
+        copy.below = self.below
+        copy.load = self.load
+        return copy
+
     @property
     def consumed(self) -> int:
         return self.load - self.below
@@ -108,6 +121,16 @@ class Account:
         )
         """One for each kind that any quota names."""
         self.guaranteed = tuple(meter for meter in self.meters if meter.guarantee)
+
+    def copy(self, parent: Account | None) -> Account:
+        """Return an account with the same amounts, below the copy `parent` of this one's parent."""
+        copy = Account.__new__(Account)
+        copy.role = self.role
+        copy.chain = (copy,) if parent is None else (*parent.chain, copy)
+        above = (None,) * len(self.meters) if parent is None else parent.meters
+        copy.meters = tuple(map(Meter.copy, self.meters, above))
+        copy.guaranteed = tuple(meter for meter in copy.meters if meter.guarantee)
+        return copy
 
     def charge(self, vector: Vector, sign: int = 1) -> None:
         """Add `vector`, or subtract it, here and in all ancestors."""

@@ -25,12 +25,12 @@ from operator import add, mul, neg
 
 from ....protocol.ids import FrameworkId, Role
 from ..vectors import Kinds, Vector
+from .demand import Preferences
 from .nodes import (
     DEFAULT_WEIGHT_MILLI,
     Group,
     JobQueue,
     Node,
-    Preferences,
     QueueEntry,
     RoleNode,
     SortKey,
@@ -44,7 +44,7 @@ MILLIONTHS = 1_000_000
 
 
 class RoleTree:
-    """The role tree. The allocator sets `totals`; after they change, call `refresh` before reading the order."""
+    """The role tree. The scheduler core sets `totals`; after they change, call `refresh` before reading the order."""
 
     def __init__(self, kinds: Kinds) -> None:
         self._kinds = kinds
@@ -287,7 +287,7 @@ class RoleTree:
             yield from node.jobs.values()
 
     def reset_amounts(self) -> None:
-        """Reset all allocations to zero vectors of the current length. The allocator then charges them again."""
+        """Reset all allocations to zero vectors of the current length. The scheduler core then charges them again."""
         zero = self._kinds.zero
         self._factors = self.totals = self.root.amounts = zero
         for role in self.roles.values():

@@ -15,7 +15,7 @@ from ....actors.metrics.series import Histogram, Metrics, series
 from ....actors.problems.listing import problems
 from ....actors.problems.problem import Problem
 from ....actors.registry_client import MAX_SAMPLES
-from ....actors.scheduling.core import SchedulerCore
+from ....actors.scheduling import SchedulerCore
 from ....actors.settings import MasterSettings
 from ....protocol.ids import Address, Node
 from ....protocol.messages.base import Message

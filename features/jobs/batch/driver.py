@@ -15,6 +15,7 @@ from ....protocol.ids import FrameworkId, Role
 from ....protocol.messages.jobs import WORKERS_LABEL
 from ....protocol.messages.scheduler import OperationResult
 from ....protocol.messages.values import Demand
+from ....protocol.resources.bundle import port_resources
 from ..hosting.submission import Submission
 from ..service.scheduler import Service
 from ..specs.jobs import BatchSpec
@@ -127,12 +128,13 @@ class Driver(Batch):
             constraints = spec.parsed_constraints("service")
             demand = replace(
                 own,
-                shape=spec.total_resources("service"),
+                shape=spec.total_resources("service") + port_resources(spec.fixed_ports()),
                 count=spec.instances if spec.scale is None else spec.scale.min,
                 spread=bool(spec.fixed_ports()) or any(map(is_one_per_agent, constraints)),
                 picked_ports=spec.picked_ports,
                 needs_ports=bool(spec.picked_ports),
                 for_workers=service_id,
+                group="",
             )
             if demand.count:
                 yield demand, constraints

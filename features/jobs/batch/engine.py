@@ -17,10 +17,10 @@ from typing import Any, ClassVar
 
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
-from ....actors.scheduling.queue.demand import MAX_SHAPES_PER_ROLE
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
+from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Demand, Launch, Offer, Status

@@ -14,7 +14,7 @@ from ....protocol.environment import INDEX
 from ....protocol.ids import Role, TaskId
 from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, Task, TaskLimits
 from ....protocol.priorities import EXCLUSIVE_LABEL
-from ....protocol.resources.bundle import Resources
+from ....protocol.resources.bundle import Resources, port_resources
 from ....protocol.validation.time_limits import task_size
 from ..placement import fill, listed
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
@@ -234,15 +234,16 @@ class Group:
         relations = self.placement.relations
         demand = Demand(
             role,
-            self.resources,
+            self.resources + port_resources(spec.fixed_ports()),
             waiting,
             gang=spec.gang,
             time_limit_ms=self.limit_ms,
-            # The allocator cannot check the other relations, and best fit would offer the same wrong hosts for ever.
+            # Under the other relations, the scheduler chooses among several hosts, and needs whole offers for that.
             pack=spec.placement != SPREAD and all(map(is_one_per_agent, relations)),
             kill_grace_ms=self.grace_ms,
             picked_ports=spec.picked_ports,
             needs_ports=bool(spec.picked_ports or spec.fixed_ports()),
+            group=spec.name if relations else "",
         )
 
         if spec.exclusive:

@@ -14,8 +14,8 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from ....actors.scheduling.queue.demand import MAX_SHAPES_PER_ROLE
 from ....protocol.ids import FrameworkId, TaskId, id_number
+from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec
 from ..summary import CANCELLED, state_of_outcome

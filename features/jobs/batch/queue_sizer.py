@@ -22,7 +22,7 @@ LAST_QUEUE_S = 0.05
 SHORT_TASK_S = 0.1
 BUSY_TASKS_PER_S = 100
 """Longer tasks are queued only if this many end each second, as on a crowded host. Otherwise an offer for each costs
-little, and gives the allocator its say sooner."""
+little, and gives the scheduler core its say sooner."""
 UNKNOWN_TASK_S = 4.0
 """The estimate before any task has finished. It halves at most with each, so a small batch queues nothing."""
 MAX_HALVINGS = 3

@@ -1,6 +1,6 @@
 """Dormant jobs: a batch that only waits is a record, and gets a scheduler when there is something for one to do.
 
-Its demand stays in the allocator. An offer, an instruction, a returning task, its start time or the end of a job that
+Its demand stays in the core. An offer, an instruction, a returning task, its start time or the end of a job that
 it awaits wakes it. What it waits for follows from its log, so the copy in the registry only saves the next leader from
 starting a scheduler to find out.
 """
@@ -60,7 +60,8 @@ class DormantJobs:
             return
 
         self._processes.add(ctx, framework)
-        if is_batch(job):
+        # A batch must not lose its turn to the jobs behind it, nor a service the rooms of its copies that are down.
+        if is_batch(job) or job.properties.has_copies:
             self._term.offers.await_demand(ctx, framework)
 
     @handles(ReportWait, sender=Sender.FRAMEWORK)

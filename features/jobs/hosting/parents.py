@@ -1,8 +1,8 @@
 """Jobs that other jobs own. All follows from their labels, so a new leader goes on where the last one has stopped.
 
 - A job is cancelled when its parent has ended.
-- A driver's workers get offers only together with the driver (allocator/workers.py), or while it runs. They are killed
-  when it does not, so its next attempt has new ones.
+- A driver's workers get offers only together with the driver (scheduling/offers/workers.py), or while it runs. They
+  are killed when it does not, so its next attempt has new ones.
 """
 
 from __future__ import annotations
@@ -10,9 +10,7 @@ from __future__ import annotations
 from ....actors.actor import Context
 from ....actors.composition import on_event, timer
 from ....actors.leader_term import LeaderTerm
-from ....actors.scheduling.offers.workers import workers_of
-from ....actors.scheduling.preemption.victims import is_ending
-from ....actors.scheduling.state import SchedulingState
+from ....actors.scheduling import SchedulingState, workers_of
 from ....actors.tables.entries import FrameworkEntry
 from ....protocol.ids import FrameworkId, id_number
 from ....protocol.messages.jobs import PARENT_LABEL
@@ -72,13 +70,12 @@ class Parents:
             has_ended = not job.holds and (job in state.waiting or not self._cluster.not_reregistered)
             for workers in workers_of(state, job):
                 if workers.has_driver != is_running:
-                    workers.has_driver = is_running
-                    state.update_job(workers)
+                    self._term.tables.scheduling.set_has_driver(workers, has_driver=is_running)
                     self._term.offers.schedule_allocation(ctx)
                 if has_ended:
                     self._kill_tasks(ctx, self._cluster.frameworks[workers.framework_id])
 
     def _kill_tasks(self, ctx: Context, workers: FrameworkEntry) -> None:
         for task in workers.tasks.values():
-            if task.is_live and not task.summary.sidecar and not is_ending(self._cluster.agents[task.agent_id], task):
+            if task.is_live and not task.summary.sidecar and not self._cluster.agents[task.agent_id].is_ending(task):
                 self._term.kills.kill(ctx, task, -1)

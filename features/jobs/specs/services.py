@@ -160,6 +160,13 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         return self.instances
 
     @property
+    def firm_copies(self) -> int:
+        """The copies that never yield to other work. Only a service that scales by itself has further ones."""
+        if self.scale is None:
+            return self.instances
+        return max(self.scale.min, self.min_instances or 0)
+
+    @property
     def drain_minimum(self) -> int:
         """The ready copies that a drain must leave. A service that scales may want more than will ever find room."""
         if self.scale is None or self.min_instances is not None:

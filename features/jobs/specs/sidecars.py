@@ -18,7 +18,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import SIDECAR_NAME, Role, TaskId
 from ....protocol.messages.clients import Needs
 from ....protocol.messages.values import Command, Launch, Task
-from ....protocol.resources.bundle import Resources, total
+from ....protocol.resources.bundle import Resources, port_resources
 from ....protocol.resources.text import shown
 from ....protocol.validation.task_group import sharing_error
 from .fields import Amount, Duration, Size, check_text
@@ -158,9 +158,8 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def needs(self, role: str) -> Needs:
         """Return what a task of this validated spec needs, for the query `fit`. A query has room for only so much."""
-        fixed = total(Resources.parse(f"ports:[{port}-{port}]") for port in set(self.fixed_ports()))
         constraints = tuple(map(str, self.parsed_constraints("task")))[:MAX_ASKED]
-        resources = self.total_resources("task") + fixed
+        resources = self.total_resources("task") + port_resources(self.fixed_ports())
         return Needs(Role(role), resources, constraints, self.picked_ports, self.secret_names()[:MAX_ASKED])
 
     def total_resources(self, where: str) -> Resources:

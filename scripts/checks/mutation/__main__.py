@@ -86,8 +86,8 @@ SUITES = (
     Suite(
         ("queue",),
         {
-            "actors/allocator": "demand job_queue",
-            "actors/forecast": "*",
+            "actors/scheduling/queue": "demand job_queue",
+            "actors/scheduling": "fit forecast",
             "actors/inspection": "*",
             "actors/sharing": "past_use time_limits",
             "features/slurm": "trial",

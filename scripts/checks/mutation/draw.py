@@ -30,8 +30,9 @@ AREAS = {
     "batch state": "features/jobs/batch/state.py features/jobs/batch/records.py features/jobs/batch/attempts.py",
     "service state": "features/jobs/service/state.py features/jobs/service/desired.py features/jobs/service/copies.py",
     "queue": "actors/scheduling/offers/backfill.py actors/scheduling/offers/placement.py actors/scheduling/planning.py"
-    " actors/scheduling/plans.py actors/scheduling/queue/usage.py actors/sharing/host_facts.py actors/sharing/past_use.py"
-    " actors/forecast/*.py",
+    " actors/scheduling/plans.py actors/scheduling/queue/usage.py actors/sharing/host_facts.py"
+    " actors/sharing/past_use.py actors/scheduling/forecast.py actors/scheduling/timeline.py actors/scheduling/fit.py"
+    " actors/scheduling/diagnosis.py",
     "reuse": "isolation/reuse/*.py",
     "scaling": "features/jobs/service/autoscaler.py features/jobs/service/probe_task.py features/jobs/specs/scale.py"
     " features/jobs/hosting/sampling.py actors/agent_parts/samples.py actors/scheduling/elastic.py"

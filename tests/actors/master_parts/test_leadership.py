@@ -8,6 +8,7 @@ import pytest
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.master import Master
+from mesos_actor.actors.scheduling import SchedulerCore
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import Address, AgentId, ClusterId, Node, OperationId, Principal, Role, Term
 from mesos_actor.protocol.messages.agents import RegisterAgent, Registered
@@ -15,7 +16,7 @@ from mesos_actor.protocol.messages.clients import Leader, MarkAgentGone, Query, 
 from mesos_actor.protocol.messages.registry import Committed, Following, Leading, ProposalRefused, Propose, WeightRecord
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused, Rescind, Subscribe, Subscribed
 from mesos_actor.protocol.messages.values import FrameworkInfo
-from tests.actors.master_world import FOUR, ONE, REGISTRY, GreedyAllocator, World
+from tests.actors.master_world import FOUR, ONE, REGISTRY, World
 
 F, A, CLI = "peer:f/framework", "tcp://a:1/agent", "peer:cli/client"
 
@@ -30,7 +31,7 @@ def context(principal: str = "local") -> Context:
 
 
 def test_a_master_that_has_not_heard_from_its_registry_asks_and_refuses() -> None:
-    master = Master(MasterSettings(), GreedyAllocator)
+    master = Master(MasterSettings(), SchedulerCore)
     ctx = context()
     master.on_start(ctx)
     assert [(REGISTRY, WhoLeads())] == ctx.sent()
@@ -44,7 +45,7 @@ def test_a_master_that_has_not_heard_from_its_registry_asks_and_refuses() -> Non
 
 
 def test_a_follower_names_the_leader() -> None:
-    master = Master(MasterSettings(), GreedyAllocator)
+    master = Master(MasterSettings(), SchedulerCore)
     there = Address("tcp://other:1/master")
     master.on_message(context(), REGISTRY, Following(Term(3), there))
 
@@ -68,7 +69,7 @@ def test_the_leader_names_itself() -> None:
 
 @pytest.mark.parametrize(("sender", "principal"), [("tcp://evil:1/registry", "cluster"), ("/agent", "local")])
 def test_only_the_registry_of_the_same_process_makes_a_leader(sender: str, principal: str) -> None:
-    master = Master(MasterSettings(), GreedyAllocator)
+    master = Master(MasterSettings(), SchedulerCore)
 
     master.on_message(context(principal), Address(sender), Leading(Term(9), ClusterId("c")))
 
@@ -213,7 +214,7 @@ def test_marking_waits_for_a_registration_that_is_being_written() -> None:
 
 
 def test_proposals_carry_the_term_and_an_id_of_this_master() -> None:
-    master = Master(MasterSettings(), GreedyAllocator)
+    master = Master(MasterSettings(), SchedulerCore)
     master.on_message(context(), REGISTRY, Leading(Term(4), ClusterId("c"), (WeightRecord(Role("r"), 7),)))
     ctx = context("cluster")
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.scheduling.core import SchedulerCore
 from mesos_actor.actors.scheduling.offers.backoff import FREE_RETURNS, OfferBackoff
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.protocol.ids import FrameworkId
@@ -15,7 +14,7 @@ from tests.actors.master_world import World, task
 
 @pytest.fixture
 def world() -> World:
-    made = World(MasterSettings(max_missed_pings=100), SchedulerCore)
+    made = World(MasterSettings(max_missed_pings=100))
     made.agent()
     return made
 

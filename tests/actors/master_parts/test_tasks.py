@@ -147,7 +147,8 @@ def test_decline_ignores_offers_that_are_void_or_of_others() -> None:
 
     assert len(world.master.offers) == 1
     world.deliver(F, Decline(framework, (offer.offer_id,), Filters(0)))
-    assert len(world.offers()) == 1
+    [again] = world.master.offers.all()
+    assert again.offer.offer_id != offer.offer_id
 
 
 def test_suppress_and_revive() -> None:

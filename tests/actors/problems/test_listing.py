@@ -205,7 +205,7 @@ def test_the_advice_comes_from_the_known_cause() -> None:
 @pytest.mark.parametrize(
     ("fields", "cause"),
     [
-        ({"ports": {"http": 8080}}, "port 8080 is in use there, or closed"),
+        ({"ports": {"http": 8080}}, "port 8080 is not among the host's resources"),
         ({"ports": {"http": 31000}}, "port 31000 is in use"),
         ({"ports": 3}, "too few free ports"),
         ({"constraints": ["hostname:UNIQUE"]}, "hostname"),

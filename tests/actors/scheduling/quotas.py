@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling import SchedulerCore
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.resources.bundle import Attributes, Resources

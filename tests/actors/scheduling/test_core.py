@@ -1,4 +1,4 @@
-"""Each rule of the allocator, in the words of docs/internals/allocator.md."""
+"""Each rule of the scheduler core, in the words of docs/internals/scheduler.md."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from collections.abc import Iterable, Mapping
 
 import pytest
 
-from mesos_actor.actors.scheduling.core import SchedulerCore
-from mesos_actor.actors.scheduling.offers.allocation import Allocation, Allocator
+from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -59,7 +58,7 @@ def counts(made: Iterable[Allocation]) -> dict[str, int]:
 
 
 def test_it_is_an_allocator() -> None:
-    core: Allocator = SchedulerCore()
+    core = SchedulerCore()
 
     assert core.allocate(0, random.Random(1)) == []
 
@@ -293,7 +292,7 @@ def test_a_removed_framework_holds_what_it_held_until_it_is_recovered() -> None:
     add(core, F2)
 
     assert offers(core) == []
-    assert core.explain(F1, 0) == []
+    assert list(core.explain(F1, 0)) == []
 
     core.recover(F1, A1, ANY, parse("cpus:4;mem:4096"))
     assert offers(core) == [("a1", "f2", "*", "cpus:4;mem:4096")]
@@ -425,4 +424,4 @@ def test_why_a_free_agent_was_not_offered() -> None:
 
     assert reasons(core, F1) == [("a1", "*", "too-small"), ("a2", "*", "share")]
     offers(core)
-    assert "held by f1 (*)" in core.explain(F1, 0)[1].text
+    assert "held by f1 (*)" in list(core.explain(F1, 0))[1].text

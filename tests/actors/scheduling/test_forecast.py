@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.forecast import forecast
+from mesos_actor.actors.scheduling import forecast
+from mesos_actor.actors.scheduling.state import SchedulingState
+from mesos_actor.features.jobs.batch.group import Group
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.hosts import ChangeMaintenance, MachineId, MaintenanceWindow
@@ -135,10 +137,20 @@ def test_each_obstacle_is_named_and_only_a_lasting_one_asks_for_a_host() -> None
 
 
 @pytest.mark.parametrize("keys", [{"constraints": ["hostname:UNIQUE"]}, {"ports": 1}])
-def test_a_job_that_turns_free_room_down_is_promised_no_start(keys: dict[str, Any]) -> None:
+def test_a_task_that_waits_for_a_port_or_a_relation_starts_when_their_holder_ends(keys: dict[str, Any]) -> None:
     sim = cluster(1, resources="cpus:4;mem:1024;ports:[1000-1000]")
     job = batch(sim, "choosy", 600, cpus=1, instances=2, **keys)
-    sim.run(2)  # it is asked again five seconds after its launch
+    sim.run(6)
+
+    assert table(sim) == ["choosy resources 10"]
+    assert "ahead of it" not in json.dumps(rows(sim, "why", framework_id=job))
+
+
+def test_a_job_that_turns_free_room_down_is_promised_no_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Group, "_is_too_long_for", lambda *_: True)  # a reason of which the master knows nothing
+    sim = cluster(1)
+    job = batch(sim, "choosy", 600, cpus=1)
+    sim.run(2)
     for _ in range(3):
         sim.run(4)
         assert table(sim) == ["choosy declined -"]
@@ -218,12 +230,18 @@ def test_the_work_is_bounded_and_done_once_for_those_who_ask(monkeypatch: pytest
     sim = cluster(1)
     batch(sim, "array", 600, instances=10_000)
     batch(sim, "behind", 600)
-    cache = sim.leader.led.operators.forecasts
+    made = []
+    begin = forecast.Forecaster
+
+    def noted(state: SchedulingState, at_us: int) -> forecast.Forecaster:
+        made.append(begin(state, at_us))
+        return made[-1]
+
+    monkeypatch.setattr(forecast, "Forecaster", noted)
     for what in ("frameworks", "status"):
         rows(sim, what)
-    assert cache._forecast.work == 0
+    assert made == []
 
     assert table(sim) == ["array resources 10", "behind priority -"]
-    made = cache.at(now_us(sim))
-    assert made.work < 300 and cache.at(now_us(sim)) is made
+    assert made[0].work < 300
     assert "time limit" not in queue(sim)["behind"]["text"]

@@ -1,4 +1,4 @@
-"""Safety properties of the allocator under any sequence of events: something bad never happens."""
+"""Safety properties of the scheduler core under any sequence of events: something bad never happens."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from mesos_actor.actors.scheduling.core import SchedulerCore
-from mesos_actor.actors.scheduling.offers.allocation import Allocation
+from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources, total
@@ -40,7 +39,7 @@ Key = tuple[FrameworkId, AgentId, Role]
 
 
 class Cluster(RuleBasedStateMachine):
-    """What a master would know, kept beside what the allocator knows."""
+    """What a master would know, kept beside what the scheduler core knows."""
 
     bound_permille = 1_000
 
@@ -204,7 +203,7 @@ class Cluster(RuleBasedStateMachine):
     def explaining_never_fails(self) -> None:
         for framework in FRAMEWORKS:
             found = self.scheduling.explain(framework, self.now_us)
-            assert len(found) == len(self.totals) * len(self.roles.get(framework, ()))
+            assert len(list(found)) == len(self.totals) * len(self.roles.get(framework, ()))
 
     def _judge(self, offer: Allocation) -> None:
         framework, agent, role = offer.framework_id, offer.agent_id, offer.role

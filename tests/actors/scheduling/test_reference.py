@@ -1,4 +1,4 @@
-"""The allocator against a naive one that sorts everything, with fractions, before every pick."""
+"""The scheduler core against a naive one that sorts everything, with fractions, before every pick."""
 
 from __future__ import annotations
 
@@ -12,9 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.actors.scheduling.host import Host
-from mesos_actor.actors.scheduling.offers.allocation import Allocation
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.resources.bundle import Attributes, Resources, total
 
@@ -41,7 +40,7 @@ def _name_of(pool: Host) -> str:
 
 
 class Naive:
-    """The rules of docs/internals/allocator.md but demand and hoarding, written down in the shortest way."""
+    """The rules of docs/internals/scheduler.md but demand and hoarding, written down in the shortest way."""
 
     def __init__(self) -> None:
         self.totals: dict[str, Resources] = {}

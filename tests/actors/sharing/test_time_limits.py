@@ -126,7 +126,7 @@ def test_waiting_jobs_follow_new_limits_and_hosts_also_after_a_failover() -> Non
     sim.run(10)
 
     state = sim.leader.cluster.scheduling.state
-    wanted = state.frameworks[wide].clients[Role("lab/x")].wanted
+    wanted = state.frameworks[wide].jobs[Role("lab/x")].pending
     assert wanted is not None and wanted.demands[0].time_limit_ms == 100_000
     assert limits_by_host(sim, long) == {}
 

@@ -65,7 +65,7 @@ def test_pages_catch_up_after_faults(seed: int) -> None:
 
 def look_at_everything(key: str) -> tuple[SimCluster, SimPage]:
     """Ann, whose team has the role `web`, opens every view, and asks for Bob's service by its id."""
-    sim = cluster(2, resources="cpus:4;mem:1024;disk:90")
+    sim = cluster(2, resources="cpus:5;mem:1024;disk:90")
     make_teams(sim)
     stored = {"volume": {"name": "ledger", "size": 1}, "instances": 2, "constraints": ["hostname:UNIQUE"]}
     secret = submit(sim, "service", SECRET | stored, "bob")

@@ -109,7 +109,7 @@ def test_a_service_on_every_host_takes_room_and_keeps_no_host() -> None:
 
 @pytest.mark.parametrize(
     ("group", "hosts"),
-    [({"gpus": 1}, 2), ({"gpus": 1, "cpus": 2}, 0), ({"gpus": 1, "exclusive": True}, 0), ({"exclusive": True}, 0)],
+    [({"gpus": 1}, 2), ({"gpus": 1, "cpus": 2}, 0), ({"gpus": 1, "exclusive": True}, 2), ({"exclusive": True}, 2)],
 )
 def test_no_host_is_rented_for_room_that_a_service_on_every_host_will_take(group: Any, hosts: int) -> None:
     sim = with_pool()
@@ -125,14 +125,28 @@ def test_no_host_is_rented_for_room_that_a_service_on_every_host_will_take(group
     assert started == len(sim.leader.cluster.frameworks[job].tasks) == hosts
 
 
-def test_an_exclusive_job_does_not_keep_a_host_that_has_a_service_on_every_host() -> None:
+def test_an_exclusive_job_runs_beside_a_service_on_every_host_and_then_lets_the_host_go() -> None:
     sim = with_pool()
     submit(sim, "service", {"name": "logs", "command": ["sleep", "9999"], "cpus": 1, "every_host": True})
     job = batch(sim, 1, run_s=1)
     sim.until(lambda: has_finished(sim, job))
 
-    batch(sim, 1, exclusive=True)
+    job = batch(sim, 1, run_s=1, exclusive=True)
+    sim.until(lambda: has_finished(sim, job), within_s=5)
     sim.until(lambda: not sim.cloud.running, within_s=30)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [{"ports": {"http": 80}}, {"constraints": ["hostname:UNIQUE"]}, {"constraints": ["agent:MAX_PER:1"]}],
+    ids=str,
+)
+def test_copies_that_cannot_share_a_host_get_one_each_at_once(keys: dict[str, Any]) -> None:
+    sim = with_pool()
+    submit(sim, "service", {"name": "web", "command": ["sleep", "9999"], "cpus": 0.1, "instances": 3, **keys})
+    sim.run(5)
+
+    assert len(sim.cloud.instances) == 3
 
 
 def test_tasks_between_two_passes_keep_a_host() -> None:

@@ -170,7 +170,7 @@ def test_an_actor_waits_for_an_agent_that_suits_it_and_says_why() -> None:
 
     with pytest.raises(NotDelivered, match=r"pending \(no host is big enough: .* needs 8 cpus, the most is 4;"):
         large.options(timeout_s=15).ask(Ledger.append, 1).result()
-    assert "the host has no rack" in actors.info(picky).reason
+    assert "no host that meets rack==r2" in actors.info(picky).reason
     assert len(sim.world.logged("actors")) == 2
 
     sim.add_agent("cpus:9;mem:1024", {"rack": "r2"})

@@ -72,9 +72,9 @@ if __name__ == "__main__":
 """
 PATCHES = """
 from mesos_actor.isolation.launcher import spawn
-from mesos_actor.isolation.reuse import keeper, pool
-pool.PRICE = 0
-pool.SHORT_S = pool.MAX_AGE_S = 10_000
+from mesos_actor.isolation.reuse import keeper, cache
+cache.PRICE = 0
+cache.SHORT_S = cache.MAX_AGE_S = 10_000
 keeper._find_own_cgroup = lambda _: "/dev/null"
 real = spawn.spawn_in_session
 spawn.spawn_in_session = lambda file, argv, env, *rest: real(file, argv, env | {"BY_POSIX_SPAWN": "posix_spawn"}, *rest)

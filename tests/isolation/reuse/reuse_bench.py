@@ -37,12 +37,12 @@ from tests.isolation.privacy.privacy_bench import Bench
 BUSYBOX = Path("/usr/bin/busybox")
 _WITH_SLOW_CLOCK = """
 import signal, time
-from mesos_actor.isolation.reuse import pool
-pool.SHORT_S = pool.MAX_AGE_S = 10_000
-pool.PRICE = {price}
+from mesos_actor.isolation.reuse import cache
+cache.SHORT_S = cache.MAX_AGE_S = 10_000
+cache.PRICE = {price}
 real, skipped = time.monotonic, []
 time.monotonic = lambda: real() + sum(skipped)
-signal.signal(signal.SIGUSR1, lambda *_: skipped.append(pool.SHORT_S))
+signal.signal(signal.SIGUSR1, lambda *_: skipped.append(cache.SHORT_S))
 main()"""
 
 

@@ -51,6 +51,51 @@ def test_python_calls_get_room_whether_or_not_they_have_an_idle_worker(earlier_c
     assert not world.lost()
 
 
+@pytest.mark.slow
+def test_python_calls_get_their_share_while_one_of_them_runs() -> None:
+    world = LaneWorld(agents=4)
+    world.submit(1, took_us=1_000_000_000)
+    world.sim.run(3)
+    submit(world.sim, "batch", {"name": "ann", "task": [task("ann", instances=9)], "preemptible": True}, "ann")
+    world.sim.run(3)
+
+    world.submit(2, took_us=1_000_000_000)
+    world.sim.run(90)
+    assert world.starts.total() == 2  # with a third call, the program would hold more than the batch
+
+
+def scaled_over_all(scene: Scene, by: str = "ann") -> None:
+    """Let a service grow until it holds every cpu."""
+    submit(scene.sim, "service", task("web", ports=1, scale={"min": 1, "max": 9, "http": "/", "interval": 1}), by)
+    scene.sim.run(3 * MIN_AGE_S)
+
+
+@pytest.mark.parametrize("by", ["ann", "bob"])
+@pytest.mark.parametrize("is_preemptible", [False, True])
+@pytest.mark.parametrize(
+    ("keys", "count"), [({}, 1), ({"gpus": 1}, 1), ({"instances": 3, "gang": True}, 3), ({"cpus": 3}, 1)], ids=str
+)
+def test_no_job_waits_for_ever_beside_a_service_that_has_scaled_up(
+    by: str, is_preemptible: bool, keys: dict[str, Any], count: int
+) -> None:
+    scene = Scene()
+    scene.sim.add_agent("cpus:4;mem:4096;gpus:1;ports:[1000-1099]").gauge = 99
+    scaled_over_all(scene)
+    scene.job("train", by=by, preemptible=is_preemptible, **keys)
+
+    assert scene.running(SETTLED_S)["train"] == count
+    assert scene.running(3 * SETTLED_S)["train"] == scene.launches["train"] == count
+
+
+def test_a_gang_above_its_share_gets_room_from_a_preemptible_batch_when_it_is_overdue() -> None:
+    scene = Scene(4, overdue_after_ms=60_000)
+    scene.job("ann", 20, preemptible=True)
+    scene.job("bob", 4, gang=True)
+
+    assert scene.running(50) == {"ann": 4}
+    assert scene.running(10 + SETTLED_S) == {"bob": 4}
+
+
 def test_nothing_else_is_killed_for_fairness() -> None:
     scene = Scene(6)
     scene.job("ann", 4)
@@ -310,7 +355,7 @@ def test_any_mix_of_endless_work_comes_to_rest(seed: int) -> None:
     [
         (test_nothing_else_is_killed_for_fairness, cluster_state, "min_tasks_of", 0),
         (test_nothing_else_is_killed_for_fairness, ElasticTasks, "has_min_age", True),
-        (test_a_service_yields_down_to_its_present_minimum_and_grows_again, ElasticTasks, "_minimum_of", ()),
+        (test_a_service_yields_down_to_its_present_minimum_and_grows_again, MasterFacts, "unyielding_tasks", ()),
         (test_nobody_yields_to_a_richer_user_or_to_itself, ElasticPlanner, "_is_richer", True),
     ],
 )

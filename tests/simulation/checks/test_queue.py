@@ -97,14 +97,14 @@ def test_past_use_counts(roles: tuple[str, str], half_life_ms: int, first: str) 
     assert queue.order(7) == f"used full {first}"
 
 
-def test_a_long_queue_is_not_overdue_as_a_whole() -> None:
+def test_a_long_queue_that_is_overdue_takes_turns_with_fair_share() -> None:
     queue = Queue("cpus:1", master={"overdue_after_ms": 30_000})
     queue.job("full", 60)
-    for _ in range(3):
+    for _ in range(4):
         queue.job("ann", 5)
     queue.sim.run(50)
-    queue.job("bob", 5, by="bob", instances=2)
-    assert queue.order(21) == "full ann bob bob"
+    queue.job("bob", 5, by="bob", instances=3)
+    assert queue.order(36) == "full ann bob ann bob ann bob"
 
 
 # -- planned starts
@@ -373,7 +373,7 @@ def test_a_planted_bug_is_found(
 
 
 def test_an_exclusive_task_beside_another_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SchedulingState, "offer_for", lambda _state, client, pool: pool.offerable(client))
+    monkeypatch.setattr(SchedulingState, "_is_vacant", lambda *_: True)
     monkeypatch.setattr(Group, "refusal", lambda *_: None)
     queue = Queue("cpus:4")
     queue.job("other", 10)

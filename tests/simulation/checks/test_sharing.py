@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.framework import Framework, command_task, executor_task
+from mesos_actor.actors.scheduling import PreemptionSearch
 from mesos_actor.actors.scheduling.preemption.victims import VictimPlanner
-from mesos_actor.actors.scheduling.queue.demand import Wanted
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand
 from mesos_actor.actors.scheduling.queue.quota_book import Meter
 from mesos_actor.actors.scheduling.state import SchedulingState
 from mesos_actor.actors.sharing import gang_launches as gang_ranks
 from mesos_actor.actors.sharing.gang_launches import GangLaunches
-from mesos_actor.actors.sharing.preemption import Preemption
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import ExecutorId, Role
@@ -426,7 +426,7 @@ PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
     (
         gangs_never_deadlock,
         "gangs-are-whole: .* is offered",
-        Wanted,
+        PendingDemand,
         "missing_counts",
         property(lambda wanted: [1]),
     ),
@@ -473,7 +473,7 @@ def test_a_planted_bug_breaks_a_promise(
 def test_an_offer_that_counts_against_a_guarantee_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The judge cannot know what the framework that holds the offer may claim, so the scenario itself must tell."""
     an_offer_does_not_put_a_task_above_its_guarantee()
-    monkeypatch.setattr(Preemption, "_offered", lambda *_: 0)
+    monkeypatch.setattr(PreemptionSearch, "_offered", lambda *_: 0)
 
     with pytest.raises(AssertionError, match=r"\(1, 1\) == \(0, 0\)"):
         an_offer_does_not_put_a_task_above_its_guarantee()

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.allocator import run
+from mesos_actor.actors.scheduling.offers import run
 from mesos_actor.features.jobs.hosting.parents import Parents
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, OperationId

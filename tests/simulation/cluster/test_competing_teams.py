@@ -10,12 +10,12 @@ import pytest
 
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.actors.master_parts import offers as offers_part
-from mesos_actor.actors.sharing import preemption
+from mesos_actor.actors.scheduling.preemption import search
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand, Offer
-from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.scheduling.quotas import build, quota
 from tests.simulation.checks.sharing_scene import outcome, preempted, running, set_quotas, submit
@@ -187,8 +187,7 @@ def wishes(sim: SimCluster, roles: int, shapes: int, shape: str) -> None:
 
 def test_costly_searches_for_gangs_rest_and_shut_out_nobody() -> None:
     core, shape = build(["cpus:4;mem:400"] * 40, ["first", "second", "third"]), Resources.of(cpus=1)
-    state, patterns = core.state, tuple(f"a~{n}" for n in range(30))
-    state.suitability.unmet = lambda demand, _agent: "unmet" if demand.constraints else None
+    patterns = tuple(f"a=~x|{n}" for n in range(30))
     for name, constraints in (("first", patterns), ("second", patterns), ("third", ())):
         core.set_demand(FrameworkId(name), [Demand(Role(name), shape, 2, gang=True, constraints=constraints)])
 
@@ -196,13 +195,14 @@ def test_costly_searches_for_gangs_rest_and_shut_out_nobody() -> None:
         return {one.role for _ in range(4) for one in core.allocate_all(now_us, random.Random(1))}
 
     assert served(0) == {"third"}
-    state.suitability.unmet = lambda _demand, _agent: None
+    for host in core.state.hosts.values():
+        core.update_agent(host.agent_id, host.total, Attributes.parse("a:x"))
     assert served(1) == set()
     assert served(2_000_000) == {"first", "second"}
 
 
 def test_plans_that_find_nothing_only_delay_a_guarantee(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(preemption, "WORK_PER_PASS", 10)
+    monkeypatch.setattr(search, "WORK_PER_PASS", 10)
     sim = among_teams(1)
     flood = submit(sim, 4, 999, "lab", by="eve")
     sim.until(lambda: running(flood) == 4)
@@ -212,7 +212,7 @@ def test_plans_that_find_nothing_only_delay_a_guarantee(monkeypatch: pytest.Monk
 
 
 def test_the_plan_for_a_gang_examines_more_tasks_than_a_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(preemption, "WORK_PER_PASS", 6)
+    monkeypatch.setattr(search, "WORK_PER_PASS", 6)
     sim = among_teams(2)
     flood = submit(sim, 16, 999, "lab", by="eve", cpus=0.5)
     sim.until(lambda: running(flood) == 16)

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.allocator import drf_allocator
+from mesos_actor.actors.scheduling import core
+from mesos_actor.actors.sharing.host_facts import MasterFacts
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.scoring import Sites
 from mesos_actor.features.jobs.service.scheduler import Service
@@ -70,12 +71,14 @@ def test_a_limit_outlives_the_scheduler_and_is_explained() -> None:
     mine.start()
     sim.run(8)
     assert counts(sim) == [0, 1, 1, 2]
-    declines = sim.leader.cluster.frameworks[mine.framework_id].declines
-    assert declines[sim.agents[3].agent_id] == "zone:MAX_PER:2: b already has 2 of the tasks"
+    refusals = sim.leader.scheduling.explain(mine.framework_id, sim.world.now_us)
+    texts = {refusal.agent_id: refusal.text for refusal in refusals}
+    assert texts[sim.agents[3].agent_id] == "zone:MAX_PER:2: no further task may run in zone b"
 
 
 def test_the_judge_finds_a_scheduler_that_forgets_its_sites(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Sites, "save", lambda *_: None)
+    monkeypatch.setattr(MasterFacts, "peers", lambda *_: ())  # or the master would not offer the full zones
     assert "placement-holds" in promises_broken_in(test_a_limit_outlives_the_scheduler_and_is_explained)
 
 
@@ -107,7 +110,7 @@ def test_services_that_start_together_wait_briefly_for_each_others_agents(constr
 @pytest.mark.parametrize("can_check", [True, False], ids=["checked", "work used up"])
 def test_a_task_for_one_host_is_offered_only_that_host(monkeypatch: pytest.MonkeyPatch, can_check: bool) -> None:
     if not can_check:
-        monkeypatch.setattr(drf_allocator, "WORK_PER_BATCH", 0)
+        monkeypatch.setattr(core, "WORK_PER_BATCH", 0)
     sim, sent = cluster(agents=12), list[Any]()
     spec = SERVICE | {"instances": 1, "constraints": ["hostname==host7"], "command": ["sleep", "2"], "backoff": "1s"}
     sim.add_framework(lambda: Service(service_spec(spec)))

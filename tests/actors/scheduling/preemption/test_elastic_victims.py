@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from mesos_actor.actors.scheduling.preemption.candidates import Holding
 from mesos_actor.actors.scheduling.preemption.elastic_victims import ElasticTasks
-from mesos_actor.actors.scheduling.preemption.victims import Holding
-from mesos_actor.actors.sharing.host_facts import running_since_us
+from mesos_actor.actors.scheduling.snapshot import Snapshot
 from tests.features.jobs.job_cluster import submit
 from tests.simulation.checks.elastic_scene import MIN_AGE_S, Scene, task
 
@@ -18,26 +18,27 @@ class Service:
         sim.run(5)
         state = sim.leader.scheduling.state
         self._state = state
-        self._tables = sim.leader.led.tables
 
-        (client,) = state.frameworks[job].clients.values()
-        self.copies = sorted(sim.leader.cluster.frameworks[job].tasks.values(), key=running_since_us)
-        self.holdings = [Holding(client, copy, state.kinds.zero, state.kinds.zero) for copy in self.copies]
+        occupants = [occupant for agent_id in state.hosts for occupant in state.facts.occupants(agent_id)]
+        occupants.sort(key=lambda occupant: occupant.since_us)
+        tasks = sim.leader.cluster.frameworks[job].tasks.values()
+        self.oldest = next(copy for copy in tasks if copy is occupants[0].subject)
+        self.holdings = [Holding(occupant, occupant.load, state.kinds.zero) for occupant in occupants]
 
     def read_tasks(self, now_us: int = 0) -> ElasticTasks:
-        return ElasticTasks(self._tables, self._state, now_us)
+        return ElasticTasks(Snapshot(self._state, now_us), MIN_AGE_S * 1_000_000)
 
 
 def test_the_minimum_is_the_oldest_copy_that_is_not_unhealthy() -> None:
     service = Service()
     for healthy, may_yield in ((None, [False, True]), (True, [False, True]), (False, [True, False])):
-        service.copies[0].healthy = healthy
+        service.oldest.healthy = healthy
         assert [service.read_tasks().includes(holding) for holding in service.holdings] == may_yield
 
 
 def test_the_minimum_age_counts_from_when_a_task_runs() -> None:
     service = Service()
-    due_us = running_since_us(service.copies[1]) + MIN_AGE_S * 1_000_000
+    due_us = service.holdings[1].occupant.since_us + MIN_AGE_S * 1_000_000
 
     assert not service.read_tasks(due_us - 1).has_min_age(service.holdings[1])
     assert service.read_tasks(due_us).has_min_age(service.holdings[1])

@@ -8,7 +8,9 @@ from unittest.mock import patch
 
 import pytest
 
-from mesos_actor.actors.scheduling.preemption.victims import Holding, Site, VictimPlanner
+from mesos_actor.actors.scheduling.preemption.candidates import Candidate, Holding
+from mesos_actor.actors.scheduling.preemption.victims import Holder, VictimPlanner
+from mesos_actor.actors.scheduling.request import Request
 from mesos_actor.actors.sharing import preemption as efforts
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.agents import KillTask
@@ -21,23 +23,26 @@ from tests.simulation.checks.sharing_scene import preempted, running, set_quotas
 from tests.simulation.cluster.competing_teams import among_teams
 
 
-def one_at_a_time(planner: VictimPlanner, site: Site, shape: tuple[int, ...]) -> list[Holding] | None:
-    """The definition of `VictimPlanner._choose`. It leaves the site and the quotas as they were."""
-    mark, before = len(planner._charges), (site.free, site.reserved)
+def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: Request) -> list[Holding] | None:
+    """The definition of `VictimPlanner._choose`. It leaves the candidate and the quotas as they were."""
     chosen: list[Holding] = []
-    for one in site.holdings:
-        is_helpful = any(one.usable[place] for place in planner._lacking(site, shape))
-        if is_helpful and planner._may_end((one.client, isinstance(one.subject, str))):
-            planner._free(site, [one], 1)
-            chosen.append(one)
-    needed = None if planner._lacking(site, shape) else chosen[-1:]
-    for one in chosen[-2::-1] if needed else ():
-        planner._free(site, [one], -1)
-        if planner._lacking(site, shape):
-            planner._free(site, [one], 1)
-            needed = [*(needed or ()), one]
-    planner._take_back(mark)
-    site.free, site.reserved = before
+    for holding in candidate.holdings:
+        shortfall = planner._shortfall(candidate, request)
+        is_helpful = shortfall is not None and holding.load.relieves(shortfall)
+        if is_helpful and planner._may_end(Holder(holding.job, holding.occupant.kind == "offer")):
+            planner._free(candidate, [holding], 1)
+            chosen.append(holding)
+    if planner._shortfall(candidate, request) is not None:
+        planner._free(candidate, chosen, -1)
+        return None
+
+    needed = chosen[-1:]
+    for holding in chosen[-2::-1]:
+        planner._free(candidate, [holding], -1)
+        if planner._shortfall(candidate, request) is not None:
+            planner._free(candidate, [holding], 1)
+            needed.append(holding)
+    planner._free(candidate, needed, -1)
     return needed
 
 
@@ -45,8 +50,9 @@ def one_at_a_time(planner: VictimPlanner, site: Site, shape: tuple[int, ...]) ->
 def test_the_victims_are_those_of_one_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng, sizes, choose = random.Random(seed), list[int](), VictimPlanner._choose
 
-    def compared(planner: VictimPlanner, site: Site, shape: tuple[int, ...]) -> list[Holding] | None:
-        expected, found = one_at_a_time(planner, site, shape), choose(planner, site, shape)
+    def compared(planner: VictimPlanner, candidate: Candidate, request: Request) -> list[Holding] | None:
+        expected = one_at_a_time(planner, candidate, request)
+        found = choose(planner, candidate, request)
         assert found == expected
         sizes.append(len(found or ()))
         return found
@@ -86,7 +92,7 @@ def test_many_victims_are_chosen_in_few_steps_and_killed_in_several_passes(monke
         sim.until(lambda: running(wanted) == 1, 3)
 
     assert (list(kills.values()), sum(map(preempted, floods))) == ([10, 10, 10, 2], 32)
-    assert free.call_count < 2 * 20  # the site is judged once, and used once
+    assert free.call_count < 2 * 20  # the host is judged once, and used once
 
 
 def test_victims_may_disappear_before_they_are_asked(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mesos_actor.actors.scheduling.core import SchedulerCore
-from mesos_actor.actors.scheduling.offers.allocation import Allocation
-from mesos_actor.actors.scheduling.queue.demand import MAX_SHAPES_PER_ROLE, Wanted
+from mesos_actor.actors.scheduling import Allocation, SchedulerCore
+from mesos_actor.actors.scheduling.queue.demand import PendingDemand, Preferences
 from mesos_actor.actors.scheduling.state import AGING_US
 from mesos_actor.actors.scheduling.vectors import Kinds
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
+from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
@@ -57,7 +57,7 @@ def test_an_agent_that_holds_no_task_of_any_shape_is_not_offered() -> None:
 
     assert agents(core) == ["a2"]
     assert reasons(core, F1) == [("a1", "too-small"), ("a2", "taken")]
-    assert "too little is free for any of its waiting tasks" in core.explain(F1, 0)[0].text
+    assert "too little is free for any of its waiting tasks" in next(core.explain(F1, 0)).text
 
 
 def test_no_more_agents_are_offered_than_the_demand_takes() -> None:
@@ -154,22 +154,23 @@ def test_an_agent_that_goes_takes_its_part_of_the_demand_along() -> None:
 
 
 def test_shapes_are_packed_in_the_order_given() -> None:
-    wanted = Wanted([demand("cpus:3", 2), demand("cpus:1", 5)], Kinds())
-    wanted.cover(A1, (10_000, 0, 0))  # two of three cpus, four of one
-    assert [wanted.fits((999, 9, 9)), wanted.fits((1_000, 0, 0))] == [False, True]
+    pending = PendingDemand([demand("cpus:3", 2), demand("cpus:1", 5)], Kinds(), Preferences())
+    pending.cover(A1, (10_000, 0, 0))  # two of three cpus, four of one
+    assert [pending.is_large_enough((999, 9, 9)), pending.is_large_enough((1_000, 0, 0))] == [False, True]
 
-    wanted.cover(A1, (1_000, 0, 0))
-    was_met = wanted.is_met
-    wanted.launched(A1, (4_000, 0, 0))  # one of each
-    assert (was_met, wanted.is_met) == (True, False)
-    assert [wanted.fits((1_000, 9, 9)), wanted.fits((999, 0, 0))] == [True, False]
+    pending.cover(A1, (1_000, 0, 0))
+    was_met = pending.is_met
+    pending.launched(A1, (4_000, 0, 0))  # one of each
+    assert (was_met, pending.is_met) == (True, False)
+    assert [pending.is_large_enough((1_000, 9, 9)), pending.is_large_enough((999, 0, 0))] == [True, False]
 
 
 def test_shapes_beyond_the_bound_are_not_waited_for() -> None:
-    wanted = Wanted([demand(f"cpus:{number}") for number in range(1, MAX_SHAPES_PER_ROLE + 2)][::-1], Kinds())
+    demands = [demand(f"cpus:{number}") for number in range(MAX_SHAPES_PER_ROLE + 1, 0, -1)]
+    pending = PendingDemand(demands, Kinds(), Preferences())
 
-    assert not wanted.fits((1_000, 0, 0))
-    assert wanted.fits((2_000, 0, 0))
+    assert not pending.is_large_enough((1_000, 0, 0))
+    assert pending.is_large_enough((2_000, 0, 0))
 
 
 def test_who_waits_too_long_goes_first_once() -> None:

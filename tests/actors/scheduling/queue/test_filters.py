@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.actors.scheduling.host import Host
-from mesos_actor.actors.scheduling.offers.allocation import Allocation
 from mesos_actor.actors.scheduling.queue.filters import MAX_FILTERS_PER_AGENT, FilterBook
 from mesos_actor.actors.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.scheduling.queue.role_tree import RoleTree
+from mesos_actor.actors.scheduling.request import HostSpec
 from mesos_actor.actors.scheduling.vectors import Kinds
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -99,7 +99,7 @@ def test_less_than_what_was_declined_is_not() -> None:
 
     assert run(core) == []
     assert [(r.agent_id, r.reason) for r in core.explain(F1, 0) if r.role == ENG] == [("a1", "filtered")]
-    assert "asked again in 4.0 s" in core.explain(F1, SECOND_US)[0].text
+    assert "asked again in 4.0 s" in next(core.explain(F1, SECOND_US)).text
 
 
 @pytest.mark.parametrize("deed", ["revive", "update_agent", "deactivate", "rejoin", "replace"])
@@ -185,17 +185,17 @@ def test_a_half_of_the_agents_declined_is_no_reason_to_keep_back_the_other() -> 
     assert {*agents[:10]} == {offer.agent_id for offer in core.allocate_all(0, random.Random(1))}
 
 
-def client(name: FrameworkId = F1, role: Role = ENG) -> QueueEntry:
+def job(name: FrameworkId = F1, role: Role = ENG) -> QueueEntry:
     kinds = Kinds()
-    return RoleTree(kinds).add_client(name, role)
+    return RoleTree(kinds).add_job(name, role)
 
 
 def test_the_oldest_filter_of_a_framework_goes_when_there_are_too_many() -> None:
     book = FilterBook(max_per_framework=3)
-    one, other = client(), client(role=OPS)
+    one, other = job(), job(role=OPS)
     for number in range(3):
         book.add(one, AgentId(f"a{number}"), WHOLE, 100 - number)
-    book.add(client(F2), A1, WHOLE, 1)
+    book.add(job(F2), A1, WHOLE, 1)
     book.add(other, A1, WHOLE, 100)
 
     assert list(one.filters) == ["a1", "a2"]
@@ -204,7 +204,7 @@ def test_the_oldest_filter_of_a_framework_goes_when_there_are_too_many() -> None
 
 
 def test_too_many_filters_on_one_agent_push_out_the_oldest() -> None:
-    book, one = FilterBook(), client()
+    book, one = FilterBook(), job()
     for number in range(MAX_FILTERS_PER_AGENT + 2):
         book.add(one, A1, Resources.parse(f"cpus:1;ports:[{number}-{number}]"), 100)
 
@@ -213,7 +213,7 @@ def test_too_many_filters_on_one_agent_push_out_the_oldest() -> None:
 
 
 def test_a_filter_that_says_less_than_a_new_one_goes() -> None:
-    book, one = FilterBook(), client()
+    book, one = FilterBook(), job()
     book.add(one, A1, Resources.parse("cpus:1"), 50)
     book.add(one, A1, Resources.parse("cpus:9"), 40)
     book.add(one, A1, WHOLE, 60)
@@ -233,13 +233,13 @@ agents = st.sampled_from([AgentId(f"a{number}") for number in range(6)])
             st.tuples(st.just("add"), names, agents, st.integers(1, 50)),
             st.tuples(st.just("expire"), names, agents, st.integers(1, 50)),
             st.tuples(st.just("drop_agent"), names, agents, st.just(0)),
-            st.tuples(st.just("drop_client"), names, agents, st.just(0)),
+            st.tuples(st.just("drop_job"), names, agents, st.just(0)),
         ),
         max_size=80,
     )
 )
 def test_the_book_agrees_with_a_list(deeds: list[tuple[str, FrameworkId, AgentId, int]]) -> None:
-    book, clients = FilterBook(max_per_framework=5), {name: client(name) for name in (F1, F2)}
+    book, jobs = FilterBook(max_per_framework=5), {name: job(name) for name in (F1, F2)}
     model: list[tuple[FrameworkId, AgentId, int]] = []
     for deed, name, agent, time_us in deeds:
         if deed == "add":
@@ -252,30 +252,30 @@ def test_the_book_agrees_with_a_list(deeds: list[tuple[str, FrameworkId, AgentId
             if len(mine) >= 5:
                 model.remove(mine[0])
             model.append((name, agent, time_us))
-            book.add(clients[name], agent, WHOLE, time_us)
+            book.add(jobs[name], agent, WHOLE, time_us)
         elif deed == "expire":
             gone = [f for f in model if f[2] <= time_us]
             model = [f for f in model if f not in gone]
             assert sorted(a for _, a, _ in gone) == sorted(book.expire(time_us))
         elif deed == "drop_agent":
             model = [f for f in model if f[1] != agent]
-            book.drop_agent(clients.values(), agent)
+            book.drop_agent(jobs.values(), agent)
         else:
             model = [f for f in model if f[0] != name]
-            book.drop_client(clients[name])
-        book.check(clients.values())
+            book.drop_job(jobs[name])
+        book.check(jobs.values())
 
-        found = [(n, a, f.until_us) for n, c in clients.items() for a, fs in c.filters.items() for f in fs]
+        found = [(n, a, f.until_us) for n, c in jobs.items() for a, fs in c.filters.items() for f in fs]
         assert sorted(model) == sorted(found)
         assert min((f[2] for f in model), default=None) == book.next_expiry_us()
 
 
 def test_a_filter_is_looked_at_once_for_each_version_of_an_agent() -> None:
-    pool = Host(A1, WHOLE, Attributes(), Kinds())
-    book, one = FilterBook(), client()
+    host = Host(A1, WHOLE, HostSpec({}), Kinds())
+    book, one = FilterBook(), job()
     book.add(one, A1, WHOLE, 100)
     (made,) = one.filters[A1]
 
-    assert made.blocks(pool.free, pool.version)
-    assert made.seen == pool.version
-    assert not made.blocks(WHOLE + Resources.parse("cpus:1"), pool.version + 1)
+    assert made.blocks(host.free, host.version)
+    assert made.seen == host.version
+    assert not made.blocks(WHOLE + Resources.parse("cpus:1"), host.version + 1)

@@ -7,11 +7,12 @@ from unittest.mock import patch
 
 import pytest
 
-from mesos_actor.actors.core import backfill, usage
-from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling import SchedulerCore
+from mesos_actor.actors.scheduling.offers import backfill
 from mesos_actor.actors.scheduling.offers.placement import LASTING_PATIENCE_US
 from mesos_actor.actors.scheduling.offers.run import DEEP_RUN_US, WORK_PER_EVENT, _Run
-from mesos_actor.actors.scheduling.queue.nodes import Preferences
+from mesos_actor.actors.scheduling.queue import usage
+from mesos_actor.actors.scheduling.queue.demand import Preferences
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, id_number
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -111,7 +112,7 @@ def test_no_plan_begins_beyond_either_bound_of_work(monkeypatch: pytest.MonkeyPa
 
 def test_a_job_waits_a_moment_for_a_lasting_host_that_the_same_run_has_offered(monkeypatch: pytest.MonkeyPatch) -> None:
     core = with_hosts("cpus:2", "cpus:2")
-    monkeypatch.setattr(core.state.hosts, "ephemeral_hosts", lambda: {"a1"})
+    monkeypatch.setattr(core.state.facts, "ephemeral_hosts", lambda: {"a1"})
     add_job(core, 1, "cpus:1")
     core.set_demand(FrameworkId("c-0001"), [Demand(ANY, Resources.of(cpus=1), 1)])  # it gets the whole host
     add_job(core, 2, "cpus:1")

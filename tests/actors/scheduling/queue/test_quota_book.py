@@ -1,4 +1,4 @@
-"""Quotas in the allocator: limits, headroom and order, by example and against sums that are taken from scratch."""
+"""Quotas in the scheduler core: limits, headroom and order, by example and against sums that are taken from scratch."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections import Counter
 
 import pytest
 
-from mesos_actor.actors.core import run
 from mesos_actor.actors.inspection.consumption import consumption
-from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling import Allocation, SchedulerCore
 from mesos_actor.actors.scheduling.host import Claim
-from mesos_actor.actors.scheduling.offers.allocation import Allocation
+from mesos_actor.actors.scheduling.offers import run
+from mesos_actor.actors.scheduling.room import Load
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.values import Demand
@@ -168,8 +168,8 @@ def test_the_fast_path_for_reservations_makes_the_same_offers(monkeypatch: pytes
 def test_an_offer_leaves_a_claim_in_resources_that_the_claimant_can_use(more: str, offered: str) -> None:
     core = build([f"{FOUR};disk:50;{more}"], ["e/asker", "e/claimant"])
     state = core.state
-    (pool,) = state.agents.values()
-    asker, claimant = (state.client(FrameworkId(role), Role(role)) for role in ("e/asker", "e/claimant"))
-    state.claims[pool] = Claim(claimant, (3_000, 0, 30_000))
+    (host,) = state.hosts.values()
+    asker, claimant = (state.job(FrameworkId(role), Role(role)) for role in ("e/asker", "e/claimant"))
+    state.claims[host] = Claim(claimant, Load((3_000, 0, 30_000)))
 
-    assert state.offer_for(asker, pool)[0] == Resources.parse(f"mem:400;{offered}")
+    assert state.offer_for(asker, host)[0] == Resources.parse(f"mem:400;{offered}")

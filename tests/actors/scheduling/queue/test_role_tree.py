@@ -17,14 +17,14 @@ def tree_of(*names: tuple[str, str], totals: Vector = (900, 700, 0)) -> tuple[Ro
     """A tree with these (role, framework), all competing."""
     tree = RoleTree(Kinds())
     tree.refresh(totals)
-    clients = [tree.add_client(FrameworkId(name), Role(role)) for role, name in names]
-    for client in clients:
-        tree.enter(client)
-    return tree, clients
+    jobs = [tree.add_job(FrameworkId(name), Role(role)) for role, name in names]
+    for job in jobs:
+        tree.enter(job)
+    return tree, jobs
 
 
 def order(tree: RoleTree) -> list[str]:
-    return [f"{client.role}:{client.framework_id}" for client in tree.walk()]
+    return [f"{job.role}:{job.framework_id}" for job in tree.walk()]
 
 
 def test_equal_shares_of_different_kinds_are_equal() -> None:
@@ -52,7 +52,7 @@ def test_a_weight_is_divided_by_exactly() -> None:
 def test_a_weight_set_before_its_role_exists_counts() -> None:
     tree = RoleTree(Kinds())
     tree.set_weight("a/b", 5_000)
-    tree.add_client(FrameworkId("f"), Role("a/b"))
+    tree.add_job(FrameworkId("f"), Role("a/b"))
 
     assert [tree.roles["a"].weight_milli, tree.roles["a/b"].weight_milli] == [1_000, 5_000]
 
@@ -60,7 +60,7 @@ def test_a_weight_set_before_its_role_exists_counts() -> None:
 def test_a_role_gets_and_loses_its_virtual_leaf() -> None:
     tree, (f1, f2) = tree_of(("a", "f1"), ("a", "f2"))
     tree.charge(f1, (9, 0, 0), 1)
-    child = tree.add_client(FrameworkId("f3"), Role("a/b"))
+    child = tree.add_job(FrameworkId("f3"), Role("a/b"))
     tree.enter(child)
     assert order(tree) == ["a/b:f3", "a:f2", "a:f1"]
     assert (tree.roles["a"].own.amounts, tree.roles["a"].own.picks) == ((9, 0, 0), 1)
@@ -70,17 +70,17 @@ def test_a_role_gets_and_loses_its_virtual_leaf() -> None:
     assert tree.roles["a"].amounts == (19, 0, 0)
 
     tree.discharge(child, (10, 0, 0))
-    tree.remove_client(child)
+    tree.remove_job(child)
     assert order(tree) == ["a:f2", "a:f1"]
     assert tree.roles["a"].own is tree.roles["a"]
     assert f2.user.parent is tree.roles["a"]
 
 
 def test_roles_go_with_the_last_below_them() -> None:
-    tree, (client,) = tree_of(("a/b/c", "f1"))
+    tree, (job,) = tree_of(("a/b/c", "f1"))
     assert sorted(tree.roles) == ["a", "a/b", "a/b/c"]
 
-    tree.remove_client(client)
+    tree.remove_job(job)
     assert tree.roles == {}
     assert tree.first() is None
 
@@ -101,28 +101,28 @@ def test_who_does_not_compete_is_not_met() -> None:
 
 
 def test_walking_some_roles_keeps_the_order_of_all() -> None:
-    tree, clients = tree_of(("a/x", "f1"), ("a/y", "f2"), ("b", "f3"), ("c/x", "f4"), ("c", "f5"))
-    for client, amount in zip(clients, (5, 3, 9, 1, 2), strict=True):
-        tree.charge(client, (amount, 0, 0))
+    tree, jobs = tree_of(("a/x", "f1"), ("a/y", "f2"), ("b", "f3"), ("c/x", "f4"), ("c", "f5"))
+    for job, amount in zip(jobs, (5, 3, 9, 1, 2), strict=True):
+        tree.charge(job, (amount, 0, 0))
 
     assert order(tree) == ["c/x:f4", "c:f5", "a/y:f2", "a/x:f1", "b:f3"]
-    found = [client for role in tree.outermost(["b", "a/x", "c/x", "c", "unknown"]) for client in tree.walk(role)]
-    assert [f"{client.role}:{client.framework_id}" for client in found] == ["c/x:f4", "c:f5", "a/x:f1", "b:f3"]
+    found = [job for role in tree.outermost(["b", "a/x", "c/x", "c", "unknown"]) for job in tree.walk(role)]
+    assert [f"{job.role}:{job.framework_id}" for job in found] == ["c/x:f4", "c:f5", "a/x:f1", "b:f3"]
 
 
 def test_twice_in_a_role_is_our_bug() -> None:
     tree, _ = tree_of(("a", "f1"))
 
     with pytest.raises(AssertionError, match="twice"):
-        tree.add_client(FrameworkId("f1"), Role("a"))
+        tree.add_job(FrameworkId("f1"), Role("a"))
 
 
 def test_going_while_holding_something_is_our_bug() -> None:
-    tree, (client,) = tree_of(("a", "f1"))
-    tree.charge(client, (1, 0, 0))
+    tree, (job,) = tree_of(("a", "f1"))
+    tree.charge(job, (1, 0, 0))
 
     with pytest.raises(AssertionError, match="still holds"):
-        tree.remove_client(client)
+        tree.remove_job(job)
 
 
 def test_kinds_beyond_the_bound_count_for_nothing() -> None:
@@ -149,11 +149,11 @@ def test_the_written_out_sums_agree_with_the_general_ones(totals: list[int], dat
     tree, two = RoleTree(kinds), []
     tree.refresh(wide)
     for name, vector in zip("xy", amounts, strict=True):
-        two.append(tree.add_client(FrameworkId(name), Role(name)))
+        two.append(tree.add_job(FrameworkId(name), Role(name)))
         tree.enter(two[-1])
         tree.charge(two[-1], vector)
 
-    assert amounts == [client.amounts for client in two]
-    for client in two:
-        assert client.entry == tree.entry_of(client)
-        assert client.user.parent is not None and client.user.parent.entry == tree.entry_of(client.user.parent)
+    assert amounts == [job.amounts for job in two]
+    for job in two:
+        assert job.sort_key == tree.sort_key_of(job)
+        assert job.user.parent is not None and job.user.parent.sort_key == tree.sort_key_of(job.user.parent)

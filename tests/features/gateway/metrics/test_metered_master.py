@@ -9,7 +9,7 @@ import pytest
 from mesos_actor import command_task
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.metrics.series import Histogram, series
-from mesos_actor.actors.scheduling.core import SchedulerCore
+from mesos_actor.actors.scheduling import SchedulerCore
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.gateway.metrics.metered_master import MeteredMaster
 from mesos_actor.features.mesos_api.master import metrics

@@ -11,6 +11,7 @@ import pytest
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.problems.listing import MAX_EQUAL_JOBS
 from mesos_actor.actors.tables.cluster_state import ClusterState
+from mesos_actor.features.jobs.batch.group import Group
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.protocol.ids import FrameworkId, OperationId
@@ -158,15 +159,14 @@ def test_a_submission_with_its_queries_and_its_run_costs_the_same_beside_more_jo
     assert calls[1] < calls[0] + 100
 
 
-def test_a_job_that_keeps_declining_is_not_restarted_for_each_offer() -> None:
+def test_a_job_that_keeps_declining_is_not_restarted_for_each_offer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Group, "_is_too_long_for", lambda *_: True)  # a reason of which the master knows nothing
     sim = cluster(agents=1, resources="cpus:4;mem:4096")
     sent: list[type] = []
     for kind in (ReadJob, Decline):
         sim.world.listen(kind, lambda _host, message: sent.append(type(message)))
-    spec = batch(instances=2, cpus=2)
-    spec["task"][0]["ports"] = 1  # the host has none
 
-    submit(sim, "batch", spec)
+    submit(sim, "batch", batch(instances=2, cpus=2))
     sim.run(20)
 
     assert sent.count(ReadJob) == 1 < sent.count(Decline)

@@ -13,7 +13,7 @@ from mesos_actor.actors.actor import Context
 from mesos_actor.actors.tables.entries import FrameworkEntry
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
-from mesos_actor.features.jobs.hosting.processes import MAX_STARTING, SHARED_POOLS, SchedulerProcesses
+from mesos_actor.features.jobs.hosting.processes import MAX_STARTING, SHARED_PROCESSES, SchedulerProcesses
 from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
@@ -283,11 +283,11 @@ def test_a_new_leader_starts_a_few_scheduler_processes_at_a_time() -> None:
     assert old is not None
     old.crash()
     sim.until(lambda: sim.leading() is not None)
-    pools, starting = sim.leader.led.extensions.get(SchedulerProcesses).pools.values(), set()
+    hosted, starting = sim.leader.led.extensions.get(SchedulerProcesses).processes.values(), set()
 
     def have_all_started() -> bool:
-        starting.add(sum(bool(pool.token and not pool.address) for pool in pools))
-        return all(pool.address for pool in pools)
+        starting.add(sum(bool(process.token and not process.address) for process in hosted))
+        return all(process.address for process in hosted)
 
     sim.until(have_all_started, within_s=0.5)
-    assert (len(pools), max(starting)) == (2 * SHARED_POOLS, MAX_STARTING)
+    assert (len(hosted), max(starting)) == (2 * SHARED_PROCESSES, MAX_STARTING)

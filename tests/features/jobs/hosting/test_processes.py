@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.hosting import pools
+from mesos_actor.features.jobs.hosting import processes as hosting
 from mesos_actor.protocol.ids import FrameworkId, OperationId, Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.clients import Query
@@ -20,7 +20,7 @@ BATCH = {"name": "b", "task": [{"name": "t", "command": ["sleep", "1000"], "cpus
 
 
 def test_each_job_in_a_shared_process_has_only_the_rights_of_its_owner(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pools, "SHARED_POOLS", 1)
+    monkeypatch.setattr(hosting, "SHARED_PROCESSES", 1)
     sim = cluster(agents=1)
     rules = tuple(AccessRule(name, users=(name,), roles=(Role(name),)) for name in ("ann", "bob"))
     data_of(ask(sim, ChangeAccess(OperationId("teams"), rules, enforced=True), "cluster"))
@@ -43,7 +43,7 @@ def test_a_job_that_ends_its_process_is_set_apart(fault: str) -> None:
     sim = cluster(agents=1)
     others = [submit(sim, "batch", BATCH, f"user{number % 12}") for number in range(14)]
     sim.run(1)
-    assert len(processes(sim)) == pools.SHARED_POOLS
+    assert len(processes(sim)) == hosting.SHARED_PROCESSES
 
     struck: list[str] = []
 
@@ -53,7 +53,7 @@ def test_a_job_that_ends_its_process_is_set_apart(fault: str) -> None:
 
     sim.world.listen(ReadJob, strike)
     culprit = submit(sim, "batch", BATCH, "user0")
-    assignment = sim.leader.led.extensions.get(pools.SchedulerProcesses).assignments[culprit]
+    assignment = sim.leader.led.extensions.get(hosting.SchedulerProcesses).assignments[culprit]
     for _ in range(5):
         sim.until(lambda: bool(struck), 100)
         process = sim.world.hosts[struck.pop()]
@@ -63,7 +63,7 @@ def test_a_job_that_ends_its_process_is_set_apart(fault: str) -> None:
             process.pause(1_000_000_000)
     sim.run(1)
 
-    assert list(assignment.pool.jobs) == [assignment]
+    assert list(assignment.process.jobs) == [assignment]
     assert all(sim.leader.cluster.frameworks[job].connected for job in others)
     others.append(submit(sim, "batch", BATCH, "user0"))
     sim.until(lambda: bool(sim.leader.cluster.frameworks[others[-1]].tasks), 2)

@@ -1,0 +1,361 @@
+"""One pass over the waiting jobs: for whom to preempt, on which hosts, and with which of the two planners."""
+
+from __future__ import annotations
+
+import enum
+import random
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from functools import cached_property
+from itertools import islice, takewhile
+from operator import attrgetter
+from typing import NamedTuple
+
+import msgspec
+
+from ..elastic import count_elastic_work, has_guarantee, is_owed
+from ..facts import Occupant
+from ..fit import fit, orders_to_try
+from ..host import Host
+from ..offers.workers import awaits_workers
+from ..planning import Planner
+from ..plans import PlannedStart
+from ..queue.nodes import QueueEntry, Waiting
+from ..request import Need
+from ..room import Load
+from ..snapshot import Snapshot
+from ..state import SchedulingState
+from ..vectors import Vector, contains
+from .candidates import Candidate, make_candidate
+from .elastic_victims import ElasticPlanner, ElasticTasks
+from .victims import VictimPlanner
+
+WORK_PER_PASS = 5_000
+"""Demands, hosts and tasks that the plans of one pass examine."""
+WORK_PER_GANG = 20_000
+"""By how much the plan for a gang may exceed that: it cannot be continued. More could outlast the election timeout."""
+MAX_PLANNED_TASKS = 500
+"""Waiting tasks in one plan; the next pass continues."""
+SPARE_CANDIDATES = 16
+"""Hosts with victims that a plan compares, beyond the number of its tasks."""
+MAX_JOBS_AHEAD = 100
+"""Of the jobs before a preempting one in its user's queue, so many are looked at for a planned start."""
+
+Underway = Callable[[], Iterable[tuple[QueueEntry, Vector]]]
+"""Returns the changes of consumption that earlier preemptions will bring about: their claims, and negative ones for
+their victims."""
+
+
+class Cause(enum.Enum):
+    """Why tasks are preempted. A victim of lower priority in the job's own group may be among those of any cause."""
+
+    GUARANTEE = enum.auto()
+    PRIORITY = enum.auto()
+    FAIR_SHARE = enum.auto()
+    REPLACEMENT = enum.auto()
+    RESCUE = enum.auto()
+
+
+class HostPlan(NamedTuple):
+    """What a preemption does on one host."""
+
+    host: Host
+    load: Load
+    """What the waiting tasks will take."""
+    victims: list[Occupant]
+
+
+class PreemptionPlan(msgspec.Struct):
+    """The hosts to claim for a job, and what must end there."""
+
+    job: QueueEntry
+    cause: Cause
+    hosts: list[HostPlan]
+    is_partial: bool = False
+    """Whether tasks were spared only for their age, so that a later plan may find more."""
+
+
+def _host_plans(candidates: Iterable[Candidate]) -> list[HostPlan]:
+    return [
+        HostPlan(candidate.host, candidate.claimed, [victim.occupant for victim in candidate.victims])
+        for candidate in candidates
+    ]
+
+
+class PreemptionSearch:
+    """Plans the preemptions of one pass. Carry out each plan before asking for the next."""
+
+    def __init__(
+        self, state: SchedulingState, now_us: int, rng: random.Random, min_age_us: int, underway: Underway
+    ) -> None:
+        state.advance(now_us)
+        count_elastic_work(state)
+        self._state = state
+        self._snapshot = Snapshot(state, now_us)
+        self._rng = rng
+        self._underway = underway
+        self._elastic = ElasticTasks(self._snapshot, min_age_us)
+        self._ranges = state.priority_ranges()
+        self._max_work = WORK_PER_PASS
+
+    @property
+    def has_work_left(self) -> bool:
+        return self._snapshot.work < self._max_work
+
+    def applicants(self, busy: Container[QueueEntry]) -> list[QueueEntry]:
+        """Return the waiting jobs that are not `busy`, in order; of one user's equal jobs, only the first."""
+        state = self._state
+        firsts: dict[Waiting, QueueEntry] = {}
+        for job in (*state.replacing, *state.tree.walk()):
+            if job in state.waiting and job not in busy:
+                firsts.setdefault(state.waiting[job], job)
+        return list(firsts.values())
+
+    @cached_property
+    def _offered_by_role(self) -> Mapping[str, Mapping[str, int]]:
+        book = self._state.book
+        assert book is not None
+        return self._state.facts.offered_by_role({account.role for account in book.guaranteed})
+
+    def _offered(self, role: str, resource_index: int) -> int:
+        return self._offered_by_role[role].get(self._state.kinds.name_of(resource_index), 0)
+
+    # -- the reasons
+
+    def reclaim(self, job: QueueEntry) -> PreemptionPlan | None:
+        """Return a plan by which elastic tasks yield to the job; None if none must, or that would not help."""
+        if not self._elastic.holders:
+            return None
+
+        needs = self._needs(job)
+        replacements = [need for need in needs if need.request.demand.is_replacement and job in self._state.replacing]
+        plan = self._reclaim(job, replacements, is_for_replacements=True)
+        if plan is None and len(replacements) < len(needs):
+            others = [need for need in needs if need not in replacements]
+            plan = self._reclaim(job, self._with_equal_jobs(job, others), is_for_replacements=False)
+        return plan
+
+    def _reclaim(self, job: QueueEntry, needs: list[Need], *, is_for_replacements: bool) -> PreemptionPlan | None:
+        planners: list[ElasticPlanner] = []
+
+        def make_planner() -> ElasticPlanner:
+            elastic = self._elastic
+            planner = ElasticPlanner(
+                self._snapshot, job, self._offered, elastic, is_for_replacements=is_for_replacements
+            )
+            planners.append(planner)
+            return planner
+
+        first = make_planner()
+        self._snapshot.work += len(self._representatives) * len(needs)
+        if not any(first.evictable(need.request.shape, self._representatives) for need in needs):
+            return None
+
+        is_guaranteed = any(first.is_guaranteed(need.request.shape) for need in needs)
+        hosts = self._plan(job, needs, make_planner, respects_elastic_plans=False)
+        if not hosts:
+            return None
+
+        cause = Cause.RESCUE if planners[-1].is_rescue else Cause.FAIR_SHARE
+        if is_guaranteed:
+            cause = Cause.GUARANTEE
+        elif is_for_replacements:
+            cause = Cause.REPLACEMENT
+        return PreemptionPlan(job, cause, hosts, planners[-1].has_spared_young_tasks)
+
+    @cached_property
+    def _representatives(self) -> list[QueueEntry]:
+        """Each service with elastic tasks, and of each user's other elastic jobs one with the lowest priority."""
+        by_priority = sorted(self._elastic.holders, key=self._state.priority_of, reverse=True)
+        chosen = {holder if holder.preferences.is_service else holder.user: holder for holder in by_priority}
+        return list(chosen.values())
+
+    def preempt(self, job: QueueEntry) -> PreemptionPlan | None:
+        """Return a plan that uses the job's guarantee or priority; None if it has neither, or that would not help."""
+
+        def make_planner() -> VictimPlanner:
+            return VictimPlanner(self._snapshot, job, self._offered)
+
+        planner = make_planner()
+        needs = self._needs(job)
+        guaranteed = [need for need in needs if planner.is_guaranteed(need.request.shape)]
+        justified = needs if self._ranges.outranks_a_holder(job) else guaranteed
+        if not justified or self._is_elastic_work_claimed(planner, justified):
+            return None
+
+        is_gang = needs[0].request.demand.gang
+        hosts = self._plan(job, needs if is_gang else justified, make_planner, respects_elastic_plans=not guaranteed)
+        if not hosts:
+            return None
+        return PreemptionPlan(job, Cause.GUARANTEE if guaranteed else Cause.PRIORITY, hosts)
+
+    def _is_elastic_work_claimed(self, planner: VictimPlanner, needs: list[Need]) -> bool:
+        """Whether a lent guarantee is out of reach only until another preemption ends. Nobody else must die for it."""
+        if not self._state.preemptible:
+            return False
+        borrowers = [holder for host in self._state.claims for holder in host.taken if holder.borrows_guarantees]
+        return any(planner.evictable(need.request.shape, borrowers) for need in needs)
+
+    def recall(self, max_victims: int) -> PreemptionPlan | None:
+        """Return a plan that frees the lent guarantees, if a framework wants its own and does not say for what."""
+        state = self._state
+        job = next(filter(has_guarantee, state.undeclared), None)
+        if job is None or not self._elastic.holders:
+            return None
+
+        holders = set(self._elastic.holders)
+        hosts = (host for host in state.hosts.values() if host.active and not holders.isdisjoint(host.taken))
+        candidates = (make_candidate(self._snapshot, job, host, holders) for host in hosts)
+        planner = ElasticPlanner(self._snapshot, job, self._offered, self._elastic)
+        chosen = planner.recall(candidates, max_victims)
+        return PreemptionPlan(job, Cause.GUARANTEE, _host_plans(chosen)) if chosen else None
+
+    # -- the tasks that wait
+
+    def _needs(self, job: QueueEntry) -> list[Need]:
+        """The job's tasks that no offer covers: at most MAX_PLANNED_TASKS, or its whole gang."""
+        pending = job.pending
+        if pending is None or (pending.is_gang and not pending.is_untouched) or awaits_workers(self._state, job):
+            return []
+
+        self._snapshot.work += len(pending.demands)
+        if pending.is_gang:
+            return pending.missing()
+
+        needs = []
+        left = MAX_PLANNED_TASKS
+        for need in pending.missing():
+            if left > 0:
+                needs.append(Need(need.request, min(need.count, left)))
+            left -= need.count
+        return needs
+
+    def _with_equal_jobs(self, job: QueueEntry, needs: list[Need]) -> list[Need]:
+        """Add a task for each equal job in the job's queue. A host has one claim, so those jobs would otherwise wait
+        for one grace period after another."""
+        waiting = self._state.waiting[job]
+        if waiting.queue is None or len(needs) != 1 or is_owed(job):
+            return needs
+
+        (need,) = needs
+        if need.request.demand.gang or need.request.relations:
+            return needs
+        count = min(MAX_PLANNED_TASKS, need.count + waiting.queue.signatures[waiting.signature] - 1)
+        return [Need(need.request, count)]
+
+    # -- the hosts
+
+    def _plan(
+        self,
+        job: QueueEntry,
+        needs: list[Need],
+        make_planner: Callable[[], VictimPlanner],
+        *,
+        respects_elastic_plans: bool,
+    ) -> list[HostPlan]:
+        """The hosts to claim; empty if nothing needs to end, or if that would not help."""
+        count = sum(need.count for need in needs)
+        is_gang = needs[0].request.demand.gang
+
+        # A gang's search cannot be resumed in the next pass, so it gets a larger budget.
+        max_work = self._max_work + WORK_PER_GANG if is_gang else self._max_work
+        found = self._candidates(job, make_planner(), needs, max_work, respects_elastic_plans=respects_elastic_plans)
+        candidates = list(islice(found, count + SPARE_CANDIDATES))
+
+        most_bound = max((need.request for need in needs), key=lambda request: len(request.relations))
+        orders = orders_to_try(most_bound, candidates, attrgetter("host.spec")) if is_gang else [candidates]
+        for order in orders:
+            placed = make_planner().plan(needs, order, self._underway())
+            needed = [candidate for candidate in order if candidate.victims]
+            if needed and not is_gang:
+                return _host_plans(needed)
+
+            # Killing for half a gang would free resources that nobody can use.
+            if needed and placed == count:
+                return _host_plans(candidate for candidate in order if candidate.tasks or candidate.victims)
+        return []
+
+    def _candidates(
+        self, job: QueueEntry, planner: VictimPlanner, needs: list[Need], max_work: int, *, respects_elastic_plans: bool
+    ) -> Iterator[Candidate]:
+        """Yield the hosts on which a task fits or has victims, from a random one on, while there is work left."""
+        state = self._state
+        snapshot = self._snapshot
+        assert job.pending is not None
+        peers = {need: state.count_peers(job, need.request) for need in needs}
+        plans = None
+
+        hosts = list(state.hosts.values())
+        start = self._rng.randrange(len(hosts)) if hosts else 0
+        for host in hosts[start:] + hosts[:start]:
+            if snapshot.work >= max_work:
+                return
+            snapshot.work += len(needs)
+            if not self._may_claim(job, host):
+                continue
+
+            possible = [need for need in needs if contains(host.total_vector, need.request.shape)]
+            holders = {holder for need in possible for holder in planner.evictable(need.request.shape, host.taken)}
+            has_room = any(contains(host.free_vector, need.request.shape) for need in possible)
+            if not (holders or has_room or job in state.kept.on(host.agent_id)):
+                continue
+
+            snapshot.work += job.pending.constraint_work
+            capacity = host.capacity(job)
+            windows = state.facts.windows(host.agent_id)
+            if any(fit(need.request, host.spec, capacity, peers[need], windows, snapshot.now_us) for need in possible):
+                if plans is None:
+                    plans = self._plans_to_respect(job, with_elastic=respects_elastic_plans)
+                yield make_candidate(snapshot, job, host, holders, plans)
+
+    def _may_claim(self, job: QueueEntry, host: Host) -> bool:
+        """Whether the host would be offered to the job after its victims have ended, and the job may accept."""
+        state = self._state
+        if not host.active or host in state.claims or host.agent_id in job.refused_hosts:
+            return False
+        return not (state.is_kept_from(job, host) or state.facts.is_withheld(job, host.agent_id))
+
+    def _plans_to_respect(self, job: QueueEntry, *, with_elastic: bool) -> list[PlannedStart]:
+        """The planned starts that the job's tasks must not delay: the firm ones, and those before it in its queue."""
+        state = self._state
+        if job in state.replacing:
+            return []
+
+        firm = [other for other in state.firm if other in state.plans and not state.outranks(job, other)]
+        plans = [state.plans[other] for other in firm if with_elastic or not other.is_elastic]
+        if job.preferences.is_queued:
+            plans += self._plan_jobs_ahead(job)
+
+        if job in state.firm:  # the job's own plan was made before the later ones
+            later = list(state.firm)[list(state.firm).index(job) :]
+            plans = [plan for plan in plans if plan.job not in later or plan.job.parent is job.parent]
+        return [plan for plan in plans if plan.binds(job, self._snapshot.now_us) and not _is_behind(plan.job, job)]
+
+    def _plan_jobs_ahead(self, job: QueueEntry) -> list[PlannedStart]:
+        """Offers make no plans while nothing is free, so those for the earlier jobs of the queue are made here."""
+        state = self._state
+        queue = takewhile(lambda earlier: earlier is not job, state.tree.walk(job.user.queue))
+        ahead = {state.waiting[earlier]: earlier for earlier in reversed(list(islice(queue, MAX_JOBS_AHEAD)))}
+        ahead.pop(state.waiting[job], None)
+        if not ahead:
+            return []
+
+        hosts = list(state.hosts.values())
+        are_hosts_read = state.readings.refresh(state.facts, hosts, self._snapshot.now_us)
+        planner = Planner(hosts, state.overdue)
+        snapshot = Snapshot(state, self._snapshot.now_us)
+        for earlier in sorted(ahead.values(), key=state.tree.sort_key_of):
+            if planner.may_plan(earlier) and snapshot.work < WORK_PER_PASS:
+                plan = planner.plan(snapshot, earlier) if are_hosts_read else planner.keep_all(snapshot, earlier)
+                if plan is not None:
+                    planner.add(plan)
+
+        # The job itself must still get its search in this pass, so only the pass's later jobs pay for these plans.
+        self._max_work -= snapshot.work
+        return planner.plans
+
+
+def _is_behind(other: QueueEntry, job: QueueEntry) -> bool:
+    """Whether `other` stands behind `job` in one user's queue."""
+    if not job.preferences.is_queued or other.parent is not job.parent:
+        return False
+    return other.sort_key is not None and job.sort_key is not None and other.sort_key > job.sort_key

@@ -1,0 +1,45 @@
+"""Quota accounts for planning. A plan charges these copies, so the real accounts never change."""
+
+from __future__ import annotations
+
+from ..vectors import Vector
+from .nodes import QueueEntry
+from .quota_book import UNLIMITED, Account
+
+
+class TrialQuotas:
+    """Copies each account at its first use. The real accounts must not change while the copies are in use."""
+
+    def __init__(self, zero: Vector) -> None:
+        self._zero = zero
+        self._copies: dict[Account, Account] = {}
+
+    def copy_of(self, account: Account) -> Account:
+        """Return the trial's copy of a real account."""
+        copy = self._copies.get(account)
+        if copy is None:
+            parent = self.copy_of(account.chain[-2]) if len(account.chain) > 1 else None
+            copy = self._copies[account] = account.copy(parent)
+        return copy
+
+    def account_of(self, job: QueueEntry) -> Account | None:
+        """Return the copy of the job's account; None while no role has a quota."""
+        return None if job.account is None else self.copy_of(job.account)
+
+    def charge(self, job: QueueEntry, vector: Vector, sign: int = 1) -> None:
+        """Count tasks of the job as running, or with `sign` -1 as ended."""
+        account = self.account_of(job)
+        if account is None:
+            return
+        if job.borrows_guarantees:
+            with account.counting_as_reclaimable():
+                account.charge(vector, sign)
+        else:
+            account.charge(vector, sign)
+
+    def room(self, job: QueueEntry) -> list[int]:
+        """Return how much more of each unreserved kind the quotas would allow the job."""
+        account = self.account_of(job)
+        if account is None:
+            return [UNLIMITED] * len(self._zero)
+        return account.room(self._zero, borrows=job.borrows_guarantees)

@@ -18,20 +18,17 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from ...protocol.messages import scheduler
 from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_FEW
-from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
-from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, Offer
+from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, KeptRoom, Offer
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.resources.ranges import Ranges
 from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
 from ..access.principal_limits import PrincipalLimits, take_demand_room
 from ..actor import Context, handles
-from ..allocator.agent_pool import NOTHING
-from ..allocator.interface import Allocation
-from ..allocator.state import state_of
 from ..composition import timer
 from ..constraints import parse_constraint
+from ..scheduling import Allocation
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.offer_table import Outstanding
 from ..tables.term_tables import TermPart, TermTables
@@ -48,7 +45,7 @@ MAX_LATE = 100
 MAX_CLAIMANTS = 10_000
 """A batch stops after checking this many unanswered offers or competing frameworks; the next one continues."""
 BACKOFF_TURN_US = 1_000_000
-"""Offer timeout for a framework in doubt (allocator/offer_backoff.py). For others, see `offer_patience_ms`."""
+"""Offer timeout for a framework in doubt (scheduling/offers/backoff.py). For others, see `offer_patience_ms`."""
 MAX_CHECKED_AGENTS = 100
 """Agents on offer that are compared with a framework's constraints. The rest count as suitable."""
 WITHHELD_US = 1_000_000
@@ -66,9 +63,10 @@ CLAIMS_PASS_US = 100_000
 """Time from a declaration of demand to the pass of sharing/preemption.py, and between passes while there are claims."""
 RETURN_PATIENCE_US = 3_000_000
 MAX_RETURN_US = 15_000_000
-"""A new leader waits for the demand of running batches this long after the latest has come, and this long in all."""
+"""A new leader waits for the demand of running jobs this long after the latest has come, and this long in all."""
 ALLOCATION_LATE_US = 500_000
 """Delay that a simulation may add to an allocation; no code may rely on getting offers sooner."""
+_NOTHING = Resources()
 
 
 class Offers(TermPart):
@@ -78,8 +76,8 @@ class Offers(TermPart):
         super().__init__(tables)
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
-        self.allocator_state = state_of(tables.allocator)
         self.before_allocation: Callable[[Context], None] = lambda _ctx: None
+        self.on_kept_rooms: Callable[[FrameworkEntry, Sequence[KeptRoom]], None] = lambda _service, _rooms: None
         self.allocation_listeners: list[Callable[[Context], None]] = []
         #: offers to frameworks that had not answered any offer, in the order in which they are checked
         self._first_offers: deque[OfferId] = deque(maxlen=MAX_FIRST_OFFERS)
@@ -88,7 +86,7 @@ class Offers(TermPart):
         self._claimants = 0
         #: the first two principals with a framework in this term; with only one, first offers need no checks
         self._principals: set[Principal] = set()
-        #: the batches whose schedulers this leader restarts, until they have declared their demand
+        #: the batches and services whose schedulers this leader restarts, until they have declared their demand
         self._returning: set[FrameworkId] = set()
 
     def await_demand(self, ctx: Context, framework: FrameworkEntry) -> None:
@@ -109,6 +107,12 @@ class Offers(TermPart):
 
     @timer("returning")
     def begin_offering(self, ctx: Context, _rest: str) -> None:
+        # A batch that is late loses one turn, but a service would lose the rooms of its copies that are down.
+        awaits_service = not self._returning.isdisjoint(self.cluster.services)
+        if awaits_service and 0 <= ctx.now_us - self.term.since_us < MAX_RETURN_US - RETURN_PATIENCE_US:
+            self.timers.arm(ctx, "returning", RETURN_PATIENCE_US)
+            return
+
         self._returning.clear()
         self.schedule_allocation(ctx)
 
@@ -117,7 +121,7 @@ class Offers(TermPart):
         by_framework: dict[FrameworkId, list[OfferId]] = {}
         for outstanding in self.outstanding.void(list(offer_ids), reason):
             offer = outstanding.offer
-            self.allocator.recover(
+            self.scheduling.recover(
                 outstanding.framework_id, offer.agent_id, offer.role, offer.resources, refuse_until_us
             )
             by_framework.setdefault(outstanding.framework_id, []).append(offer.offer_id)
@@ -136,20 +140,21 @@ class Offers(TermPart):
         """Rescind the offers of a closing connection, without notifying the framework."""
         for outstanding in self.outstanding.void(self.outstanding.of_framework(framework.framework_id), "failover"):
             offer = outstanding.offer
-            self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
+            self.scheduling.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
 
     def update_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """Give the allocator those of the framework's roles that its owner may use now. In a role that it has lost, it
+        """Give the core those of the framework's roles that its owner may use now. In a role that it has lost, it
         gets no offers and preempts nothing."""
         framework_id = framework.framework_id
         owner = framework.info.principal
         roles = [role for role in framework.info.roles if self.cluster.access.may_use_role(owner, role)]
-        self.allocator.update_framework(framework_id, roles, framework.suppressed)
+        self.scheduling.update_framework(framework_id, roles, framework.suppressed)
+        self.cluster.refresh_preferences(framework)
 
         lost_before = framework.lost_roles
         framework.lost_roles = frozenset(framework.info.roles).difference(roles)
-        if lost_before - framework.lost_roles:  # the allocator has forgotten the demand in those
-            self.allocator.set_demand(framework_id, limited_demands(framework))
+        if lost_before - framework.lost_roles:  # the scheduler core has forgotten the demand in those
+            self.scheduling.set_demand(framework_id, limited_demands(framework))
             self.schedule_preemption(ctx)
         if framework.lost_roles:
             entries = filter(None, map(self.outstanding.get, self.outstanding.of_framework(framework_id)))
@@ -164,9 +169,9 @@ class Offers(TermPart):
         self.schedule_allocation(ctx)
 
     def update_eligibility(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """Let the allocator know whether anything may be offered to this framework now."""
+        """Let the scheduler core know whether anything may be offered to this framework now."""
         is_eligible = self.backoff.is_eligible(framework.framework_id, framework.info.principal)
-        self.allocator.set_framework_active(framework.framework_id, framework.is_active and is_eligible)
+        self.scheduling.set_framework_active(framework.framework_id, framework.is_active and is_eligible)
         if len(self._principals) < 2:
             self._principals.add(framework.info.principal)
             self._schedule_first_offer_check(ctx)
@@ -189,18 +194,17 @@ class Offers(TermPart):
 
         agent.revocable = estimate
         self.cluster.changes.note(("agent", agent.agent_id))
-        if self.allocator_state is not None:
-            lent = {}
-            for outstanding in self.outstanding.on_agent(agent.agent_id):
-                revocable = outstanding.offer.resources.revocable()
-                if revocable:
-                    lent[outstanding.offer.offer_id] = revocable
+        lent = {}
+        for outstanding in self.outstanding.on_agent(agent.agent_id):
+            revocable = outstanding.offer.resources.revocable()
+            if revocable:
+                lent[outstanding.offer.offer_id] = revocable
 
-            promised = total((*lent.values(), self.cluster.in_use(agent).revocable()))
-            if not estimate.contains(promised):
-                self.rescind(ctx, lent, "quota")
-            self.allocator_state.set_revocable(agent.agent_id, estimate)
-            self.schedule_allocation(ctx)
+        promised = total((*lent.values(), self.cluster.in_use(agent).revocable()))
+        if not estimate.contains(promised):
+            self.rescind(ctx, lent, "quota")
+        self.scheduling.set_revocable(agent.agent_id, estimate)
+        self.schedule_allocation(ctx)
 
     @timer("backoff")
     def pause_ended(self, ctx: Context, _rest: str) -> None:
@@ -215,7 +219,7 @@ class Offers(TermPart):
         self.cluster.flush()
         if self._may_offer(ctx):
             self.before_allocation(ctx)
-            self._send_offers(ctx, self.allocator.allocate(ctx.now_us, ctx.rng))
+            self._send_offers(ctx, self.scheduling.allocate(ctx.now_us, ctx.rng))
 
     def _may_offer(self, ctx: Context) -> bool:
         if self._returning:
@@ -235,28 +239,25 @@ class Offers(TermPart):
         self.cluster.flush()
         if self._may_offer(ctx):
             self.before_allocation(ctx)
-            self._send_offers(ctx, self.allocator.allocate_all(ctx.now_us, ctx.rng))
+            self._send_offers(ctx, self.scheduling.allocate_all(ctx.now_us, ctx.rng))
         self.schedule_preemption(ctx)
 
     def schedule_preemption(self, ctx: Context) -> None:
         """Schedule a pass of preemption if anybody waits, and there are guarantees, priorities or elastic work."""
-        state = self.allocator_state
-        if state is None:
-            return
-
+        state = self.scheduling.state
         has_guarantees = state.book is not None and state.book.guaranteed
         may_recall = has_guarantees and state.preemptible and state.undeclared
         if may_recall or (state.waiting and (state.prioritized or state.preemptible or has_guarantees)):
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
     def _send_offers(self, ctx: Context, allocations: list[Allocation]) -> None:
-        """Turn allocations into offers and send them. What may not be offered goes back to the allocator."""
+        """Turn allocations into offers and send them. What may not be offered goes back to the scheduler core."""
         by_framework: dict[FrameworkId, list[Offer]] = {}
         for allocation in self._filter_allocations(ctx, allocations):
             framework = self.cluster.frameworks.get(allocation.framework_id)
             agent = self.cluster.agents.get(allocation.agent_id)
             if framework is None or agent is None or not (framework.is_active and agent.connected):
-                self.allocator.recover(
+                self.scheduling.recover(
                     allocation.framework_id, allocation.agent_id, allocation.role, allocation.resources
                 )
                 continue
@@ -276,12 +277,12 @@ class Offers(TermPart):
             listener(ctx)
 
         # No message announces the end of a filter.
-        expiry_us = self.allocator.next_expiry_us()
+        expiry_us = self.scheduling.next_expiry_us()
         if expiry_us is not None:
             self.timers.advance(ctx, "filters", max(MIN_FILTER_WAIT_US, expiry_us - ctx.now_us))
 
     def _filter_allocations(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
-        """Apply the rules that the allocator does not know: quarantine, back-off, and the limits of principals."""
+        """Apply the rules that the scheduler core does not know: quarantine, back-off, and the limits of principals."""
         if self.cluster.withheld:
             allocations = self._without_withheld(ctx, allocations)
         if self.backoff:
@@ -294,12 +295,12 @@ class Offers(TermPart):
 
     def _issue_offer(self, ctx: Context, agent: AgentEntry, allocation: Allocation) -> Offer:
         executors = tuple(agent.executors.get(allocation.framework_id, ()))
-        shared_volumes = NOTHING
+        shared_volumes = _NOTHING
         if agent.ledger is not None:
             shared_volumes = agent.ledger.shared.for_role(allocation.role)
 
         ports: Ranges = ()
-        if self._may_fix_ports(allocation.framework_id):
+        if self.cluster.may_fix_ports(self.cluster.frameworks[allocation.framework_id].info):
             ports = agent.unlisted_ports()[:MAX_FEW]
 
         return self.outstanding.issue(
@@ -314,9 +315,8 @@ class Offers(TermPart):
         )
 
     def _mark_whole_host(self, offer: Offer) -> Offer:
-        regular = offer.resources - offer.resources.revocable()
-        whole = self.cluster.agents[offer.agent_id].info.resources
-        is_whole = all(regular.scalar(name) >= whole.scalar(name) for name in ("cpus", "mem"))
+        state = self.scheduling.state
+        is_whole = state.is_whole_host(state.hosts[offer.agent_id], state.kinds.vector(offer.resources))
         return replace(offer, is_whole_host=is_whole)
 
     def send_outstanding(self, ctx: Context, framework: FrameworkEntry) -> None:
@@ -351,26 +351,15 @@ class Offers(TermPart):
             self._first_offers.extend(offer.offer_id for offer in offers)
             self._schedule_first_offer_check(ctx)
 
-    def _may_fix_ports(self, framework_id: FrameworkId) -> bool:
-        """Whether it is a job that may take ports outside the agents' resources. A team could block the host's."""
-        info = self.cluster.frameworks[framework_id].info
-        access = self.cluster.access
-        if not claimed_properties(info.labels).may_fix_ports:
-            return False
-        return not access.enforced or access.has(info.principal, "all")
-
     def _unsuitable_on_offer(self, framework_id: FrameworkId, role: Role) -> int:
         """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""
-        if self.allocator_state is None:
-            return 0
-
-        state = self.allocator_state
-        wanted = state.frameworks[framework_id].clients[role].wanted
-        if not wanted or not wanted.check_work:
+        state = self.scheduling.state
+        job = state.frameworks[framework_id].jobs[role]
+        if job.pending is None or not job.pending.constraint_work:
             return 0
 
         agents = islice(self.outstanding.agents(), MAX_CHECKED_AGENTS)
-        return sum(1 for agent_id in agents if state.suitability.exclusion(wanted, agent_id))
+        return sum(state.is_excluded(job, agent_id) for agent_id in agents)
 
     def _without_withheld(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Give back the allocations of agents that fail their framework's tasks (master_parts/quarantine.py)."""
@@ -402,7 +391,7 @@ class Offers(TermPart):
 
     def _defer(self, ctx: Context, allocation: Allocation) -> None:
         """Give an allocation back instead of offering it."""
-        self.allocator.recover(
+        self.scheduling.recover(
             allocation.framework_id,
             allocation.agent_id,
             allocation.role,
@@ -444,7 +433,7 @@ class Offers(TermPart):
     def _is_wanted(self, ctx: Context, offer_id: OfferId) -> bool:
         """Whether to rescind an offer early: its framework is in doubt, or is late while another one waits."""
         outstanding = self.outstanding.get(offer_id)
-        if outstanding is None or outstanding.is_accepted or not hasattr(self.allocator, "claimants"):
+        if outstanding is None or outstanding.is_accepted:
             return False
         holder = self.cluster.frameworks[outstanding.framework_id]
         if self.backoff.is_backed_off(holder.framework_id, holder.info.principal):
@@ -455,12 +444,11 @@ class Offers(TermPart):
 
     def _waiting_frameworks(self, ctx: Context, outstanding: Outstanding, patience_ms: int) -> Iterator[FrameworkEntry]:
         """The frameworks without any offer that wait for this offer's resources, once it is `patience_ms` old."""
-        claimants = getattr(self.allocator, "claimants", None)
         offered_us = outstanding.expires_us - self.outstanding.timeout_us
-        if claimants is None or ctx.now_us < offered_us + patience_ms * 1_000:
+        if ctx.now_us < offered_us + patience_ms * 1_000:
             return
 
-        for other in claimants(outstanding.offer.agent_id, outstanding.offer.resources):
+        for other in self.scheduling.claimants(outstanding.offer.agent_id, outstanding.offer.resources):
             self._claimants += 1
             if other in self.cluster.frameworks and not self.outstanding.count_of(other):
                 yield self.cluster.frameworks[other]
@@ -501,7 +489,7 @@ class Offers(TermPart):
             if is_own and not self.backoff.has_answered(framework_id):
                 held = self.outstanding.of_framework(framework_id)[:DECLINES_PER_TURN]
                 self.backoff.pause(framework_id, ctx.now_us, had_offers=bool(held))
-                self.allocator.set_framework_active(framework_id, active=False)
+                self.scheduling.set_framework_active(framework_id, active=False)
                 self.rescind(ctx, held, "timed-out")
 
         ctx.log("first_offers_not_answered", principal=principal)
@@ -568,13 +556,14 @@ class Offers(TermPart):
                 offer = outstanding.offer
                 self.outstanding.take(offer.offer_id)
                 framework.declined(offer.agent_id, why)
+                self.scheduling.declined(framework.framework_id, offer.agent_id, with_filter=bool(refuse_us))
 
                 until_us = 0
                 if refuse_us:
                     until_us = ctx.now_us + refuse_us
                 elif not offer.resources.millicpus():
                     until_us = ctx.now_us + LEFTOVER_REFUSE_US
-                self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources, until_us)
+                self.scheduling.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources, until_us)
                 self.schedule_allocation(ctx)
         return len(self.outstanding) < before
 
@@ -591,7 +580,7 @@ class Offers(TermPart):
         revived = frozenset(message.roles or framework.info.roles)
         framework.suppressed = tuple(role for role in framework.suppressed if role not in revived)
         self.cluster.changes.note(("framework", framework.framework_id))
-        self.allocator.revive(framework.framework_id, message.roles)
+        self.scheduling.revive(framework.framework_id, message.roles)
         if self.backoff.returned(framework.framework_id, ctx.now_us):
             self.update_eligibility(ctx, framework)
 
@@ -610,8 +599,9 @@ class Offers(TermPart):
         roles = message.roles or framework.info.roles
         framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *roles)))
         self.cluster.changes.note(("framework", framework.framework_id))
-        self.allocator.suppress(framework.framework_id, message.roles)
-        self.stop_awaiting(ctx, framework)
+        self.scheduling.suppress(framework.framework_id, message.roles)
+        if framework.framework_id not in self.cluster.services:  # a service has yet to say which rooms it keeps
+            self.stop_awaiting(ctx, framework)
         self.schedule_allocation(ctx)
         self._confirm(ctx, framework.address, message)
 
@@ -623,6 +613,8 @@ class Offers(TermPart):
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
 
+        if framework.framework_id in self.cluster.services:
+            self.on_kept_rooms(framework, message.kept_rooms)
         problem = self.set_demand(ctx, framework, demands)
         if problem:
             self.replies.refuse(ctx, framework.address, message, "full", problem)
@@ -638,7 +630,7 @@ class Offers(TermPart):
 
         limits = self.cluster.time_limits
         framework.time_verdicts = limits.judge_demands(framework.demands) if limits.binds(framework) else ()
-        self.allocator.set_demand(framework.framework_id, limited_demands(framework))
+        self.scheduling.set_demand(framework.framework_id, limited_demands(framework))
         self.stop_awaiting(ctx, framework)
         self.schedule_preemption(ctx)
         self.schedule_allocation(ctx)
@@ -659,7 +651,7 @@ class Offers(TermPart):
             before = tuple(limited_demands(framework))
             framework.time_verdicts = verdicts
             if framework.is_active and tuple(limited_demands(framework)) != before:
-                self.allocator.set_demand(framework.framework_id, limited_demands(framework))
+                self.scheduling.set_demand(framework.framework_id, limited_demands(framework))
                 self.schedule_allocation(ctx)
         self.schedule_preemption(ctx)
 

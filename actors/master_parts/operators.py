@@ -19,8 +19,8 @@ from ..access.visibility import Viewer
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
 from ..conditions import Conditions
-from ..forecast.forecast import ForecastCache
 from ..inspection import endpoints, queries
+from ..inspection.forecast_queries import ForecastQueries
 from ..inspection.held_queries import HeldQueries
 from ..inspection.supply import HostSupply
 from ..problems import explanations
@@ -51,8 +51,9 @@ class Operators(TermPart):
         self.instructions: dict[FrameworkId, dict[OperationId, Address]] = {}
         #: problems of the masters, as reported by our registry
         self.conditions = Conditions(lambda _ctx: None)
-        self.forecasts = ForecastCache(offers.allocator_state, self.cluster.flush)
-        self.held = HeldQueries(tables, self._answer)
+        self.forecast_queries = ForecastQueries(tables, self._answer)
+        self.forecasts = self.forecast_queries.forecasts
+        self.held = HeldQueries(tables, self._answer, self.forecast_queries)
         #: The queries. A feature may add some as `FEATURE/NAME`, which read their `match` themselves.
         self.sources = dict(explanations.SOURCES)
         self.supply: HostSupply | None = None
@@ -87,7 +88,7 @@ class Operators(TermPart):
     def set_weight(self, _ctx: Context, record: WeightRecord) -> None:
         self.cluster.weights[record.role] = record.weight_milli
         self.cluster.changes.note(("role", record.role))
-        self.allocator.set_weight(record.role, record.weight_milli)
+        self.scheduling.set_weight(record.role, record.weight_milli)
 
     @handles(Instruct, sender=Sender.OWNER)
     def on_instruct(self, ctx: Context, sender: Address, message: Instruct) -> None:
@@ -173,7 +174,7 @@ class Operators(TermPart):
         return queries.View(
             self.cluster,
             self.outstanding,
-            self.allocator,
+            self.scheduling,
             self.term.cluster_id,
             self.term.master_id,
             self.term.number,

@@ -94,7 +94,7 @@ def take_tasks(
     """Merge some of the agent's tasks into the cluster state; the agent's report takes precedence. `by_us` is the
     offset to add to the times in `tasks` (history.py).
 
-    Returns the tasks that were new to the master, and their resources, which the caller reports to the allocator.
+    Returns the tasks that were new to the master, and their resources, which the caller reports to the scheduler core.
     """
     returned: list[TaskEntry] = []
     held: dict[tuple[FrameworkId, Role], list[Resources]] = {}
@@ -517,7 +517,7 @@ class Agents(TermPart):
         self._note_return(ctx, entry)
         _note_link(ctx, entry, sender, has_broken, bool(joined.launched))
         self.operations.on_registration(ctx, entry, sender, message)
-        self._update_allocator(entry)
+        self._update_scheduling(entry)
         self.cluster.connect_agent(entry, sender)
         entry.reregistered_us = ctx.now_us if entry.registered_us else 0
         entry.registered_us = entry.registered_us or ctx.now_us
@@ -613,21 +613,21 @@ class Agents(TermPart):
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
         if entry.registered:
             for (framework_id, role), resources in held.items():
-                self.allocator.add_used(entry.agent_id, framework_id, role, resources)
+                self.scheduling.add_used(entry.agent_id, framework_id, role, resources)
 
-    def _update_allocator(self, entry: AgentEntry) -> None:
+    def _update_scheduling(self, entry: AgentEntry) -> None:
         agent_id = entry.agent_id
         info = entry.info
         if not entry.registered:
             entry.registered = True
             self.cluster.not_reregistered.pop(agent_id, None)
-            self.allocator.add_agent(agent_id, entry.total, info.attributes, dict(entry.used))
+            self.scheduling.add_agent(agent_id, entry.total, info.attributes, dict(entry.used))
             if not entry.ready:
-                self.allocator.set_agent_active(agent_id, active=False)
+                self.scheduling.set_agent_active(agent_id, active=False)
             return
-        self.allocator.update_agent(agent_id, entry.total, info.attributes)
+        self.scheduling.update_agent(agent_id, entry.total, info.attributes)
         if not entry.connected:
-            self.allocator.set_agent_active(agent_id, entry.ready)
+            self.scheduling.set_agent_active(agent_id, entry.ready)
 
 
 class RegistrationParts(TermPart):

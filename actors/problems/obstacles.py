@@ -1,0 +1,202 @@
+"""Finds what keeps a task from every host even if all were empty, and answers the query `fit`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import AgentId, Role, node_of
+from ...protocol.messages.clients import Needs
+from ...protocol.messages.registry import AgentRecord
+from ...protocol.resources import ranges
+from ...protocol.resources.bundle import MILLI, Resources
+from ...protocol.resources.text import scalar_text
+from ...protocol.validation.quotas import lineage
+from ..actor import SECOND_US
+from ..constraints import KEEPS_LIMITS, Constraint, Operator
+from ..inspection.queries import Candidate, View, agent_mode
+from ..inspection.supply import PossibleHosts
+from ..scheduling import HostSpec, Misfit, Peers, Request, constraint_work, fit
+from ..tables.entries import AgentEntry
+from .problem import command, quoted
+
+MAX_WORK = 200_000
+WORK_PER_HOST = 10
+"""The work of one query, in units of about 1 us. Beyond it, no obstacle is found."""
+AWAY_GRACE_US = 5 * SECOND_US
+"""An agent that restarts, or looks for a new leader, is back within this time."""
+AnyAgent = AgentEntry | AgentRecord
+_OF_SIZE = (Misfit.TOO_SMALL, Misfit.PORT_CLOSED, Misfit.PORT_TAKEN, Misfit.TOO_FEW_PORTS)
+
+
+class Obstacle(NamedTuple):
+    """Why a task cannot start, and what would help, each as a part of a sentence."""
+
+    text: str
+    remedy: str
+    command: str = ""
+    is_lasting: bool = True
+    """False if a host could hold the task, but takes none now."""
+
+
+class ObstacleFinder:
+    """Compares tasks with the hosts of one view. Those that may return or be started count too."""
+
+    def __init__(self, view: View) -> None:
+        self._cluster = cluster = view.cluster
+        lost = (agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable")
+        self._hosts: list[AnyAgent] = [*cluster.agents.values(), *lost]
+        for possible in view.possible_hosts():
+            self._hosts += _imagine(possible)
+        self._work_left = MAX_WORK
+        self._has_unlisted_ports = not cluster.access.enforced or cluster.access.has(view.viewer.principal, "all")
+
+    def obstacle(self, needs: Needs, of_volume: bool = False) -> Obstacle | None:
+        """Return why no host can take the task; None if one can, or there is none. With `of_volume`, the constraints
+        name the host of the task's volume. Raises InvalidInput for a malformed constraint."""
+        if self._work_left <= 0:
+            return None
+
+        request = Request.of(needs.demand(), may_use_unlisted_ports=self._has_unlisted_ports)
+        work = WORK_PER_HOST + constraint_work(needs.constraints)
+        peers = Peers(request)
+        unmet: dict[Constraint, None] = {}
+        too_small: list[Resources] = []
+        closed: list[AnyAgent] = []
+        room = 0
+        for host in self._hosts:
+            self._work_left -= work
+            if self._work_left < 0:
+                return None
+
+            spec = HostSpec.of(host.agent_id, host.info)
+            resources = (host.total if isinstance(host, AgentEntry) else host.info.resources).for_role(needs.role)
+            result = fit(request, spec, request.room_in(spec, resources), peers)
+            if result.reason is Misfit.CONSTRAINT and result.constraint is not None:
+                unmet[result.constraint] = None
+            elif result.reason in _OF_SIZE:
+                too_small.append(resources)
+            elif result and not (isinstance(host, AgentEntry) and host.connected and host.ready):
+                closed.append(host)
+            elif result:
+                room += result.count
+                peers.add(spec, result.count)
+                if room >= needs.together:
+                    return self._of_limit(needs.role, needs.resources.scalars())
+
+        if room:
+            # Under CLUSTER or GROUP_BY, the count depends on the order of the hosts, and so proves nothing.
+            if any(relation.operator in (Operator.CLUSTER, Operator.GROUP_BY) for relation in request.relations):
+                return None
+            text = f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {room} at once"
+            return Obstacle(text, "ask for fewer or smaller ones, or add hosts", command("agents"))
+        if closed:
+            return self._of_closed(closed, of_volume)
+        if too_small:
+            return _of_size(needs, too_small, "no host that meets its constraints" if unmet else "no host")
+        if needs.needs_lasting_host and self._hosts and all(host.info.ephemeral for host in self._hosts):
+            return Obstacle("it has a volume, and all hosts are ephemeral", "add a lasting host", command("hosts"))
+        return _of_constraints(list(unmet)) if unmet else None
+
+    def _of_limit(self, role: str, wanted: Mapping[str, int]) -> Obstacle | None:
+        for quota in filter(None, (self._cluster.quotas.get(Role(name)) for name in lineage(role))):
+            for name, limit in quota.limits.items():
+                if wanted.get(name, 0) > limit:
+                    text = (
+                        f"a task needs {_amount(name, wanted[name])}, and the quota of the role '{quota.role}' allows"
+                    )
+                    remedy = "ask for less, or raise the quota"
+                    return Obstacle(f"{text} {_amount(name, limit)} in all", remedy, command("quota", "list"))
+        return None
+
+    def _of_closed(self, hosts: Sequence[AnyAgent], of_volume: bool) -> Obstacle:
+        host = hosts[0]
+        name = hosts[0].info.hostname
+        mode = agent_mode(self._cluster, host)
+        if mode == "down":
+            state = "down for maintenance"
+            remedy = "end its maintenance"
+            line = command("maintenance", "up", name)
+        elif host.cordon is not None:
+            state = mode
+            remedy = "let it take tasks again"
+            line = command("uncordon", name)
+        else:
+            state = "unhealthy" if isinstance(host, AgentEntry) and host.connected else "away"
+            remedy = "bring that host back"
+            line = command("why", name)
+        text = f"the only host that can hold it, {name}, is {state}"
+        if of_volume:
+            text = f"its volume is on {name}, which is {state}"
+        elif len(hosts) > 1:
+            text = f"none of the {len(hosts):,} hosts that can hold it takes tasks: {name} is {state}"
+        return Obstacle(text, remedy, line, is_lasting=False)
+
+
+def _imagine(possible: PossibleHosts) -> Iterator[AgentEntry]:
+    """The hosts that a pool could start. Each has a name of its own, for relations such as `hostname:UNIQUE`."""
+    for number in range(possible.number):
+        name = f"{possible.info.hostname}-{number}"
+        yield AgentEntry(0, AgentId(name), msgspec.structs.replace(possible.info, hostname=name), "", connected=True)
+
+
+def _of_constraints(unmet: Sequence[Constraint]) -> Obstacle:
+    if unmet == [KEEPS_LIMITS]:
+        text = "it has limits, and no host can enforce them: that needs cgroup v2"
+        return Obstacle(text, "leave the limits out, or add such a host", command("hosts"))
+    which = "the constraint" if len(unmet) == 1 else "all of the constraints"
+    text = f"no host meets {which} {quoted(', '.join(map(str, unmet)))}"
+    return Obstacle(text, "change that, or add such a host", command("hosts"))
+
+
+def _of_size(needs: Needs, hosts: Sequence[Resources], nobody: str) -> Obstacle:
+    wanted = needs.resources.scalars()
+    if needs.ports:
+        wanted["ports"] = needs.ports * MILLI
+    sizes = [host.scalars() | {"ports": ranges.size(host.ranges("ports")) * MILLI} for host in hosts]
+
+    remedy = "ask for less, or add a larger host"
+    line = command("hosts")
+    for name, milli in wanted.items():
+        if milli > (most := max(size.get(name, 0) for size in sizes)):
+            if not most:
+                return Obstacle(f"{nobody} has any {name}", "leave that out, or add such a host", line)
+            return Obstacle(f"{nobody} has {_amount(name, milli)}: the largest has {_amount(name, most)}", remedy, line)
+    if needs.resources.ranges("ports"):
+        remedy = "choose ports among the hosts' resources, or add them there"
+        line = command("hosts", "-o", "wide")
+    return Obstacle(f"{nobody} has all of {quoted(str(needs.resources))}", remedy, line)
+
+
+def _amount(name: str, milli: int) -> str:
+    unit = " MiB of" if name in ("mem", "disk") else ""
+    return f"{scalar_text(milli)}{unit} {name}"
+
+
+def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:
+    """One row whose `text` says why a task with the `needs` of `match` cannot start; none if nothing is known against
+    it. Raises InvalidInput."""
+    try:
+        needs = msgspec.json.decode(match.get("needs", ""), type=Needs)
+    except msgspec.DecodeError as error:
+        raise InvalidInput(f"needs: {error}") from None
+    if problem := needs.resources.error():
+        raise InvalidInput(f"needs: {problem}")
+    cluster = view.cluster
+    needs = msgspec.structs.replace(needs, role=cluster.access.resolve_role(view.viewer.principal, needs.role))
+    text = None
+    if after < 1 and cluster.access.may_use_role(view.viewer.principal, needs.role):
+        text = cluster.secrets.resolve(needs.role, needs.secrets, {})
+        if found := ObstacleFinder(view).obstacle(needs):
+            text = f"{found.text}; {found.remedy}" + ("" if found.is_lasting else f": {found.command}")
+        elif view.lacks_hosts and view.now_us - view.elected_us >= AWAY_GRACE_US:
+            text = f"the cluster has no hosts; add one with: {start_agent_command(view)}"
+    return [("1", {"text": text}.copy, 1)] if text else []
+
+
+def start_agent_command(view: View) -> str:
+    """Return the command that makes a host join this cluster."""
+    return command("start", "--as", "agent", "--masters", node_of(view.leader).removeprefix("tcp://"))

@@ -31,7 +31,7 @@ the offers and kills. Code outside imports only the names below. docs/internals/
 from .core import SchedulerCore
 from .diagnosis import HOPELESS
 from .facts import HostFacts, Occupant
-from .fit import Fit, Misfit, describe_misfit, fit
+from .fit import Fit, Misfit, fit
 from .forecast import VALID_US_PER_WORK, Forecaster, Forecasts, QueueStatus
 from .host import Claim, Host
 from .offers.allocation import Allocation, Refusal
@@ -86,7 +86,6 @@ __all__ = [
     "Vector",
     "Window",
     "constraint_work",
-    "describe_misfit",
     "end_of",
     "fit",
     "slots_of",

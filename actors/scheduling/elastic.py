@@ -68,10 +68,11 @@ def poorer_rivals(tree: RoleTree, job: QueueEntry) -> Iterator[tuple[Group, int]
                 yield rival, share
 
 
-def is_overdue(state: SchedulingState, job: QueueEntry, now_us: int) -> bool:
+def is_rescue_due(state: SchedulingState, job: QueueEntry, now_us: int) -> bool:
     """Whether the job has waited so long that rule 4 holds whatever the shares.
 
-    A user's queue gets one such rescue in each period. Otherwise a long queue would take all elastic room for good.
+    The wait is that after which a job is overdue. But a rescue kills tasks, so a user's queue gets only one in each
+    such period. Otherwise a long queue would take all elastic room for good.
     """
     since_us = job.waits_since_us
     if job.preferences.is_queued:

@@ -293,7 +293,7 @@ def any_end_is_taken_for_a_success(patch: pytest.MonkeyPatch) -> None:
 
 def copies_are_ended_before_their_replacements_start(patch: pytest.MonkeyPatch) -> None:
     """(As it was.) A service ends a copy, and then launches the new version, whatever its `update.order`."""
-    patch.setattr(ServiceState, "_replaces_first", lambda self: False)
+    patch.setattr(ServiceState, "replaces_first", lambda self: False)
     patch.setattr(ServiceSpec, "minimum", 0)
 
 

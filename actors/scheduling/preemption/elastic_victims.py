@@ -7,7 +7,7 @@ from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cached_property
 from operator import add, neg, sub
 
-from ..elastic import is_overdue, next_size, owners_of
+from ..elastic import is_rescue_due, next_size, owners_of
 from ..queue.nodes import Node, QueueEntry
 from ..queue.quota_book import Account
 from ..request import Need, Request
@@ -256,7 +256,7 @@ class ElasticPlanner(VictimPlanner):
         is_gang = job.pending is not None and job.pending.is_gang
         if (any(self._planned) and not is_gang) or (job.is_elastic and job.holds):
             return False
-        if is_overdue(self._state, job, self._now_us):
+        if is_rescue_due(self._state, job, self._now_us):
             return True
 
         nodes = self._parting_nodes(holder)

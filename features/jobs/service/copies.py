@@ -375,7 +375,8 @@ class ServiceCopies:
     def _works(self, copy: Copy, now_us: int) -> bool:
         return self.is_healthy(copy.running_since_us, now_us) and not copy.ending
 
-    def _replaces_first(self) -> bool:
+    def replaces_first(self) -> bool:
+        """Whether a copy's replacement starts before that copy stops."""
         return self.spec.update.order != STOP_FIRST
 
     @property

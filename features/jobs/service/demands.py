@@ -18,7 +18,6 @@ from ....protocol.ids import AgentId, Role, TaskId
 from ....protocol.messages.values import Demand, KeptRoom
 from ....protocol.resources.bundle import Resources, port_resources
 from ..scoring import EXTRA_CANDIDATES
-from ..specs.services import STOP_FIRST
 from .copies import Copy
 from .drain import MovableService
 from .state import Missing
@@ -74,7 +73,7 @@ class ServiceDemands:
     def _rooms_for_rollback(self) -> Iterator[KeptRoom]:
         """While a stop-first update to a smaller version may still fail, the rest of each copy's old room is kept."""
         state = self._state
-        if not (state.is_updating and state.spec.update.order == STOP_FIRST):
+        if not state.is_updating or state.replaces_first():
             return
 
         ports = Resources()

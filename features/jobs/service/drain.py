@@ -53,7 +53,7 @@ class MovableService(ServiceState):
 
     def seeking_room(self) -> list[Missing]:
         """The next `stop-first` copy to move. It is only tried on offers, not launched."""
-        if self._replaces_first() or self.spec.volumes:
+        if self.replaces_first() or self.spec.volumes:
             return []
 
         seekers = [
@@ -105,9 +105,9 @@ class MovableService(ServiceState):
 
     def _vacate(self, copy: Copy, now_us: int) -> None:
         if not is_ready(copy):
-            if self._replaces_first() or self._must_go(copy):
+            if self.replaces_first() or self._must_go(copy):
                 self._kill_task(copy)
-        elif copy.predecessor is None and self._replaces_first():
+        elif copy.predecessor is None and self.replaces_first():
             predecessor = Copy(copy.index, not_before_us=now_us + PLACEMENT_US)
             copy.predecessor = predecessor
             copy.room = OwnRoom()

@@ -179,7 +179,7 @@ class ServiceState(DesiredService):
     def _start_replacements(self, now_us: int) -> None:
         """Choose the copies to replace next: empty slots first, then those that are not ready."""
         watched = self.watched()
-        stop_first = not self._replaces_first()
+        stop_first = not self.replaces_first()
         down = [copy for copy in watched if copy.index in self.behind and not is_ready(copy)]
         down.sort(key=lambda copy: bool(copy.task_id))
         if self.trial.is_rollback:
@@ -223,7 +223,7 @@ class ServiceState(DesiredService):
 
     def _replacement_budgets(self, watched: Sequence[Copy]) -> tuple[int, int]:
         """Return how many more replacements may run at a time, and how many more may begin before promotion."""
-        stop_first = not self._replaces_first()
+        stop_first = not self.replaces_first()
         in_progress = sum(1 for copy in watched if copy.successor and (stop_first or copy.task_id))
         parallel_left = self.spec.update.parallel - in_progress
         if not self.trial.needs_promotion:
@@ -237,7 +237,7 @@ class ServiceState(DesiredService):
 
     def _spare_copies(self, now_us: int) -> int:
         """How many ready copies `stop-first` may stop without falling below the minimum."""
-        if self._replaces_first():
+        if self.replaces_first():
             return 0
 
         # A task of the new version counts towards the minimum only once it is healthy.
@@ -254,14 +254,14 @@ class ServiceState(DesiredService):
         """Kill the copies beyond the desired number. During an update they stay until it is done. One healthy surplus
         copy also stays for each slot without a healthy task, so that scaling down does not lose the working copies."""
         retained = 0
-        if self._replaces_first() and self.is_updating:
+        if self.replaces_first() and self.is_updating:
             retained = max(0, self.kept_instances - len(self.members))
         if len(self.surplus) <= retained:
             return
 
         # With stop-first none stands in, because a replacement may need the resources of the surplus copies.
         stand_ins = 0
-        if self._replaces_first() or not self.behind:
+        if self.replaces_first() or not self.behind:
             stand_ins = sum(not self._works(copy, now_us) for copy in self.watched())
 
         for copy in [self.copies[index] for index in sorted(self.surplus)]:

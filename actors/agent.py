@@ -135,6 +135,7 @@ class Agent(Actor):
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.tasks.warn = self.sessions.warn
         self.reports.on_framework_left = self.send_pong
+        self.registration.on_removed = lambda ctx, text: self._shut_down(ctx, ShutdownAgent(text, end_tasks=True))
 
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self.samples = Samples(self.sessions, self.requests, self.workload)
@@ -315,6 +316,9 @@ class Agent(Actor):
 
     @handles(ShutdownAgent, sender=Sender.MASTER)
     def on_shutdown_agent(self, ctx: Context, _sender: Address, message: ShutdownAgent) -> None:
+        self._shut_down(ctx, message)
+
+    def _shut_down(self, ctx: Context, message: ShutdownAgent) -> None:
         """The master rejects this agent: report why and exit. With `end_tasks`, terminate all tasks first."""
         self.departure.is_released = self.settings.ephemeral and message.end_tasks
         if message.end_tasks and self.workload.containers:

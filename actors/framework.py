@@ -154,6 +154,8 @@ class Framework(Callbacks):
     handles_drains: ClassVar[bool] = False
     """True: the framework ends its own tasks and executors on a draining agent (see `on_inverse_offers`), and only a
     forced drain kills them."""
+    awaits_unreachable_ranks: ClassVar[bool] = False
+    """True: an unreachable task does not end its gang. The framework decides how long the other tasks wait for it."""
     manual_acknowledge: ClassVar[bool] = False
     """True: `on_update` does not imply `acknowledge(status)`; until that is called the next update is held back."""
     is_attended: ClassVar[bool] = False

@@ -38,6 +38,7 @@ LIVE = {
         "max_tasks_per_principal",
         "offer_patience_ms",
         "offer_timeout_ms",
+        "outage_window_ms",
         "overdue_after_ms",
         "ping_interval_ms",
         "preemption_max_grace_ms",

@@ -20,7 +20,7 @@ from ..protocol.messages.access import OrderServed
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Leader, WhoLeads
 from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.registry import Following, Leading, ProposalRefused
+from ..protocol.messages.registry import Followers, Following, Leading, ProposalRefused
 from ..protocol.messages.reload import ApplySettings, KeysChanged
 from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import LOCAL, id_key
@@ -47,6 +47,9 @@ LOAD_STEPS = 400
 LOAD_PAUSE_US = 1_000
 """A long queue is loaded in portions. In one turn it would hold up Raft's heartbeats, and each leader be deposed."""
 MAX_DEFERRED = 1_000
+
+_DEFERRED = (ApplySettings, KeysChanged, ReportCondition, Followers)
+"""What the ports of its own process tell a master, and must not be lost while it loads a term."""
 
 
 class _Loading:
@@ -262,7 +265,7 @@ class Master(Actor):
     # -- all else is for the leader
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        if self._loading and ctx.principal == LOCAL and type(message) in (ApplySettings, KeysChanged, ReportCondition):
+        if self._loading and ctx.principal == LOCAL and type(message) in _DEFERRED:
             self._loading.deferred.append((sender, message))
         elif type(message) not in self._leaders_messages:
             super().on_message(ctx, sender, message)

@@ -28,9 +28,13 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     framework_heartbeat_ms: int = 15_000
     """A framework's driver probes a leader that was silent for this long, and looks for another after the same time
     again. It reconciles all its tasks at 60 times this interval. Not for Mesos' APIs (Mesos: a fixed 15 s)."""
+    outage_window_ms: int = 300_000
+    """When most agents fall silent at once, none is marked unreachable for this long. Work that cannot start anew also
+    waits this long for an unreachable agent. 0: neither waits (Slurm: SlurmdTimeout, 5 min)."""
     reregister_window_ms: int = 600_000
-    """Time for an agent to register again after a master's start or a broken link, before it is marked unreachable
-    (Mesos: --agent_reregister_timeout, 10 min)."""
+    """The longest time for an agent to register again after a master's start or a broken link, before it is marked
+    unreachable. Once half of the agents are back, a new leader waits only as long as for missed pings, except after an
+    upgrade or a restore (Mesos: --agent_reregister_timeout, 10 min)."""
     ephemeral_timeout_ms: int = 60_000
     """The same for an ephemeral agent, if it is shorter. One that has been unreachable for this long is removed."""
     recovery_removal_limit_permille: int = 1_000
@@ -114,6 +118,11 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     replaced at once. Give all masters the same. 0: 500 ms."""
     max_registry_version: int = 0
     """Keeps the registry readable for a release with this registry version, by refusing newer features. 0: no limit."""
+
+    @property
+    def ping_timeout_ms(self) -> int:
+        """How long an agent may be silent before it is marked unreachable."""
+        return self.ping_interval_ms * self.max_missed_pings
 
 
 class AgentSettings(ContainerSettings, frozen=True, kw_only=True):

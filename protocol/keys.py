@@ -10,7 +10,7 @@ import re
 
 from .ids import Principal
 from .messages.registry import InvitationRecord, KeyRecord
-from .ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, TRUSTED, is_joined_agent
+from .ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, RETIRED_PRINCIPAL, TRUSTED, is_joined_agent
 
 MAX_USES = 100_000
 MAX_VALID_MS = 366 * 86_400_000
@@ -20,6 +20,12 @@ PUBLIC_KEY = re.compile(r"[0-9a-zA-Z.\-:+=^!/*?&<>()\[\]{}@%$#]{40}")
 ASK_FOR_ANOTHER = "ask an operator for a new one"
 UNKNOWN_INVITATION = (
     f"The cluster does not know this invitation: it was revoked, or expired long ago; {ASK_FOR_ANOTHER}"
+)
+GONE = "gone"
+"""The reason with which an agent is refused because it was removed. It then ends its tasks."""
+GONE_TEXT = (
+    "Agent has been marked gone, which cannot be taken back; to use its host again, start it with an empty work"
+    " directory (--work-dir): it joins as a new agent. A host that was invited needs a new invitation"
 )
 
 
@@ -32,6 +38,8 @@ def principal_of(record: KeyRecord | InvitationRecord) -> Principal:
     """Return the principal that the holder of the record's key connects as."""
     if isinstance(record, InvitationRecord):
         return Principal(INVITED_PRINCIPAL + record.key_id)
+    if record.retired_until_us:
+        return Principal(RETIRED_PRINCIPAL + record.key_id)
     return Principal(record.user or f"{AGENT_PRINCIPAL}{record.hostname}/{record.key_id}")
 
 

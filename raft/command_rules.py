@@ -1,6 +1,9 @@
-"""The checks before a registry command is applied: its version, size and owner, and the names and logs of jobs."""
+"""Rules for the registry's commands: their versions, sizes and owners, jobs' names and logs, and retired keys."""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -12,11 +15,14 @@ from ..protocol.messages.registry import (
     AddInvitation,
     AddJobKey,
     AdmitFramework,
+    AgentRecord,
     AppendToJob,
     Command,
     CreateJob,
     DropPool,
+    ForgetAgents,
     FrameworkRecord,
+    KeyRecord,
     MarkUnreachable,
     PutPool,
     RedeemInvitation,
@@ -38,6 +44,11 @@ MAX_STRING_LENGTH = 255
 """The maximum characters of each id, name, role and registration in a command."""
 MAX_INFO_BYTES = 64 << 10
 """The maximum size of a FrameworkInfo."""
+RETIRED_US = 366 * 86_400 * 1_000_000
+RETIRED_EPHEMERAL_US = 3_600 * 1_000_000
+"""How long a key stays retired. An ephemeral host ends its tasks by itself after ten minutes without a master."""
+MAX_RETIRED_KEYS = 2_000
+"""Above this number, the keys that would expire first are deleted."""
 
 
 def needed_version(command: Command) -> int:
@@ -229,3 +240,43 @@ def job_after_removal(job: Job | None, outcome: str, may_lose_results: bool = Fa
     if job.properties.runs_to_completion and job.chunks and len(job.chunks[0]) <= MAX_KEPT_SUBMISSION_BYTES:
         return replace(job, chunks=job.chunks[:1])
     return replace(job, chunks=())
+
+
+# -- the keys of hosts that are gone ----------------------------------------------------------------------------------
+
+
+def revoke_unused_keys(
+    state: RegistryState, gone: Sequence[AgentRecord], command: ForgetAgents
+) -> tuple[list[KeyRecord], list[str]]:
+    """Retire the keys of the `gone` agents that no other agent has, and delete their invitations if these are spent.
+
+    A host may only have been cut off, and then still runs its tasks when it returns. A retired key may still connect,
+    only to be told of the removal (transport/zmq.py).
+
+    Returns the retired keys, and the registry's keys of all records that were deleted.
+    """
+    in_use = {agent.key_id for agent in state.agents.values()}
+    holders = {agent.key_id: agent for agent in gone if agent.key_id in state.keys and agent.key_id not in in_use}
+    removed = []
+    for name, agent in sorted(holders.items()):
+        key = state.keys[name]
+        if command.retires_keys:
+            kept_us = RETIRED_EPHEMERAL_US if agent.info.ephemeral else RETIRED_US
+            state.put(replace(key, retired_until_us=command.keys_until_us + kept_us))
+        else:
+            removed.append(state.drop(key))
+
+        invitation = state.invitations.get(key.invitation_id)
+        if invitation is not None and invitation.used >= invitation.uses:
+            removed.append(state.drop(invitation))
+
+    removed += _drop_expired(state, command.keys_until_us)
+    return [state.keys[name] for name in sorted(holders) if name in state.keys], removed
+
+
+def _drop_expired(state: RegistryState, now_us: int) -> list[str]:
+    retired = [key for key in state.keys.values() if key.retired_until_us]
+    retired.sort(key=attrgetter("retired_until_us", "key_id"))
+    expired = sum(key.retired_until_us <= now_us for key in retired)
+    count = max(expired, len(retired) - MAX_RETIRED_KEYS)
+    return [state.drop(key) for key in retired[:count]]

@@ -641,6 +641,9 @@ class RegistryPort:
             self._conditions.disk_problems[self._outlet.node.removeprefix("tcp://")] = self.room.condition
             for condition in self._conditions.changes(self.replica.leadership.voters, self.replica.now_s):
                 self._outlet.send(self._master, condition)
+            followers = self._conditions.changed_followers(self.replica.leadership.voters)
+            if followers is not None:
+                self._outlet.send(self._master, followers)
 
     @property
     def member_names(self) -> tuple[str, ...]:

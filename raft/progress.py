@@ -6,9 +6,10 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct, field
 
-from ..protocol.ids import Term
+from ..protocol.ids import Node, Term
 from ..protocol.messages.containers import ReportCondition
 from ..protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
+from ..protocol.messages.registry import Followers
 from .log import Journal
 
 WINDOW = 14
@@ -136,6 +137,7 @@ class MasterConditions:
         #: other master -> how many seconds its clock was reported to be ahead
         self._ahead_s: dict[str, int] = {}
         self._silent: set[str] = set()
+        self._followers: list[str] = []
         self.disk_problems: dict[str, str] = {}
         """The latest disk problem of each master; empty if it has none."""
         self._reported_disks: dict[str, str] = {}
@@ -143,6 +145,14 @@ class MasterConditions:
     def changes(self, others: Mapping[str, Progress], now_s: float) -> list[ReportCondition]:
         """Return the conditions that have begun, changed or ended since the last call."""
         return [*self._clocks(others), *self._absences(others, now_s), *self._disks()]
+
+    def changed_followers(self, others: Mapping[str, Progress]) -> Followers | None:
+        """Return the masters that answer, unless they are those of the last call. Call it after `changes`."""
+        followers = [name for name in others if name not in self._silent]
+        if followers == self._followers:
+            return None
+        self._followers = followers
+        return Followers(tuple(Node(f"tcp://{name}") for name in followers))
 
     @property
     def are_reported(self) -> bool:

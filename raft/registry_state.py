@@ -92,6 +92,7 @@ from .command_rules import (
     job_name_conflict,
     job_with_chunk,
     ownership_error,
+    revoke_unused_keys,
     size_error,
 )
 from .registry_records import MAX_BATCHES, RegistryState, passed_bytes
@@ -280,7 +281,7 @@ def _forget_agents(state: RegistryState, cluster: ClusterRecord, command: Forget
     keyed = [agent for agent in gone if agent.key_id and agent.since_us <= command.keys_until_us]
     for agent in keyed:
         state.put(replace(agent, key_id=""))
-    removed = _drop_unused_keys(state, {agent.key_id for agent in keyed})
+    retired, removed = revoke_unused_keys(state, keyed, command)
 
     old = [agent.agent_id for agent in gone if agent.since_us <= command.records_until_us]
     removed += [state.drop(state.agents[name]) for name in old]
@@ -289,21 +290,7 @@ def _forget_agents(state: RegistryState, cluster: ClusterRecord, command: Forget
     state.put(numbers)
 
     changed = [state.agents[agent.agent_id] for agent in keyed if agent.agent_id in state.agents]
-    return Applied((numbers, *changed), tuple(removed))
-
-
-def _drop_unused_keys(state: RegistryState, key_ids: set[str]) -> list[str]:
-    """Delete those of the keys that no agent has, with their invitations if these are spent."""
-    removed = []
-    for name in sorted(key_ids - {agent.key_id for agent in state.agents.values()}):
-        key = state.keys.get(name)
-        if key is None:
-            continue
-        removed.append(state.drop(key))
-        invitation = state.invitations.get(key.invitation_id)
-        if invitation is not None and invitation.used >= invitation.uses:
-            removed.append(state.drop(invitation))
-    return removed
+    return Applied((numbers, *changed, *retired), tuple(removed))
 
 
 def _admit_framework(
@@ -549,8 +536,9 @@ def _redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvita
     name = key_id(command.public)
     if invitation is None:
         return NotApplied("invalid", UNKNOWN_INVITATION)
-    if name in state.keys and state.keys[name].invitation_id == invitation.key_id:
-        return Applied((state.keys[name], invitation))
+    known = state.keys.get(name)
+    if known is not None and known.invitation_id == invitation.key_id and not known.retired_until_us:
+        return Applied((known, invitation))
     if problem := redemption_error(invitation, command.now_us):
         return NotApplied("invalid", problem)
     user = invitation.user
@@ -558,7 +546,7 @@ def _redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvita
     key = KeyRecord(name, command.public, user, command.hostname, invitation.key_id, invited_by, command.now_us)
     if refusal := _new_key_refusal(state, key):
         return refusal
-    joined = (key for key in state.keys.values() if not key.framework_id)
+    joined = (key for key in state.keys.values() if not (key.framework_id or key.retired_until_us))
     most = MAX_USER_KEYS if user else state.max_agents
     if len(state.keys) >= most and sum(bool(key.user) == bool(user) for key in joined) >= most:
         return NotApplied("full", f"The registry holds {most} such keys, the most it may; have unused ones revoked")
@@ -590,7 +578,8 @@ def _remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveK
     found = [record for record in records if record.key_id == name]
     if not found:
         of_user = [record for record in records if name and record.user == name]
-        of_hosts = [key for key in state.keys.values() if not key.user and key.hostname == name]
+        in_use = (key for key in state.keys.values() if not key.retired_until_us)
+        of_hosts = [key for key in in_use if not key.user and key.hostname == name]
         # Her open invitations would let her back in, under another name.
         made = [
             invitation for invitation in state.invitations.values() if invitation.invited_by == name != invitation.user

@@ -14,6 +14,8 @@ sentence itself.
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from mesos_actor._version import __version__
 
 from ..protocol.ids import Node, OperationId, Principal
@@ -56,27 +58,31 @@ def describe_mismatch(listener: Node, listener_release: str, dialler: Node, dial
     )
 
 
-def refusal_of(message: Message | Unreadable, dialler: Node, text: str) -> Refused:
-    """Return the answer to a message of `dialler`.
+def refusal_of(dialler: Node, text: str) -> Refused:
+    """Return the refusal for the messages of `dialler`.
 
     A client is told to give up. A daemon is not: an agent must keep its tasks until one side has been upgraded.
     """
-    is_fatal = not _is_daemon(dialler)
+    return Refused(OTHER_RELEASE, text, fatal=not _is_daemon(dialler))
+
+
+def answer_to(message: Message | Unreadable, refusal: Refused) -> Refused:
+    """Return the refusal as the answer to this message."""
     if isinstance(message, Unreadable):
-        return Refused(OTHER_RELEASE, text, is_fatal, about=message.about)
+        return replace(refusal, about=message.about)
     operation_id = OperationId(getattr(message, "operation_id", ""))
-    return Refused(OTHER_RELEASE, text, is_fatal, operation_id=operation_id, about=type(message).__name__)
+    return replace(refusal, operation_id=operation_id, about=type(message).__name__)
 
 
-def refuse_frame(frame: Frame, unreadable: list[Unreadable], text: str) -> Batch:
+def refuse_frame(frame: Frame, unreadable: list[Unreadable], refusal: Refused) -> Batch:
     """Return the answers to the messages of a frame. A refusal is never answered."""
     answers = Batch()
     for envelope in frame.envelopes[:MAX_ANSWERS]:
         if not isinstance(envelope.message, Refused):
-            answers.add(envelope.sender, envelope.to, envelope.cause, refusal_of(envelope.message, frame.node, text))
+            answers.add(envelope.sender, envelope.to, envelope.cause, answer_to(envelope.message, refusal))
     for item in unreadable[:MAX_ANSWERS]:
         if item.about != Refused.__name__:
-            answers.add(item.sender, item.to, item.cause, refusal_of(item, frame.node, text))
+            answers.add(item.sender, item.to, item.cause, answer_to(item, refusal))
     return answers
 
 

@@ -34,7 +34,7 @@ from zmq.utils import z85
 
 from ..protocol.errors import SecurityError
 from ..protocol.ids import ContainerId, Principal
-from ..protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, JOB_PRINCIPAL
+from ..protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, JOB_PRINCIPAL, RETIRED_PRINCIPAL
 
 CLUSTER = Principal("cluster")
 """Holders of the cluster's secret."""
@@ -347,7 +347,7 @@ def read_authorized(
         name = path.stem
         try:
             if name in RESERVED_PRINCIPALS or name.startswith(
-                ("executor:", AGENT_PRINCIPAL, INVITED_PRINCIPAL, JOB_PRINCIPAL)
+                ("executor:", AGENT_PRINCIPAL, INVITED_PRINCIPAL, JOB_PRINCIPAL, RETIRED_PRINCIPAL)
             ):
                 raise SecurityError(f"{path}: the name '{name}' is reserved; rename the file")
             found[_read_key(path)] = Principal(AGENT_PRINCIPAL + name if path.suffix == AGENT_SUFFIX else name)

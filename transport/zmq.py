@@ -30,8 +30,10 @@ from mesos_actor._version import __version__
 
 from ..protocol.errors import ConfigError, LocalError, SecurityError
 from ..protocol.ids import Address, ContainerId, Node, Principal, address
+from ..protocol.keys import GONE, GONE_TEXT
 from ..protocol.messages.base import Message
-from ..protocol.ownership import AGENT_PRINCIPAL, is_joined_agent
+from ..protocol.messages.questions import Refused
+from ..protocol.ownership import AGENT_PRINCIPAL, RETIRED_PRINCIPAL, is_joined_agent
 from . import descriptors, releases
 from .buffer_guard import BufferGuard
 from .codec import Batch, Bulk, Frame
@@ -249,8 +251,8 @@ class ZmqTransport:
             return
         self._use_new_keys()
         for connection in self._connections.all():
-            if (connection.link is not None or connection.mismatch) and not self._is_valid(connection):
-                connection.mismatch = ""
+            if (connection.link is not None or connection.refusal) and not self._is_valid(connection):
+                connection.refusal = None
                 self._refuse(connection, REVOKED)
         for link in list(self._dialled.values()):
             if link.dialled is not None and link.dialled.up and link.dialled.handshake is not None:
@@ -296,7 +298,7 @@ class ZmqTransport:
             return
         node, _, actor = to.rpartition("/")
         if node in self._old_listeners:
-            refusal = releases.refusal_of(message, self.node, self._old_listeners[Node(node)])
+            refusal = releases.answer_to(message, releases.refusal_of(self.node, self._old_listeners[Node(node)]))
             self._loop.call_soon(self._deliver_local, sender, to, cause, refusal)
             return
         link = self._links.get(Node(node)) or self._open(Node(node))
@@ -550,9 +552,16 @@ class ZmqTransport:
             connection = self._connections.disconnected(descriptor)
             if connection is not None:
                 self._on_ended(connection)
+        elif event == zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL and self._listens_as_agent():
+            # Whoever dials cannot know our key, and tries that of the cluster first. So this is no news for the log.
+            self.counters["handshakes_with_other_key"] += 1
         elif event in (zmq.EVENT_HANDSHAKE_FAILED_AUTH, zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL):
             # Not a peer that just hangs up: that is how every client probes its route.
             self._state.count("handshakes_refused")
+
+    def _listens_as_agent(self) -> bool:
+        """Whether we listen with the key that agents share, and not with that of the cluster or of a master."""
+        return self._keys is not None and self._keys.listener_secret == self._keys.agents_secret
 
     def _on_ended(self, connection: Connection) -> None:
         self._connections.closing(connection, monotonic_us())
@@ -618,16 +627,23 @@ class ZmqTransport:
         return connection
 
     def _judge_first_frame(self, connection: Connection, frame: Frame | Bulk) -> str:
-        """Give `connection` a link, unless its peer runs another release. Returns a reason to end it, or empty."""
+        """Give `connection` a link, unless its peer is a removed host or runs another release. Returns a reason to end
+        the connection, or empty."""
         if frame.sequence != 1:
             return "reconnected"
+
+        if connection.principal.startswith(RETIRED_PRINCIPAL):
+            connection.refusal = Refused(GONE, GONE_TEXT, fatal=True)
+            self._state.count("refused.removed-host", node=connection.node)
+            return ""
 
         release = releases.release_of(frame.version)
         if releases.is_served(release, connection.principal):
             return self._claim(connection)
 
-        connection.mismatch = releases.describe_mismatch(self.node, __version__, connection.node, release)
-        self._state.count(f"refused.{releases.OTHER_RELEASE}", node=connection.node, text=connection.mismatch)
+        text = releases.describe_mismatch(self.node, __version__, connection.node, release)
+        connection.refusal = releases.refusal_of(connection.node, text)
+        self._state.count(f"refused.{releases.OTHER_RELEASE}", node=connection.node, text=text)
         return ""
 
     def _claim(self, connection: Connection) -> str:

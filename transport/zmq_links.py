@@ -12,6 +12,7 @@ from msgspec import Struct, field
 
 from ..protocol.ids import Node, Principal
 from ..protocol.messages.base import Message
+from ..protocol.messages.questions import Refused
 from .codec import Batch
 from .link import Incoming, Outgoing
 from .settings import TransportSettings
@@ -69,8 +70,8 @@ class Connection(Struct, eq=False):
     """The frames that were read from ZeroMQ, with their framing."""
     link: Link | None = None
     """None if the connection was refused, replaced or lost; further frames are dropped."""
-    mismatch: str = ""
-    """If the peer runs another release, the sentence that answers each of its messages (releases.py)."""
+    refusal: Refused | None = None
+    """The answer to each of its messages, if the peer runs another release (releases.py) or is a removed host."""
 
     def older_than(self, other: Connection) -> bool:
         """Whether it was made before `other`: ZeroMQ numbers them, modulo 2^32."""

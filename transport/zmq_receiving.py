@@ -8,6 +8,7 @@ disconnected, with a notice that gives the reason.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Sequence
 
 import msgspec
@@ -16,8 +17,10 @@ import zmq
 from ..protocol.errors import PeerError
 from ..protocol.ids import Address, Node, Principal, address
 from ..protocol.job_keys import acting_as
+from ..protocol.keys import GONE
 from ..protocol.messages.access import Join
 from ..protocol.messages.base import Message
+from ..protocol.messages.questions import Refused
 from ..protocol.ownership import INVITED_PRINCIPAL, JOB_PRINCIPAL
 from .codec import (
     MAX_CLIENT_VALUES,
@@ -203,8 +206,8 @@ class Receiver:
             return self._on_first_frame(routing_id, part)
         connection.read_bytes += len(part) + FRAMING_BYTES
         link = connection.link
-        if connection.mismatch:
-            return self._refuse_other_release(connection, part)
+        if connection.refusal is not None:
+            return self._refuse_messages(connection, connection.refusal, part)
         if link is None:
             self._state.count("dropped.late", node=connection.node)
             return 1
@@ -229,30 +232,31 @@ class Receiver:
                 self._state.listener.hang_up(int(part.get(zmq.SRCFD)), lambda: True, 0)
             return 1
         connection = self._admit(routing_id, part, found[0])
-        if connection is not None and connection.mismatch:
-            return self._refuse_other_release(connection, part)
+        if connection is not None and connection.refusal is not None:
+            return self._refuse_messages(connection, connection.refusal, part)
         if connection is None or connection.link is None:
             return 1
         return self._accept_frame(connection.link, connection, *found, len(data))
 
-    def _refuse_other_release(self, connection: Connection, part: zmq.Frame) -> int:
-        """Answer the messages of a frame with the connection's `mismatch`. Returns the work done, in messages."""
-        self._counters["dropped.other-release"] += 1
-        if len(part) > SHORT_FRAME_BYTES:  # decoding costs too much, and every peer sends short frames too
-            return 1
-        try:
-            frame, unreadable = read_frame(part.bytes)
-        except PeerError:
+    def _refuse_messages(self, connection: Connection, refusal: Refused, part: zmq.Frame) -> int:
+        """Answer the messages of a frame with the refusal. Returns the work done, in messages."""
+        self._counters[f"dropped.{refusal.reason}"] += 1
+        answers = Batch()
+        if refusal.reason == GONE:  # its registration may be long, and nothing else that it says needs an answer
+            answers.add("agent", "master", "", refusal)
+        elif len(part) <= SHORT_FRAME_BYTES:  # a long frame costs too much, and every peer sends short frames too
+            with contextlib.suppress(PeerError):
+                answers = refuse_frame(*read_frame(part.bytes), refusal)
+        if not answers.count:
             return 1
 
-        answers = refuse_frame(frame, unreadable, connection.mismatch)
         outgoing = connection.outgoing
         try:
             data = answers.frame(self._transport.node, outgoing.epoch, outgoing.stamp(), is_inbound=True)
             self._sender.send_frame(connection, data)
         except zmq.ZMQError:  # the peer has gone, or does not read
             self._counters["goodbyes_unsent"] += 1
-        return 1 + len(frame.envelopes) + len(unreadable)
+        return 1 + answers.count
 
     def _decode(
         self, data: bytes | memoryview, node: str, late: bool = False

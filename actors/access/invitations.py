@@ -112,8 +112,8 @@ class Invitations(TermPart):
         known = self.table.keys.get(key_id(message.public))
         if invitation is None:
             self.replies.refuse(ctx, sender, message, "invalid", UNKNOWN_INVITATION)
-        elif known is not None and known.invitation_id == name:  # the first answer was lost
-            self._welcome(ctx, sender, message, known)
+        elif known is not None and known.invitation_id == name and not known.retired_until_us:
+            self._welcome(ctx, sender, message, known)  # the first answer was lost
         elif problem := redemption_error(invitation, ctx.now_us) or self._agents_error(invitation.user):
             self.replies.refuse(ctx, sender, message, "invalid", problem)
         elif not message.public:

@@ -11,6 +11,7 @@ import msgspec
 
 from ...protocol.backoff import Backoff
 from ...protocol.ids import Address, AgentId, Node, Term, node_of
+from ...protocol.keys import GONE
 from ...protocol.known_masters import KnownMasters
 from ...protocol.location import known
 from ...protocol.message_sizes import MAX_ORDER_BYTES
@@ -52,6 +53,9 @@ previous attempt, so early retries multiply the work of a leader that is already
 NEW_AGENT_TIMEOUT_US = 8_000_000
 """The additional timeout of a new agent's repeated request to the leader. No ping has told that agent how large the
 cluster is, and a leader that has not replied at once is probably admitting thousands of others."""
+MAX_REDIAL_US = 4_000_000
+"""The longest pause after a master could not be reached. The back-off spares a busy leader, not an absent one, and an
+agent must be back before the leader gives it up after an outage."""
 _MIN_PING_TIMEOUT_MS = 100
 """Lower limit on the ping timeout that a master may set."""
 
@@ -73,6 +77,8 @@ class Registration:
         self.node = Node("")
         self.connected = False
         self.is_searching = False
+        self.on_removed: Callable[[Context, str], None] = self.exit
+        """Is called with a master's words when that master refuses the key of this agent because it is gone."""
         self._settings = settings
         self._streams = streams
         self._build_request = build_request
@@ -293,7 +299,9 @@ class Registration:
     @handles(Refused, sender=Sender.MASTER)
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
         """Follow a redirect to the leader, exit if the refusal is permanent, or else retry later."""
-        if message.fatal or message.reason == "unauthorized":
+        if message.reason == GONE:
+            self.on_removed(ctx, message.text)
+        elif message.fatal or message.reason == "unauthorized":
             self.exit(ctx, message.text or message.reason)
         elif message.reason == OTHER_TERM:
             self._on_other_term(ctx, sender, message.term)
@@ -337,6 +345,9 @@ class Registration:
             self.term = message.term
             self._recovery_us = min(max(0, message.recovery_ms) * 1_000, self._backoff_us.longest)
             ctx.set_timer(PING_TIMER, self._ping_timeout_us)
+            # No master can dial an invited agent, or one behind NAT. So the next leader's call needs a link from here.
+            for follower in message.followers:
+                ctx.watch(follower)
             if ctx.sometimes("agent-registers-again"):
                 self.find_leader(ctx, at_once=True)
         elif (
@@ -362,7 +373,7 @@ class Registration:
 
     def on_link_lost(self, ctx: Context, node: Node) -> None:
         """Register again if the link to the master broke or the master restarted. If the link was to the current
-        candidate, the next candidate is tried when the attempt times out."""
+        candidate, no reply will come, and the next candidate is tried soon."""
         if self.connected and node == node_of(self.master):
             ctx.warn("master_lost", master=self.master)
             self._search.lost()
@@ -371,10 +382,8 @@ class Registration:
         elif self._has_sent_request and node == node_of(self._search.current):
             self._search.lost()
             self._queued_launches.clear()  # later orders may have been lost
-            if self._recovery_us:  # no reply will come, so the long timeout no longer applies
-                ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(self._recovery_us + 1))
-            elif self._has_new_agent_timeout:
-                ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(self._backoff_us.wait + 1))
+            pause_us = self._recovery_us or min(self._backoff_us.wait, MAX_REDIAL_US)
+            ctx.set_timer(REGISTER_TIMER, ctx.rng.randrange(pause_us + 1))
 
     def disconnect(self, ctx: Context) -> None:
         """Disconnect, and accept no more orders from any master."""

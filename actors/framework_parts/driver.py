@@ -355,6 +355,7 @@ class FrameworkActor(CallbackActor):
     @handles(AgentLost, sender=Sender.LEADER)
     def on_agent_lost(self, ctx: Context, sender: Address, message: AgentLost) -> None:
         self.requests.agents.pop(message.agent_id, None)
+        self.known.ask_again_about(ctx, message.agent_id)
         self.call(ctx, "on_agent_lost", message.agent_id)
 
     @handles(ExecutorLost, sender=Sender.LEADER)

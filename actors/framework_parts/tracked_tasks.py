@@ -32,7 +32,7 @@ from .link import Link
 from .requests import Requests
 from .update_dedup import Deliveries
 
-_BREAKING = (TERMINAL - {TaskState.FINISHED}) | {TaskState.UNKNOWN, TaskState.UNREACHABLE}
+_BREAKING = (TERMINAL - {TaskState.FINISHED}) | {TaskState.UNKNOWN}
 FIRST_PAUSE_US = 2_000_000
 MAX_PAUSE_US = 60_000_000
 MAX_TASKS_A_MESSAGE = 1_000
@@ -87,7 +87,8 @@ class Gangs:
                 ctx.cancel_timer(f"gang:{gang.name}")
         if status.state in TERMINAL or status.state is TaskState.UNKNOWN:
             del gang.live[status.task_id], self.of_task[status.task_id]
-        if status.state in _BREAKING:
+        is_given_up = status.state is TaskState.UNREACHABLE and not self._link.author.awaits_unreachable_ranks
+        if status.state in _BREAKING or is_given_up:
             self._break(ctx, gang)
 
     @timer("gang")
@@ -191,10 +192,17 @@ class TrackedTasks:
     @timer("reconcile")
     def send_reconciliation(self, ctx: Context, _rest: str = "") -> None:
         """Ask about the tasks that have had no update since their reconciliation began, and schedule the retry."""
-        if self.link.leader and (questions := tuple(self.reconciling.items())):
-            for at in range(0, len(questions), MAX_TASKS_A_MESSAGE):
-                ctx.send(self.link.leader, Reconcile(self.link.framework_id, questions[at : at + MAX_TASKS_A_MESSAGE]))
+        if self.link.leader and self.reconciling:
+            self._ask(ctx, tuple(self.reconciling.items()))
             ctx.set_timer("reconcile", self._pauses_us.next())
+
+    def ask_again_about(self, ctx: Context, agent_id: AgentId) -> None:
+        """Repeat the open questions about an agent that the leader has given up. It can answer them now."""
+        self._ask(ctx, tuple((task_id, host) for task_id, host in self.reconciling.items() if host == agent_id))
+
+    def _ask(self, ctx: Context, questions: tuple[tuple[TaskId, AgentId], ...]) -> None:
+        for at in range(0, len(questions), MAX_TASKS_A_MESSAGE):
+            ctx.send(self.link.leader, Reconcile(self.link.framework_id, questions[at : at + MAX_TASKS_A_MESSAGE]))
 
     def reconcile_silent(self, ctx: Context) -> None:
         """Reconcile the tasks that have had no update for SILENCE_US since their launch."""

@@ -86,6 +86,8 @@ class View(msgspec.Struct, frozen=True):
     """The masters' conditions."""
     elected_us: int = 0
     supply: HostSupply | None = None
+    outage_until_us: int = 0
+    """Until then the leader gives up no agent, because most have fallen silent at once."""
 
     def possible_hosts(self) -> list[PossibleHosts]:
         return [] if self.supply is None else self.supply.possible_hosts()

@@ -224,11 +224,9 @@ class Offers(TermPart):
     def _may_offer(self, ctx: Context) -> bool:
         if self._returning:
             return False
-        if not (self.cluster.backup_us and self.cluster.not_reregistered):
-            return True
 
         # Just after a restore, a job would launch again what a missing agent runs already.
-        return not 0 <= ctx.now_us - self.cluster.founded_us < self.settings.reregister_window_ms * 1_000
+        return not (self.cluster.not_reregistered and self.cluster.is_just_restored(ctx.now_us))
 
     @timer("batch")
     def allocate_all(self, ctx: Context, _rest: str) -> None:

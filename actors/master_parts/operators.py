@@ -189,6 +189,7 @@ class Operators(TermPart):
             self.conditions.all,
             elected_us=self.term.since_us,
             supply=self.supply,
+            outage_until_us=self.failures.outage_until_us,
         )
 
     @handles(Query, sender=Sender.ANYBODY)

@@ -104,7 +104,10 @@ def explicit(
     if task is not None:
         return known(task, now_us)
     agent = cluster.agents.get(agent_id) if agent_id else None
-    if (agent is not None and not agent.registered) or (not agent_id and cluster.not_reregistered):
+    if agent is not None and not agent.registered:
+        agent.awaited_by[framework.framework_id] = None
+        return None
+    if not agent_id and cluster.not_reregistered:
         return None
     lost = framework.unreachable.get(task_id)
     since_us = 0
@@ -128,6 +131,8 @@ def explicit(
     else:
         state = TaskState.UNKNOWN
         text = "Reconciliation: Task is unknown"
+
+    record = cluster.inactive_agents.get(agent_id)
     return Status(
         task_id=task_id,
         state=state,
@@ -137,8 +142,17 @@ def explicit(
         agent_id=agent_id,
         timestamp_us=now_us,
         unreachable_since_us=since_us,
-        killed_by=announcer_of_loss(cluster.inactive_agents.get(agent_id)),
+        killed_by=announcer_of_loss(record),
+        patience_ms=patience_ms(cluster, record, since_us, now_us) if state is TaskState.UNREACHABLE else 0,
     )
+
+
+def patience_ms(cluster: ClusterState, agent: AgentEntry | AgentRecord | None, since_us: int, now_us: int) -> int:
+    """`Status.patience_ms` of the tasks of an agent that has been unreachable since `since_us`."""
+    if announcer_of_loss(agent):
+        return 0
+    away_ms = max(0, now_us - since_us) // 1_000
+    return max(0, cluster.settings.outage_window_ms - away_ms)
 
 
 def announcer_of_loss(agent: AgentEntry | AgentRecord | None) -> Principal:

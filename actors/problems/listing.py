@@ -217,7 +217,10 @@ def _disconnected(view: View, away: Sequence[AgentEntry]) -> Problem:
     names = [agent.info.hostname for agent in away]
     tasks = sum(len(agent.tasks) for agent in away)
     text = f"The state of {counted(tasks, 'task')} is unknown." if tasks else "No new task starts there."
-    if view.held_removals:
+    if view.now_us < view.outage_until_us and 2 * len(away) > len(view.cluster.agents):
+        left = lasting(view.now_us, view.outage_until_us)
+        text += f" Most hosts are missing at once, so the leader suspects the network, and gives none up {left} more."
+    elif view.held_removals:
         text += " So many are missing that none is marked unreachable (recovery_removal_limit_permille)."
     return Problem(
         kind="agent-disconnected",

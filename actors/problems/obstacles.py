@@ -98,7 +98,8 @@ class ObstacleFinder:
         if too_small:
             return _of_size(needs, too_small, "no host that meets its constraints" if unmet else "no host")
         if needs.needs_lasting_host and self._hosts and all(host.info.ephemeral for host in self._hosts):
-            return Obstacle("it has a volume, and all hosts are ephemeral", "add a lasting host", command("hosts"))
+            text = "all hosts are ephemeral, and those take no volume and no service with at_most_one"
+            return Obstacle(text, "add a lasting host", command("hosts"))
         return _of_constraints(list(unmet)) if unmet else None
 
     def _of_limit(self, role: str, wanted: Mapping[str, int]) -> Obstacle | None:

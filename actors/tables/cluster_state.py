@@ -288,6 +288,10 @@ class ClusterState:
         _discard(self.agents_on, node_of(entry.address), entry)
         entry.address = Address("")
 
+    def is_just_restored(self, now_us: int) -> bool:
+        """Whether the registry came from a backup so lately that agents may still be finding the masters."""
+        return bool(self.backup_us) and 0 <= now_us - self.founded_us < self.settings.reregister_window_ms * 1_000
+
     def forget_agent(self, entry: AgentEntry, record: AgentRecord | None) -> None:
         """Remove an agent that is unreachable or gone (`record`), or has left. Its tasks must be removed first."""
         assert not entry.tasks

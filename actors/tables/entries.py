@@ -273,6 +273,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     displaced_us: tuple[int, ...] = ()
     #: when it was last found to have the address of another running agent; 0: never
     clashed_us: int = 0
+    #: the frameworks that have asked about a task there, and get no answer until it registers or is given up
+    awaited_by: dict[FrameworkId, None] = {}
     #: it was unreachable: frameworks must be notified of each task that is back
     returns: bool = False
     tasks: dict[TaskEntry, None] = {}

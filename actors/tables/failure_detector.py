@@ -12,6 +12,8 @@ from ...protocol.ids import AgentId
 
 SLICES = 10
 """Ticks in one ping interval."""
+MIN_OUTAGE_AGENTS = 2
+"""One silent agent says nothing about the leader's own network."""
 
 
 class FailureDetector:
@@ -47,6 +49,11 @@ class FailureDetector:
         if at is not None:
             self._slices[at][agent] = 0
 
+    def is_silent(self, agent: AgentId) -> bool:
+        """Whether the agent has left a ping unanswered for a whole interval."""
+        at = self._slice_of.get(agent)
+        return at is not None and self._slices[at][agent] > 1
+
     def tick(self) -> tuple[list[AgentId], list[AgentId]]:
         """Return (agents to ping now, agents that missed too many pings). The latter recur until forgotten."""
         current = self._slices[self._next_slice]
@@ -68,3 +75,29 @@ class FailureDetector:
     def overdue(self, now_us: int, at_most: int) -> list[AgentId]:
         """Up to `at_most` agents past their re-registration deadline. They recur until forgotten or watched."""
         return list(islice((agent for agent, deadline_us in self._windows.items() if deadline_us <= now_us), at_most))
+
+
+class OutageDetector:
+    """Notices when most agents are silent at once. That is more likely a fault of the network than of all those hosts.
+
+    Agents return one by one, so an outage is over only when most are back and no other has returned for a while.
+    (Kubernetes: the node controller stops evicting when all zones are unhealthy.)
+    """
+
+    def __init__(self) -> None:
+        self.since_us: int | None = None
+        """When the present outage was noticed; None if there is none."""
+        self._silent = 0
+        self._changed_us = 0
+
+    def update(self, now_us: int, silent: int, agents: int, quiet_us: int) -> None:
+        """Count the `silent` among all `agents`. An outage ends `quiet_us` after the last of them has returned."""
+        is_most = silent >= MIN_OUTAGE_AGENTS and 2 * silent > agents
+        if is_most or silent < self._silent:
+            self._changed_us = now_us
+        self._silent = silent
+
+        if is_most and self.since_us is None:
+            self.since_us = now_us
+        elif now_us - self._changed_us >= quiet_us and not is_most:
+            self.since_us = None

@@ -31,7 +31,7 @@ class KeyTable:
         self.keys: dict[str, KeyRecord] = {}
         self.invitations: dict[str, InvitationRecord] = {}
         self.retired: set[str] = set()
-        """The keys of gone agents, until the registry has revoked them. They register no agent."""
+        """The keys of gone agents, also before the registry has retired them. They register no agent."""
         self.files = KeyFiles()
 
     def put(self, record: KeyRecord | InvitationRecord) -> None:
@@ -39,6 +39,8 @@ class KeyTable:
             self.invitations[record.key_id] = record
             return
         self.keys[record.key_id] = record
+        if record.retired_until_us:
+            self.retired.add(record.key_id)
         if record.user:
             self._changed()
 

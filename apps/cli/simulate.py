@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from ...protocol.errors import ConfigError
 from ...runtime.progress import activity
 from ...simulation.cluster.cluster import BrokenPromise
-from ...simulation.judge.promises import KnownFault
 from ...simulation.runs import failure_report as diagram
 from ...simulation.runs import fuzzer
 from ...simulation.runs.failure_report import concerning, first_difference, tell
@@ -39,9 +38,6 @@ def sim(
             "--check", help="Instead: play each seed under four values of PYTHONHASHSEED, and compare what happened."
         ),
     ] = False,
-    find: Annotated[
-        str, Option("--find", metavar="FAULT", help="Stop at this known fault of the release too, and tell its story.")
-    ] = "",
     output: Annotated[
         Path, Option("--output", metavar="DIR", help="Where a failing run is written.", file_okay=False)
     ] = Path(".sim-failures"),
@@ -49,16 +45,11 @@ def sim(
     """Play simulated clusters in which much goes wrong, each decided by its seed, until one breaks what must hold.
 
     A run that breaks an invariant or a promise is made smaller, told as a story, and written to a replay file; the exit
-    status is 1. Runs that meet one of this release's known faults are only counted.
+    status is 1.
 
     \b
     Example: mesos-actor sim --runs 1000 --jobs 2
     """
-    if find and find not in list(KnownFault):
-        raise BadParameter(f"{find!r} is not one of {', '.join(KnownFault)}", param_hint="--find")
-    if find and check:
-        raise BadParameter("--check looks for no fault; leave out one of the two", param_hint="--find")
-    finds = KnownFault(find) if find else None
     seeds = range(seed, seed + runs)
     if check:
         with activity(f"playing {runs} seeds four times"):
@@ -80,13 +71,13 @@ def sim(
             note(f"{seen.runs} of {runs} runs, {fuzzer.rate(seen, began_s)}")
 
     with activity(f"0 of {runs} runs") as shown:
-        seen = fuzzer.search(seeds, jobs, told, finds)
+        seen = fuzzer.search(seeds, jobs, told)
     print(f"{seen.runs} runs, {seen.virtual_us / 1e6:,.0f} virtual s, {fuzzer.rate(seen, began_s)}")
     _print_coverage(seen)
     if seen.failed is None:
-        print(f"nothing {'else ' if seen.known else ''}that must hold was broken")
+        print("nothing that must hold was broken")
         return
-    drawn = fuzzer.write_down(fuzzer.as_drawn(seen.failed, finds), output)
+    drawn = fuzzer.write_down(fuzzer.as_drawn(seen.failed), output)
     note(f"seed {seen.failed}, {drawn.drawn} faults: {drawn.broken.text}")
     note(f"as it was drawn it is in {drawn.file}; making it smaller, which Ctrl-C ends")
     with activity("making it smaller") as shown:
@@ -105,9 +96,6 @@ def _print_coverage(seen: Seen) -> None:
     print("faults that came about: " + (", ".join(f"{kind} {n}" for kind, n in sorted(seen.faults.items())) or "none"))
     sites = [f"{site} {taken} of {asked}" for site, (asked, taken, _) in sorted(seen.sites.items())]
     print("rare branches taken: " + (", ".join(sites) or "none"))
-    for fault, seeds in sorted(seen.known.items()):
-        again = f"mesos-actor sim --find {fault} --seed {min(seeds)}"
-        print(f"known fault {fault}: in {len(seeds)} of the runs; its story: {again}")
 
 
 def replay(

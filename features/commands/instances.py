@@ -136,6 +136,13 @@ class InstanceScheduler(AttendedEngine):
             return End.FAILED  # whoever kills a command in the foreground means to end it
         return end
 
+    def attempt_away(self, instance: Instance) -> None:
+        location = self._attempt_of(instance).location
+        self.tell(f"{location.hostname} is unreachable; {location.task_id} goes on if that host returns in time")
+
+    def may_replace(self, instance: Instance) -> bool:
+        return self.feeder is None or not self.feeder.obstacle_to_retry()
+
     def may_run_again(self, instance: Instance, end: End) -> bool:
         attempt = self._attempt_of(instance)
         if attempt.never_started:

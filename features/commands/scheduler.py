@@ -264,6 +264,10 @@ class CommandScheduler(AttendedEngine):
             self._conclude(run, attempt.end)
         return runs.end_of_command(attempt, status)
 
+    def may_replace(self, instance: Instance) -> bool:
+        run = self.runs[instance]
+        return not run.gang and run.attempts < run.spec.retries
+
     def may_run_again(self, instance: Instance, end: End) -> bool:
         return all(run.result is None and not run.killed for run in self._group_of(instance).members)
 

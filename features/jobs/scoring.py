@@ -172,6 +172,15 @@ class Placement:
                 return problem
         return None
 
+    def has_room_at(self, site: Site) -> bool:
+        """Whether one more task at the site stays within every UNIQUE and MAX_PER.
+
+        Args:
+            site: The result of `site_of(offer)`.
+        """
+        limits = (rule for rule in self.relations if rule.operator not in (Operator.CLUSTER, Operator.GROUP_BY))
+        return not any(rule.name in site and self._violation(rule, site) for rule in limits)
+
     def _violation(self, relation: Constraint, site: Site) -> str | None:
         counts = self._counts[relation.name]
         value = site[relation.name]

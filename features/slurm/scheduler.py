@@ -112,6 +112,9 @@ class SlurmState(BatchState):
         if group.rank_ends.get(0) is End.FINISHED:
             self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
 
+    def is_replaceable(self, group: Group, index: int) -> bool:
+        return self.request.may_requeue and super().is_replaceable(group, index)
+
     def conclude(self, instance: Instance, record: InstanceRecord, why: str = "") -> None:
         would_run_twice = record.awaits_retry and record.restarts > 0
         if record.state == "failed" or (would_run_twice and not self.request.may_requeue):

@@ -101,6 +101,9 @@ class Directory:
         """Task id -> entry, for the current incarnations."""
         self.waits_for: dict[str, str] = {}
         """Name -> why the last offers did not fit, or how far the build of its environment is."""
+        self.away: dict[str, str] = {}
+        """Task id -> why it is in doubt, for the incarnations whose hosts are unreachable. Each stays the current one
+        until another host has room for the next, so that its own host can return with it."""
         self._order = max((entry.order for entry in self.entries.values()), default=0)
         self._tokens = msgspec.msgpack.decode(kept.get(_TOKENS, b"\x90"), type=list[str])
         #: Name -> the keys of its state with their sizes.
@@ -255,9 +258,16 @@ class Directory:
             if self._not_before_s.get(entry.name, 0) <= now_s
         ]
 
+    def replaceable(self, now_s: float) -> list[Entry]:
+        """Return the actors that are away, and whose next incarnation may start where there is room."""
+        entries = (self.launched[task_id] for task_id in self.away)
+        restarting = (entry for entry in entries if entry.spec.restart != "temporary")
+        return [entry for entry in restarting if self._not_before_s.get(entry.name, 0) <= now_s]
+
     def next_start_s(self, now_s: float) -> float | None:
         """Return the next time at which a delayed actor becomes startable."""
-        delayed = (self._not_before_s.get(name, 0) for name, entry in self.entries.items() if not entry.agent_id)
+        idle = (entry for entry in self.entries.values() if not entry.agent_id or entry.task_id in self.away)
+        delayed = (self._not_before_s.get(entry.name, 0) for entry in idle)
         return min((at_s for at_s in delayed if at_s > now_s), default=None)
 
     def launch(self, entry: Entry, agent_id: str, hostname: str, executor_id: str, resources: Resources) -> None:
@@ -342,6 +352,7 @@ class Directory:
     def on_ended(self, task_id: str, state: TaskState, reason: str, is_confirmed: bool, now_s: float) -> None:
         """Apply the actor's supervision to the end of its incarnation. `is_confirmed`: its agent has seen the end."""
         entry = self.launched.pop(task_id)
+        self.away.pop(task_id, None)
         entry.epoch = entry.epoch + 1
         entry.is_unconfirmed = not is_confirmed
         entry.agent_id = entry.hostname = entry.executor_id = entry.escalation = ""
@@ -451,7 +462,7 @@ class Directory:
             entry.spec.group or "",
             entry.hostname,
             entry.epoch - 1 if entry.is_wanted or entry.agent_id else max(0, entry.epoch - 2),
-            (entry.is_wanted and self.waits_for.get(name)) or entry.reason,
+            (entry.is_wanted and self.waits_for.get(name)) or self.away.get(entry.task_id) or entry.reason,
             latest_task_id,
             sum(self._state[name].values()),
         )

@@ -23,8 +23,8 @@ from ..calls.environment import BUILDING, Environment
 from ..calls.waits import host_sizes, size_error
 from ..jobs.service.copies import is_over
 from . import frames
-from .directory import LEASE_MARGIN_S, Directory, Entry
-from .frames import LEASE_S, Assignment, Name, encode
+from .directory import Directory, Entry
+from .frames import Assignment, Name, encode
 
 WORKER_MODULE = "mesos_actor.actor_worker"
 WORKER = Environment().command(WORKER_MODULE).argv
@@ -43,6 +43,8 @@ IDLE_S = 60.0
 """The supervisor of an empty namespace ends after this time. The next program submits it again."""
 MAX_SHAPES = 20
 """Limit on the kinds of waiting actors that are declared as demand."""
+_PATIENCE = "patience/"
+"""Followed by a task's id: the timer that ends the wait for its unreachable host."""
 _ORDERS = msgspec.json.Decoder(frames.Order | frames.Show)
 _FROM_WORKER = msgspec.msgpack.Decoder(frames.FromWorker)
 
@@ -69,8 +71,6 @@ class ActorSupervisor(Framework):
         self._used_s = 0.0
         #: The sizes of the hosts, as last asked for while actors waited.
         self._hosts: list[Resources] = []
-        #: The tasks of which neither the leader nor their workers have said anything on this connection.
-        self._unheard: dict[str, None] = {}
 
     def on_start(self) -> None:
         self.directory = Directory(self.kept, self.persist, self.now_s)
@@ -83,8 +83,7 @@ class ActorSupervisor(Framework):
         for task_id, entry in launched.items():
             self.message(entry.agent_id, entry.executor_id, encode(frames.Remind(task_id)))
         self._declared = None
-        self._unheard = dict.fromkeys(launched)
-        self.set_timer("unheard", LEASE_S + LEASE_MARGIN_S)
+        self.directory.away.clear()  # their hosts may have returned unheard; the reconciliation tells
         self.set_timer("act", 0)
 
     def on_instruction(self, instruction: Instruction) -> None:
@@ -118,21 +117,42 @@ class ActorSupervisor(Framework):
         except (msgspec.DecodeError, UnicodeDecodeError):
             self.shut_down_executor(agent_id, executor_id)  # its actors fail, and their supervision applies
         else:
-            self._unheard.pop(message.task_id, None)
             if answer := self.directory.on_worker(executor_id, message, self.now_s):
                 self.message(agent_id, executor_id, encode(answer))
             if isinstance(message, frames.Delegate):
                 self.set_timer("act", 0)
 
     def on_update(self, status: Status) -> None:
-        self._unheard.pop(status.task_id, None)
-        if status.task_id not in self.directory.launched:
+        entry = self.directory.launched.get(status.task_id)
+        if entry is None:
             if status.agent_id and must_be_killed(status.state):
                 self.kill(status.task_id, status.agent_id)
+            return
+
+        reason = status.data.decode(errors="replace") or status.message or f"its task is {status.state}"
+        if status.state is TaskState.UNREACHABLE and not entry.fate:
+            self._note_absence(entry, reason, status.patience_ms)
         elif is_over(status):
             is_confirmed = status.source is not Source.MASTER and is_terminal(status.state)
-            reason = status.data.decode(errors="replace") or status.message or f"its task is {status.state}"
             self._on_ended(status.task_id, status.state, reason, is_confirmed)
+        elif self.directory.away.pop(status.task_id, None) is not None:
+            self.directory.waits_for.pop(entry.name, None)
+            self.set_timer("act", 0)
+
+    def _note_absence(self, entry: Entry, reason: str, patience_ms: int) -> None:
+        """Seek room for the actor's next incarnation. An actor that gets none waits for its host for a while."""
+        self.directory.away[entry.task_id] = reason
+        self.set_timer("act", 0)
+        if entry.spec.restart == "temporary":
+            self.set_timer(_PATIENCE + entry.task_id, patience_ms / 1_000)
+
+    def _give_up(self, task_id: str) -> None:
+        """End an incarnation that is away."""
+        self._on_ended(task_id, TaskState.UNREACHABLE, self.directory.away[task_id], is_confirmed=False)
+
+    def _waiting(self) -> list[Entry]:
+        """The actors for which room is sought."""
+        return [*self.directory.replaceable(self.now_s), *self.directory.startable(self.now_s)]
 
     def _on_ended(self, task_id: str, state: TaskState, reason: str, is_confirmed: bool) -> None:
         self.directory.on_ended(task_id, state, reason, is_confirmed, self.now_s)
@@ -141,13 +161,8 @@ class ActorSupervisor(Framework):
         self.set_timer("act", 0)
 
     def on_timer(self, name: str) -> None:
-        if name == "unheard" and self.connected:
-            # A new leader waits ten minutes for a missing agent. The lease makes it safe to move on sooner.
-            for task_id in self._unheard:
-                self._on_ended(
-                    task_id, TaskState.UNREACHABLE, "its agent has not found the new leader", is_confirmed=False
-                )
-            self._unheard = {}
+        if self.connected and name.removeprefix(_PATIENCE) in self.directory.away:
+            self._give_up(name.removeprefix(_PATIENCE))
         elif name == "hosts" and self.directory.startable(self.now_s):
             self.set_timer("hosts", NEXT_LOOK_S)
             self.query("agents", {"state": "active"})
@@ -178,7 +193,7 @@ class ActorSupervisor(Framework):
         """Ask for offers if the waiting actors have changed."""
         if (at_s := self.directory.next_start_s(self.now_s)) is not None:
             self.set_timer("delayed", at_s - self.now_s + 0.001)
-        waiting = self.directory.startable(self.now_s)
+        waiting = self._waiting()
         names = [entry.name for entry in waiting]
         if names == self._declared:
             return
@@ -222,12 +237,13 @@ class ActorSupervisor(Framework):
         for entry in self.directory.launched.values():
             if site := by_agent.get(AgentId(entry.agent_id)):
                 site.note(entry, entry.executor_id in site.offer.executor_ids)
-        why = ""
-        for entry in self.directory.startable(self.now_s):
-            for site in sorted(sites, key=partial(_Site.rank, group=entry.spec.group)):
-                if not (why := site.place(entry, self.directory)):
-                    break
-                self.directory.waits_for[entry.name] = self._size_error(entry.spec.resources) or why
+
+        why = self._place_startable(sites)
+        for entry in self.directory.replaceable(self.now_s):
+            if entry.task_id in self.directory.away and any(site.has_room_for(entry) for site in sites):
+                self._give_up(entry.task_id)
+                why = self._place_startable(sites)
+
         for site in sites:
             if site.tasks:
                 self.accept(site.offer, site.tasks)
@@ -235,11 +251,21 @@ class ActorSupervisor(Framework):
                 self.decline(site.offer, why=why)
         self._declare()
 
+    def _place_startable(self, sites: Sequence[_Site]) -> str:
+        """Place the actors that may start. Returns why the last of them does not fit; empty if it does."""
+        why = ""
+        for entry in self.directory.startable(self.now_s):
+            for site in sorted(sites, key=partial(_Site.rank, group=entry.spec.group)):
+                if not (why := site.place(entry, self.directory)):
+                    break
+                self.directory.waits_for[entry.name] = self._size_error(entry.spec.resources) or why
+        return why
+
     def progress(self, now_s: float) -> Progress:
         """Return the numbers of actors, for `status` and the web page."""
         entries = self.directory.entries.values()
-        waiting = self.directory.startable(now_s)
-        running = len(self.directory.launched)
+        waiting = [*self.directory.replaceable(now_s), *self.directory.startable(now_s)]
+        running = len(self.directory.launched) - len(self.directory.away)
         return Progress(
             wanted=sum(entry.is_wanted for entry in entries),
             running=running,
@@ -284,6 +310,14 @@ class _Site:
     def rank(self, group: str | None) -> tuple[int, int]:
         """Lower is better: members of a group avoid each other, and then the most free cpus win."""
         return self._members[group], -self._free.scalar("cpus")
+
+    def has_room_for(self, entry: Entry) -> bool:
+        """Whether the actor would fit here."""
+        if first_unmet(map(parse_constraint, entry.spec.constraints), self.offer):
+            return False
+        has_worker = entry.spec.shared and _process_key(entry) in self._shared
+        needed = entry.spec.resources if has_worker else entry.spec.resources + WORKER_RESOURCES
+        return self._free.take(needed) is not None
 
     def place(self, entry: Entry, directory: Directory) -> str:
         """Add the task of the actor's next incarnation, or return why it does not fit."""

@@ -12,6 +12,7 @@ from ..ids import (
     ContainerId,
     ExecutorId,
     FrameworkId,
+    Node,
     Principal,
     Role,
     TaskId,
@@ -210,6 +211,8 @@ class Ping(Message, frozen=True):
     recovery_ms: int = 0
     """The estimated time that a new leader needs to register all agents; 0 in a small cluster. Agents spread their
     registrations over this time, and wait longer for the reply."""
+    followers: Many[Id[Node]] = ()
+    """The other masters that answer. The agent keeps a link to each, over which the next leader can call it."""
 
 
 class RunTasks(Message, frozen=True):

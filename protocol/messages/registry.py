@@ -9,7 +9,19 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ..ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, Term, agent_id, id_number
+from ..ids import (
+    Address,
+    AgentId,
+    ClusterId,
+    FrameworkId,
+    Node,
+    OperationId,
+    Principal,
+    Role,
+    Term,
+    agent_id,
+    id_number,
+)
 from ..resources.ranges import contains
 from .access import AccessRule, AccessTable, AuditLine
 from .base import Message, Record
@@ -200,6 +212,8 @@ class KeyRecord(Record, frozen=True):
     since_us: int
     framework_id: str = ""
     """If set, it is this framework's key, and `user` is `job:OWNER`."""
+    retired_until_us: int = 0
+    """If set, its agent is gone. Until then the key may still connect, only to be told so."""
 
 
 class ClientKeysRecord(Record, frozen=True):
@@ -346,10 +360,13 @@ class MarkGone(Message, frozen=True):
 
 
 class ForgetAgents(Message, frozen=True):
-    """Deletes the keys of the agents that were gone at one time, and the records of those gone at an earlier one."""
+    """Revokes the keys of the agents that were gone at one time, and deletes the records of those gone at an earlier
+    one."""
 
     keys_until_us: int
     records_until_us: int
+    retires_keys: bool = False
+    """Whether a revoked key stays in the registry as a retired one. False in the logs of release 0.3.0."""
 
 
 class AdmitFramework(Message, frozen=True):
@@ -691,6 +708,12 @@ class Leading(Message, frozen=True):
     records: ClusterRecords = ()
     ahead_us: int = 0
     """How far the local clock is ahead of the previous leader's, to which the stored deadlines refer."""
+
+
+class Followers(Message, frozen=True):
+    """Tells a leading master which other masters answer it. Sent after `Leading`, and at each change."""
+
+    nodes: tuple[Node, ...]
 
 
 class Following(Message, frozen=True):

@@ -35,7 +35,7 @@ from ...protocol.ids import AgentId, ContainerId, FrameworkId, Node, TaskId
 from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.task_state import TaskState
 from ...raft.node_settings import NodeSettings
-from ..judge.promises import Breach, KnownFault
+from ..judge.promises import Breach
 from ..judge.record import Process, Record
 from ..judge.verdict import judge
 from ..world.host import Host
@@ -105,10 +105,6 @@ class SimCluster:
         """Called before the agent's first start."""
         self.read_record: Callable[[], Record] = lambda: Record(end_s=self.now_s)
         """Returns what the judge knows of the run so far. It is empty in a cluster without invariants."""
-        self.known_faults: set[KnownFault] = set(KnownFault)
-        """The faults of this release that `check_promises` tolerates."""
-        self.known_breaches: list[Breach] = []
-        """What the latest `check_promises` has tolerated."""
         self.plays: list[Play] = []
         self.faults = Faults(world, self.frameworks)
         """Adds faults to the run."""
@@ -476,18 +472,16 @@ class SimCluster:
         return self.read_record().processes
 
     def breaches(self) -> list[Breach]:
-        """Every breach of a promise to the owners of batches and services so far, known faults included."""
+        """Every breach of a promise to the owners of batches and services so far."""
         return judge(self.read_record())
 
     def check_promises(self) -> None:
-        """Raise BrokenPromise for the first breach that is not of `known_faults`, and note those that are."""
+        """Raise BrokenPromise for the first breach."""
         __tracebackhide__ = True
         breaches = self.breaches()
-        self.known_breaches = [breach for breach in breaches if breach.known in self.known_faults]
-        for breach in breaches:
-            if breach.known not in self.known_faults:
-                self.world.violation = BrokenPromise(breach)
-                raise self.world.violation
+        if breaches:
+            self.world.violation = BrokenPromise(breaches[0])
+            raise self.world.violation
 
     def check(self) -> None:
         """Check all invariants, all tables of the master and all promises once. Raises InvariantViolation, and

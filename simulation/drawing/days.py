@@ -289,7 +289,7 @@ def _agents(shape: Shape) -> list[str]:
 
 def switch_restarts(dice: Dice, shape: Shape, at_us: int) -> list[Timed]:
     """No lasting host reaches a master, for a time just below or well above the 25 s after which one is given up."""
-    lasts_us = dice.one_of(10, 35, 35, 60) * SECOND_US
+    lasts_us = dice.one_of(10, 35, 60, 180) * SECOND_US
     return [Isolate(agent, at_us, lasts_us) for agent in _agents(shape)]
 
 

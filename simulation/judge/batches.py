@@ -8,7 +8,7 @@ from itertools import pairwise
 from .demand import has_ended_as_asked, may_have_failed, succeeded
 from .facts import IN_FLIGHT_S, MIN_FAILOVER_S, PATIENCE_S, REQUEUE_STATUS, Facts, Instance
 from .files import BatchFile, Group, split_condition
-from .promises import Breach, Exemption, KnownFault, Promise
+from .promises import Breach, Exemption, Promise
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
 
 MAX_LIVES = 3
@@ -59,7 +59,7 @@ def _check_attempts(facts: Facts, instance: Instance, group: Group, attempts: li
             yield Breach(Promise.SUCCESS_COUNTS_ONCE, later.start_s, text)
         elif exemption is Exemption.END_WAS_NOT_HEARD and _had_returned(facts, earlier, later):
             text += ", which was back"
-            yield Breach(Promise.SUCCESS_COUNTS_ONCE, later.start_s, text, KnownFault.OUTAGE_RESTARTS_WORK)
+            yield Breach(Promise.SUCCESS_COUNTS_ONCE, later.start_s, text)
 
 
 def _check_replaced(facts: Facts, instance: Instance, attempts: list[Process]) -> Iterator[Breach]:
@@ -123,7 +123,7 @@ def _check_restarts(facts: Facts, instance: Instance, group: Group, attempts: li
     )
     if len(lives) >= MAX_LIVES and not is_told:
         text = f"{instance} has outlived {len(lives)} hosts of a pool, and was started on yet another"
-        yield Breach(Promise.RESTARTS_ARE_BOUNDED, attempts[-1].start_s, text, KnownFault.TASK_OUTLIVES_EVERY_HOST)
+        yield Breach(Promise.RESTARTS_ARE_BOUNDED, attempts[-1].start_s, text)
 
 
 def _has_outlived_host(facts: Facts, process: Process) -> bool:
@@ -276,11 +276,13 @@ def _check_gang(facts: Facts, job: Job, group: Group) -> Iterator[Breach]:
 
     for process in processes:
         due_s = facts.calm_deadline_s(process.end_s, PATIENCE_S)
+        if facts.hosts[process.host].gone_s <= due_s:  # by Exemption.GANG_AWAITS_HOST
+            due_s = facts.calm_deadline_s(due_s + facts.record.outage_window_s, PATIENCE_S)
         if process.has_succeeded or due_s > facts.record.end_s:
             continue
         peers = (other for other in processes if other.start_s < process.end_s and other.works_at(due_s))
         peer = next((other for other in peers if abs(other.start_s - process.start_s) < IN_FLIGHT_S), None)
         if peer is not None:
             text = f"rank {peer.index} of {job.name} runs on, although rank {process.index} has ended without success"
-            yield Breach(Promise.GANGS_HOLD, due_s, text, facts.known_after_loss([facts.hosts[process.host]], due_s))
+            yield Breach(Promise.GANGS_HOLD, due_s, text)
             return

@@ -6,9 +6,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from .facts import IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, PATIENCE_S, RECOVERY_S, Facts, is_within
+from .facts import IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, PATIENCE_S, Facts, is_within
 from .files import Group, ServiceFile, Shape, seconds
-from .promises import Breach, KnownFault, Promise
+from .outages import RECOVERY_S
+from .promises import Breach, Promise
 from .record import NEVER, Host, Job, Process
 
 SLOW_CLOCK = 1.1
@@ -199,7 +200,5 @@ def _check_leftovers(facts: Facts, job: Job) -> Iterator[Breach]:
         due_s = facts.calm_deadline_s(since_s, PATIENCE_S + MAX_SHUTDOWN_DELAY_S + seconds(shape.kill_grace))
         if due_s < min(process.end_s, facts.record.end_s, facts.hosts[process.host].gone_s):
             text = f"{facts.instance_of[process]} runs on at {process.host}, although it was ended at {since_s:.0f} s"
-            is_known = facts.hosts[process.host].is_ephemeral and facts.may_be_given_up(process, due_s)
-            known = KnownFault.TWO_COPIES_ON_EPHEMERAL_HOST if is_known else None
-            yield Breach(Promise.ALL_COMES_BACK, due_s, text, known)
+            yield Breach(Promise.ALL_COMES_BACK, due_s, text)
             return

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -14,14 +14,9 @@ from ...protocol.messages.hosts import Pool
 from ...protocol.messages.quotas import Quota
 from ...protocol.validation.quotas import lineage
 from .files import BatchFile, Group, JobFile, ServiceFile, Shape
-from .promises import KnownFault
-from .record import NEVER, Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
+from .outages import RECOVERY_S, calm_deadline_s, recovered_s, ridden_out, suspicions
+from .record import Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
 
-RECOVERY_S = 40
-"""After a trouble, the cluster has this long before promises about time count again. It takes 25 s to give up a
-host."""
-LOST_MESSAGE_S = 1_000
-"""The same after a lost message, which a scheduler may notice only when it reconciles, every 15 minutes."""
 RECONNECT_S = 10
 """How long an agent takes to find the leader after a short outage."""
 PATIENCE_S = 45
@@ -77,6 +72,9 @@ class Facts:
         self._troubles_of: dict[str, list[Trouble]] = defaultdict(list)
         for trouble in record.troubles:
             self._troubles_of[trouble.host].append(trouble)
+        self._ridden_out = ridden_out(record)
+        #: The troubles, and the times in which the leader suspects its network; in the order of their starts.
+        self._delays = sorted([*record.troubles, *suspicions(record)], key=lambda trouble: trouble.start_s)
 
     def _add_process(self, process: Process) -> None:
         self.on_host[process.host].append(process)
@@ -193,14 +191,11 @@ class Facts:
 
     def is_calm(self, from_s: float, to_s: float) -> bool:
         """Whether nothing has gone wrong anywhere in between, and the cluster has had time to recover before."""
-        return not any(trouble.start_s <= to_s and _recovered_s(trouble) >= from_s for trouble in self.record.troubles)
+        return not any(trouble.start_s <= to_s and recovered_s(trouble) >= from_s for trouble in self._delays)
 
     def calm_deadline_s(self, since_s: float, patience_s: float) -> float:
         """The time by which the cluster has had `patience_s` in one piece without trouble, from `since_s` on."""
-        for trouble in self.record.troubles:  # in the order of their starts
-            if trouble.start_s <= since_s + patience_s:
-                since_s = max(since_s, _recovered_s(trouble))
-        return since_s + patience_s
+        return calm_deadline_s(self._delays, since_s, patience_s)
 
     def decided_after_s(self, time_s: float) -> float:
         """The earliest time at which something that a host did at `time_s` may have been decided."""
@@ -216,6 +211,7 @@ class Facts:
         """Whether the cluster may have taken the process for lost by this time, or missed its end."""
         # The trouble may have begun before the start, if that was under way.
         troubles = self.troubles(process.host, process.start_s - RECOVERY_S, time_s)
+        troubles = [trouble for trouble in troubles if trouble not in self._ridden_out]
         if any(trouble.kind is TroubleKind.LOSS for trouble in troubles):
             return True
         if any(cordon.is_removal for cordon in self.cordons(process.host, process.start_s, time_s)):
@@ -242,19 +238,6 @@ class Facts:
     def has_wrong_clock(self) -> bool:
         return any(trouble.kind is TroubleKind.CLOCK for trouble in self.record.troubles)
 
-    def known_after_loss(self, hosts: Iterable[Host], time_s: float) -> KnownFault | None:
-        """The known fault that follows if one of these hosts was lost with its tasks, and the leader changed before the
-        host could be given up. Each new leader then takes those tasks for running for ten minutes."""
-        if not self.troubles("", time_s - MIN_FAILOVER_S - 3 * PATIENCE_S, time_s, TroubleKind.LEADER):
-            return None
-        for host in (host for host in hosts if host.gone_s <= time_s):
-            troubles = self.troubles(host.name, host.gone_s, NEVER)
-            since_s = min((trouble.start_s for trouble in troubles), default=host.gone_s) - RECOVERY_S
-            had_tasks = any(process.end_s >= since_s for process in self.on_host[host.name])
-            if had_tasks and self.troubles("", since_s, host.gone_s + RECOVERY_S, TroubleKind.LEADER):
-                return KnownFault.HOST_LOST_WITH_LEADER
-        return None
-
     # -- time -------------------------------------------------------------------------------------------------------
 
     def steps(self) -> Iterator[tuple[float, float]]:
@@ -270,10 +253,6 @@ def _keeps_its_hosts(old: Pool | None, new: Pool | None) -> bool:
     if old is None or new is None:
         return False
     return new.max_hosts >= old.max_hosts and replace(new, max_hosts=old.max_hosts) == old
-
-
-def _recovered_s(trouble: Trouble) -> float:
-    return trouble.end_s + (LOST_MESSAGE_S if trouble.kind is TroubleKind.MESSAGE else RECOVERY_S)
 
 
 def is_within(role: str, parent: str) -> bool:

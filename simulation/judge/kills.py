@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from .demand import may_have_failed, possible_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
 from .files import BatchFile, Group, ServiceFile, seconds
-from .promises import Breach, Exemption, KnownFault, Promise
+from .promises import Breach, Exemption, Promise
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
 from .room import LEAVING_S, Request, Room
 
@@ -32,8 +32,9 @@ def _breach_of(facts: Facts, process: Process) -> Breach:
     text = f"{facts.instance_of[process]} was killed on {process.host} by {process.ended_by}"
     if process.ended_by is not EndedBy.PREEMPTION and facts.may_be_given_up(process, process.signalled_s):
         text += " when that host had returned, although nothing had replaced it"
-        return Breach(Promise.KILLS_HAVE_CAUSES, process.signalled_s, text, KnownFault.OUTAGE_RESTARTS_WORK)
-    return Breach(Promise.KILLS_HAVE_CAUSES, process.signalled_s, f"{text}, without a cause")
+    else:
+        text += ", without a cause"
+    return Breach(Promise.KILLS_HAVE_CAUSES, process.signalled_s, text)
 
 
 def cause_of(facts: Facts, job: Job, process: Process) -> Exemption | None:
@@ -172,7 +173,17 @@ def _cause_in_service(facts: Facts, job: Job, process: Process) -> Exemption | N
         return Exemption.DRAIN
     if any(peer.overlaps(from_s, time_s) and facts.may_be_given_up(peer, time_s) for peer in siblings):
         return Exemption.REPLACED
+    if facts.may_be_given_up(process, time_s) and _has_lost_its_distance(facts, job, process, files):
+        return Exemption.DISTANCE_IS_TAKEN
     return _cause_in_update(facts, job, process, siblings)
+
+
+def _has_lost_its_distance(facts: Facts, job: Job, process: Process, files: list[ServiceFile]) -> bool:
+    """Whether a later copy of the service has been put in the same rack, zone or the like."""
+    own = facts.hosts[process.host].attributes
+    later = [other for other in facts.of_job[job] if process.start_s < other.start_s < process.end_s]
+    attributes = {distance.attribute for file in files for distance in file.distances}
+    return any(facts.hosts[other.host].attributes.get(name) == own.get(name) for other in later for name in attributes)
 
 
 def _may_have_old_address(facts: Facts, job: Job, process: Process) -> bool:

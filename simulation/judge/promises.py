@@ -1,4 +1,4 @@
-"""The promises, the exemptions from them, and the ways in which this release is known to break them."""
+"""The promises, and the exemptions from them."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Exemption(enum.Enum):
     """A reason for which work may wait, be killed or run again: a page of docs/, and the words there that say so.
 
     A test holds each sentence against its page. If users would not accept a sentence, the behaviour is no exemption
-    but a `KnownFault`.
+    but a fault.
     """
 
     # Why work may wait beside free room.
@@ -50,6 +50,12 @@ class Exemption(enum.Enum):
     FAILING_HOST = "operate/monitoring.md", "keeps that job away from it"
     AWAITS_LOST_COPY = "work/services.md", "With this key it is replaced only when the host is back"
     KEEPS_FAILING = "work/services.md", "A copy that has kept failing for ten minutes gives its room up"
+    NEEDS_LASTING_HOST = "work/services.md", "Such a service uses no [ephemeral host]"
+    SUSPECTS_NETWORK = (
+        "operate/recovery.md",
+        "suspects its own network, and gives up no host for five minutes",
+    )
+    GANG_AWAITS_HOST = "work/gangs.md", "The other ranks run on until there is room to replace the missing ones"
     LOST_TOO_OFTEN = "work/batches.md", "unless three hosts in a row were lost under it"
 
     # Why a process may be killed.
@@ -71,7 +77,8 @@ class Exemption(enum.Enum):
     FAILED_UPDATE = "work/services.md", "If the new version fails, the service returns to the last good one by itself"
     ADDRESS_HAS_MOVED = "work/configuration.md", "a service restarts copy by copy"
     SCALED_DOWN = "work/services.md", "Scaling down stops unready copies first"
-    REPLACED = "operate/recovery.md", "After 25 s its tasks are unreachable, and batches and services replace them."
+    REPLACED = "operate/recovery.md", "A task is stopped at its host's return only if its replacement was launched"
+    DISTANCE_IS_TAKEN = "operate/recovery.md", "or if it is a service's copy that would now break a distance"
     FOR_GUARANTEE = "operate/quotas.md", "The waiting task is within its role's guarantee but fits nowhere."
     FOR_PRIORITY = "operate/quotas.md", "The victim has a lower priority in the same role"
     FOR_FAIR_SHARE = "work/elastic.md", "A task yields to another role, or another user of its role"
@@ -90,20 +97,6 @@ class Exemption(enum.Enum):
         self.sentence = sentence
 
 
-class KnownFault(enum.StrEnum):
-    """A way in which this release breaks a promise. The search counts such breaches and goes on.
-
-    Each has a scenario in tests/simulation/judge/test_known_faults.py that is expected to fail. To mend one, delete it
-    here.
-    """
-
-    OUTAGE_RESTARTS_WORK = "outage-restarts-work"
-    HOST_LOST_WITH_LEADER = "host-lost-with-leader"
-    TWO_COPIES_ON_EPHEMERAL_HOST = "two-copies-on-ephemeral-host"
-    TASK_OUTLIVES_EVERY_HOST = "task-outlives-every-host"
-    POOL_REPLACES_DYING_HOSTS = "pool-replaces-dying-hosts"
-
-
 class Breach(msgspec.Struct, frozen=True):
     """One broken promise. `SimCluster.breaches` returns them."""
 
@@ -113,8 +106,6 @@ class Breach(msgspec.Struct, frozen=True):
     """When it was broken, in seconds since the start of the run."""
     text: str
     """What happened, with the names of the jobs and hosts."""
-    known: KnownFault | None = None
-    """Set if the circumstances are those of a known fault."""
 
     def __str__(self) -> str:
         return f"{self.promise}: {self.text} (at {self.time_s:.1f} s)"

@@ -275,6 +275,10 @@ class Record(msgspec.Struct, kw_only=True):
     """Whether an access table makes the members of a role a team."""
     short_outage_s: float = 15
     """No shorter outage lets the cluster give up a host."""
+    outage_window_s: float = 300
+    """How long the leader gives up no host when most have fallen silent at once."""
+    reregister_window_s: float = 600
+    """How long a new leader does so."""
     preemption_min_age_s: float = 60
     overdue_after_s: float = 86_400
 

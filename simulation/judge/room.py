@@ -294,6 +294,8 @@ def obstacle_on(facts: Facts, request: Request, host: Host, time_s: float) -> Ex
         return Exemption.FAILING_HOST
 
     shape = request.shape
+    if isinstance(shape, ServiceFile) and shape.at_most_one and not shape.every_host and host.is_ephemeral:
+        return Exemption.NEEDS_LASTING_HOST
     if not isinstance(shape, Group):
         return None
     limits = [order.limit for order in facts.record.time_limits if order.sent_s <= time_s]

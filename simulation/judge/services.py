@@ -8,7 +8,7 @@ from itertools import combinations, pairwise
 
 from .facts import IN_FLIGHT_S, PATIENCE_S, Facts, Instance
 from .files import BatchFile, ServiceFile, seconds
-from .promises import Breach, KnownFault, Promise
+from .promises import Breach, Promise
 from .record import NEVER, EndedBy, Job, Process, Version
 from .room import Request, Room
 
@@ -40,9 +40,7 @@ def _check_at_most_one(facts: Facts, instance: Instance, copies: list[Process]) 
         is_vouched = any(cordon.is_removal for cordon in facts.cordons(earlier.host, 0, later.start_s))
         if earlier.end_s > later.start_s and not is_vouched:
             text = f"{instance} ran on {earlier.host} and on {later.host} at once"
-            is_known = facts.hosts[earlier.host].is_ephemeral and facts.may_be_given_up(earlier, later.start_s)
-            known = KnownFault.TWO_COPIES_ON_EPHEMERAL_HOST if is_known else None
-            yield Breach(Promise.AT_MOST_ONE, later.start_s, text, known)
+            yield Breach(Promise.AT_MOST_ONE, later.start_s, text)
             return
 
 

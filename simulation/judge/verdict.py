@@ -26,7 +26,7 @@ CHECKS = (
 
 
 def judge(record: Record) -> list[Breach]:
-    """Return every breach of a promise that the record shows, the earliest first; known faults included."""
+    """Return every breach of a promise that the record shows, the earliest first."""
     if not record.jobs and not record.pools:
         return []
     facts = Facts(record)

@@ -9,8 +9,8 @@ from typing import NamedTuple
 from .demand import possible_requests, sure_requests
 from .facts import PATIENCE_S, STEP_S, Facts, is_within
 from .files import BatchFile, Group, ServiceFile, seconds
-from .promises import Breach, Exemption, KnownFault, Promise
-from .record import NEVER, EndedBy, Host, Job, Process, Rental, in_force
+from .promises import Breach, Exemption, Promise
+from .record import NEVER, Host, Job, Process, Rental, in_force
 from .room import JOINING_S, TAKEN_AWAY, Request, Room, right_to_room
 
 MAX_GRACE_S = 30
@@ -27,7 +27,6 @@ class Debt(NamedTuple):
     promise: Promise
     why: str
     patience_s: float = PATIENCE_S
-    known: KnownFault | None = None
 
 
 class _Plan(NamedTuple):
@@ -51,7 +50,7 @@ def check_waiting(facts: Facts) -> Iterator[Breach]:
             if to_s - since_s >= debt.patience_s and (request.job, debt) not in reported:
                 reported.add((request.job, debt))
                 text = f"{request.job.name} has waited since {since_s:.0f} s, although {debt.why}"
-                yield Breach(debt.promise, to_s, text, debt.known)
+                yield Breach(debt.promise, to_s, text)
 
 
 def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, Debt]]:
@@ -70,7 +69,7 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
         left = room.beside_kept_rooms(request.job, from_s)
         debt = _debt_of_copy(room, request) or _debt_of_start(left, request, others)
         if debt is not None and excuse_of(room, request) is None:
-            yield request, debt._replace(known=debt.known or facts.known_after_loss(facts.record.hosts, to_s))
+            yield request, debt
 
 
 def _has_started(facts: Facts, job: Job, from_s: float, to_s: float) -> bool:
@@ -168,9 +167,7 @@ def _debt_of_copy(room: Room, request: Request) -> Debt | None:
     if right_to_room(facts, of_index, room.time_s) is Exemption.KEEPS_FAILING:
         return None
     why = f"its copy has run on {last.host}, whose room has gone to others"
-    was_killed_on_return = last.ended_by is EndedBy.SCHEDULER and facts.may_be_given_up(last, last.end_s)
-    known = KnownFault.OUTAGE_RESTARTS_WORK if was_killed_on_return and file.every_host else None
-    return Debt(Promise.SERVICES_STAY_UP, why, patience_s, known)
+    return Debt(Promise.SERVICES_STAY_UP, why, patience_s)
 
 
 def _debt_of_start(room: Room, request: Request, plans: list[_Plan]) -> Debt | None:
@@ -285,8 +282,7 @@ def check_status(facts: Facts) -> Iterator[Breach]:
             requests = sure_requests(facts, job, from_s, answer.time_s) if is_idle else []
             if named.isdisjoint(job.ids) and any(_is_news(facts, request, answer.time_s) for request in requests):
                 text = f"nothing of {job.name} has run since {from_s:.0f} s, and `status` does not say so"
-                known = facts.known_after_loss(facts.record.hosts, answer.time_s)
-                yield Breach(Promise.STATUS_TELLS, answer.time_s, text, known)
+                yield Breach(Promise.STATUS_TELLS, answer.time_s, text)
                 return
 
         for host in facts.record.hosts:

@@ -17,7 +17,6 @@ import msgspec
 from ...protocol.errors import InternalError, MesosActorError
 from ..cluster.cluster import BrokenPromise
 from ..drawing.trials import draw_trial
-from ..judge.promises import KnownFault
 from .failure_report import first_difference, tell
 from .replay import DIRECTORY, Replay
 from .shrink import MAX_RUNS, Shrinker
@@ -43,8 +42,6 @@ class Seen(msgspec.Struct):
     """Fault kind -> how often it occurred."""
     sites: dict[str, list[int]] = {}
     """Rare branch -> how often it was reached, taken, and in how many runs it was taken."""
-    known: dict[KnownFault, list[int]] = {}
-    """Known fault of this release -> the seeds that have met it."""
     failed: int | None = None
     """The first seed that broke something."""
 
@@ -52,9 +49,8 @@ class Seen(msgspec.Struct):
         """Count one run."""
         world = None if run.sim is None else run.sim.world
         sites = {site: [asked, taken, int(taken > 0)] for site, (asked, taken) in run.plan.sites.items()}
-        known = {fault: [run.trial.seed] for fault in run.known_faults}
         events, virtual_us = (world.events, world.elapsed_us) if world else (0, 0)
-        self.join(Seen(1, events, virtual_us, run.plan.coverage(), sites, known))
+        self.join(Seen(1, events, virtual_us, run.plan.coverage(), sites))
 
     def join(self, other: Seen) -> None:
         """Merge the statistics of another process."""
@@ -65,28 +61,25 @@ class Seen(msgspec.Struct):
         for site, counts in other.sites.items():
             mine = self.sites.setdefault(site, [0, 0, 0])
             self.sites[site] = [a + b for a, b in zip(mine, counts, strict=True)]
-        for fault, seeds in other.known.items():
-            self.known.setdefault(fault, []).extend(seeds)
         if other.failed is not None:
             self.failed = other.failed if self.failed is None else min(self.failed, other.failed)
 
 
-def play_seed(seed: int, finds: KnownFault | None = None) -> TrialRun:
-    """Run the trial of a seed to its end. `finds` is a known fault that counts as a failure. Raises InternalError if
-    what was drawn is refused."""
+def play_seed(seed: int) -> TrialRun:
+    """Run the trial of a seed to its end. Raises InternalError if what was drawn is refused."""
     try:
         trial, plan = draw_trial(seed)
-        return play(msgspec.structs.replace(trial, finds=finds), plan)
+        return play(trial, plan)
     except MesosActorError as error:
         again = f"mesos-actor sim --seed {seed} --runs 1"
         raise InternalError(f"seed {seed} cannot be played: {error}; repeat it with: {again}") from error
 
 
-def play_seeds(seeds: Iterable[int], finds: KnownFault | None = None) -> Seen:
+def play_seeds(seeds: Iterable[int]) -> Seen:
     """Run the seeds until one fails."""
     seen = Seen()
     for seed in seeds:
-        run = play_seed(seed, finds)
+        run = play_seed(seed)
         seen.add(run)
         if run.error is not None:
             seen.failed = seed
@@ -94,10 +87,10 @@ def play_seeds(seeds: Iterable[int], finds: KnownFault | None = None) -> Seen:
     return seen
 
 
-def search(seeds: range, jobs: int, told: Callable[[Seen], None], finds: KnownFault | None = None) -> Seen:
+def search(seeds: range, jobs: int, told: Callable[[Seen], None]) -> Seen:
     """Run the seeds in `jobs` processes until one fails. `told` is the progress callback."""
     seen = Seen()
-    for part in _parts(seeds, jobs, finds):
+    for part in _parts(seeds, jobs):
         seen.join(part)
         told(seen)
         if seen.failed is not None:
@@ -105,16 +98,16 @@ def search(seeds: range, jobs: int, told: Callable[[Seen], None], finds: KnownFa
     return seen
 
 
-def _parts(seeds: range, jobs: int, finds: KnownFault | None) -> Iterator[Seen]:
+def _parts(seeds: range, jobs: int) -> Iterator[Seen]:
     chunks = (seeds[begin : begin + CHUNK] for begin in range(0, len(seeds), CHUNK))
     if jobs <= 1:
-        yield from (play_seeds(chunk, finds) for chunk in chunks)
+        yield from (play_seeds(chunk) for chunk in chunks)
         return
     context = multiprocessing.get_context("spawn")
     with concurrent.futures.ProcessPoolExecutor(jobs, context) as pool:
         waiting: set[concurrent.futures.Future[Seen]] = set()
         for chunk in chunks:
-            waiting.add(pool.submit(play_seeds, chunk, finds))
+            waiting.add(pool.submit(play_seeds, chunk))
             if len(waiting) >= jobs * AHEAD:
                 done, waiting = concurrent.futures.wait(waiting, return_when=concurrent.futures.FIRST_COMPLETED)
                 yield from (future.result() for future in done)
@@ -143,9 +136,9 @@ class Found(msgspec.Struct):
     """Whether shrinking has shown each of the trial's faults to be needed."""
 
 
-def as_drawn(seed: int, finds: KnownFault | None = None) -> Found:
+def as_drawn(seed: int) -> Found:
     """Rerun a failing seed without shrinking. Raises InternalError if the failure does not recur."""
-    run = play_seed(seed, finds)
+    run = play_seed(seed)
     broken = run.broken
     if broken is None:
         raise InternalError(f"seed {seed} failed before, and does not any more: the simulation is not deterministic")

@@ -36,7 +36,7 @@ def tell_story(sim: SimCluster, breach: Breach, faults: Sequence[AnyFault], agai
     steps = [step for played in sim.plays for step in played.steps]
     until_s = min(record.end_s, breach.time_s + max(10, breach.time_s / 10))
     parts = [
-        [str(breach), *([f"This is the known fault {breach.known}."] if breach.known else [])],
+        [str(breach)],
         ["The hosts:", *_hosts(sim, until_s, record)],
         *_files(steps),
         ["What happened:", *_events(steps, faults, breach)],

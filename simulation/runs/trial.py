@@ -15,7 +15,6 @@ from ...raft.node_settings import NodeSettings
 from ..build import cluster
 from ..cluster.cluster import SimCluster
 from ..cluster.workload import AnyStep
-from ..judge.promises import KnownFault
 from ..world.faults import (
     AnyFault,
     Crash,
@@ -136,8 +135,6 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """What goes wrong meanwhile."""
     cancels_jobs: bool = False
     """Whether the operator cancels the jobs that are left after the fault phase. Otherwise all batches must end."""
-    finds: KnownFault | None = None
-    """A known fault that counts as a failure in this run. The others are only counted."""
 
 
 class Broken(msgspec.Struct, frozen=True):
@@ -161,7 +158,6 @@ class TrialRun:
         self.calm = False
         try:
             self.sim = trial.shape.build(self.plan, trial.seed)
-            self.sim.known_faults -= {trial.finds}
             self.played = self.sim.play(trial.work)
         except AssertionError as error:  # in the first moments, before there are agents
             self.error = error
@@ -211,11 +207,6 @@ class TrialRun:
         away_us = sum(_outage_us(fault, self.trial.bad_us) for fault in own_faults)
         if EXPIRED not in str(failure) or away_us < failover_timeout_s * SECOND_US:
             raise WrongOutcome(f"{name} ended with {failure!r}")
-
-    @property
-    def known_faults(self) -> set[KnownFault]:
-        """The known faults of this release that the run has met."""
-        return {breach.known for breach in self.sim.known_breaches if breach.known} if self.sim else set()
 
     @property
     def broken(self) -> Broken | None:

@@ -258,6 +258,8 @@ class Network:
             self.counts["full"] += 1
         else:
             link.waiting.append((source, batch))
+            if source not in link.knowing:  # the other side has dialled first, but each would notice its own timeout
+                link.knowing.append(source)
 
     def carry(self, source: SimTransport, destination: SimTransport, link: Link, frame: bytes) -> None:
         """Transmit a frame, applying its fate from the plan."""

@@ -10,9 +10,11 @@ from msgspec.structs import replace
 
 from mesos_actor.protocol.errors import SecurityError
 from mesos_actor.protocol.ids import OperationId, Principal, Term, address
+from mesos_actor.protocol.keys import GONE
 from mesos_actor.protocol.messages.access import Join, PublishedKeys
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.clients import WhoLeads
+from mesos_actor.protocol.messages.questions import Refused
 from mesos_actor.transport import key_files
 from mesos_actor.transport.invitations import Joining, Token, has_joined
 from mesos_actor.transport.routing.routes import relay_pass
@@ -85,6 +87,21 @@ def test_the_invited_can_only_ask_to_join_and_are_cut_off_when_revoked(world: Zm
 
     admit(master, {})
     world.run_until(lambda: bool(invited.lost))
+
+
+@pytest.mark.zmq
+def test_a_removed_host_is_told_so_and_none_of_its_messages_arrives(world: ZmqWorld, own: Keys) -> None:
+    public, secret = zmq.curve_keypair()
+    agent = world.listening(replace(own, public=public, secret=secret, cluster_secret=None, directory=None))
+    master = world.listening(own)
+    admit(master, {public: "retired:1"})
+
+    agent.send(address(master.node, "master"), WhoLeads())
+    world.run_until(lambda: bool(agent.delivered))
+
+    answer = agent.delivered[0].message
+    assert isinstance(answer, Refused) and answer.reason == GONE
+    assert not master.delivered and master.transport.connected_at(agent.node, but=()) is None
 
 
 @pytest.mark.zmq

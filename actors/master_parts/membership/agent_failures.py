@@ -10,10 +10,21 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from mesos_actor._version import __version__
+
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId
+from ....protocol.keys import GONE_TEXT
 from ....protocol.messages.agents import KillTask, Ping, Pong, ReconcileTasks, ShutdownAgent, ShutdownFramework
 from ....protocol.messages.clients import MarkAgentGone
-from ....protocol.messages.registry import AgentRecord, Committed, MarkGone, MarkUnreachable, ProposalRefused, SetCordon
+from ....protocol.messages.registry import (
+    AgentRecord,
+    Committed,
+    Followers,
+    MarkGone,
+    MarkUnreachable,
+    ProposalRefused,
+    SetCordon,
+)
 from ....protocol.messages.scheduler import AgentLost, OperationResult, Update
 from ....protocol.messages.values import Condition
 from ....protocol.ownership import LOCAL
@@ -25,12 +36,12 @@ from ...composition import after_commit, after_refusal, timer
 from ...conditions import bounded, obstacles
 from ...registry_client import Operation, RegistryClient, request_of
 from ...tables.entries import AgentEntry, TaskEntry
-from ...tables.failure_detector import SLICES
+from ...tables.failure_detector import SLICES, OutageDetector
 from ...tables.losses import at_stake, volumes_at_stake
 from ...tables.term_tables import TermPart, TermTables
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
-from ..reconciliation import announcer_of_loss, explicit, status_of
+from ..reconciliation import announcer_of_loss, explicit, patience_ms, status_of
 from ..sessions import Sessions
 from . import removals
 from .history import History
@@ -55,10 +66,6 @@ TASK_RECOVERY_US = 15
 MIN_RECOVERY_MS = 1_000
 """A shorter recovery is not announced, because the agents' default back-off covers it."""
 LOST_EPHEMERAL_TIMER = "lost-ephemeral"
-GONE = (
-    "Agent has been marked gone, which cannot be taken back; to use its host again, start it with an empty work"
-    " directory (--work-dir): it joins as a new agent. A host that was invited needs a new invitation"
-)
 MACHINE_DOWN = "Machine is `DOWN` for maintenance; start the agent again after: mesos-actor maintenance up HOST"
 
 
@@ -121,6 +128,8 @@ class AgentFailures(TermPart):
         #: agents not heard from in this term, to be contacted in this round of `call_rounds`
         self._calls: deque[AgentId] = deque()
         self._call_rounds = 0
+        #: the agents of earlier terms that have neither registered in this one nor been given up
+        self._expected: list[AgentEntry] = []
         #: why each pending MarkUnreachable or MarkGone was proposed
         self._causes: dict[AgentId, str] = {}
         self.recovered_agents = 0
@@ -129,13 +138,15 @@ class AgentFailures(TermPart):
         """Number of recovered agents past their deadline but not removed: see recovery_removal_limit_permille."""
         self._next_removal_us = 0
         """No agent is marked unreachable before this: see agent_removal_interval_ms."""
+        self._outage = OutageDetector()
+        self._followers: tuple[Node, ...] = ()
 
     @timer("ping")
     def ping(self, ctx: Context, _rest: str) -> None:
         """Ping one slice of the agents. Mark those unreachable that missed too many pings or their deadline."""
         self.timers.arm(ctx, "ping", self.settings.ping_interval_ms * 1_000 // SLICES)
         due, lost = self.liveness.tick()
-        here = Ping(self.term.number, connected=True, recovery_ms=self._recovery_ms())
+        here = Ping(self.term.number, connected=True, recovery_ms=self._recovery_ms(), followers=self._followers)
         away = Ping(self.term.number, connected=False)
         for agent_id in due:
             entry = self.cluster.agents[agent_id]
@@ -143,10 +154,64 @@ class AgentFailures(TermPart):
                 ctx.send(entry.address, here if entry.connected else away)
             if entry.connected and (entry.tasks or entry.executors):
                 self._repeat_unconfirmed(ctx, entry)
+
+        agents = self.cluster.agents
+        self._expected = [
+            agent for agent in self._expected if agents.get(agent.agent_id) is agent and not agent.registered
+        ]
+        late = self.liveness.overdue(ctx.now_us, len(agents))
+        if lost or late or self._expected or self._outage.since_us is not None:
+            self._look_for_outage(ctx)
+        if ctx.now_us < self.outage_until_us:
+            return
+
+        late = list(dict.fromkeys((*late, *self._left_behind(ctx))))
         doomed = [(agent_id, f"{self.settings.max_missed_pings} pings missed") for agent_id in lost]
-        doomed += [(agent_id, "it did not register again in time") for agent_id in self._removable(ctx)]
+        doomed += [(agent_id, "it did not register again in time") for agent_id in self._removable(ctx, late)]
         for agent_id, why in self._rate_limited(ctx, doomed):
             self._give_up(ctx, agent_id, why)
+
+    @handles(Followers, sender=Sender.PORT)
+    def on_followers(self, _ctx: Context, _sender: Address, message: Followers) -> None:
+        self._followers = message.nodes
+
+    @property
+    def outage_until_us(self) -> int:
+        """Until then no agent is given up, because most have fallen silent at once. 0 without an outage."""
+        if self._outage.since_us is None:
+            return 0
+        return self._outage.since_us + self.settings.outage_window_ms * 1_000
+
+    def _return_us(self) -> int:
+        """How long a working agent may take to reach this leader."""
+        return (self.settings.ping_timeout_ms + self._recovery_ms()) * 1_000
+
+    def _look_for_outage(self, ctx: Context) -> None:
+        """Agents whose loss was announced are no sign of an outage, nor of its absence."""
+        agents = [agent for agent in self.cluster.agents.values() if not (announcer_of_loss(agent) or agent.down)]
+        silent = sum(not agent.connected or self.liveness.is_silent(agent.agent_id) for agent in agents)
+        had_outage = self._outage.since_us is not None
+        self._outage.update(ctx.now_us, silent, len(agents), self._return_us())
+
+        # Every term begins without its agents, which is no news.
+        if self._outage.since_us is not None and not had_outage and not self._expected:
+            text = f"{silent} of {len(agents)} agents are silent, so the network is suspected and none is given up yet"
+            ctx.warn("outage_suspected", text=text)
+
+    def _left_behind(self, ctx: Context) -> list[AgentId]:
+        """The agents that have not reached this leader, although at least half have, and long enough ago."""
+        cluster = self.cluster
+        are_most_back = 2 * len(self._expected) <= len(cluster.agents)
+        if not are_most_back or self._outage.since_us is not None:
+            return []
+        if ctx.now_us < self.term.since_us + self._return_us():
+            return []
+
+        # After a restore or an upgrade, an operator may still have to visit the hosts.
+        if cluster.is_just_restored(ctx.now_us):
+            return []
+        missing = (agent for agent in self._expected if not self.portions.is_under_way(("join", agent.agent_id)))
+        return [agent.agent_id for agent in missing if agent.info.version in ("", __version__)]
 
     def _recovery_ms(self) -> int:
         """Return the value of `Ping.recovery_ms`."""
@@ -156,6 +221,7 @@ class AgentFailures(TermPart):
 
     def expect_agents(self, ctx: Context) -> None:
         """At the start of a term, give agents a moment to re-register before contacting them."""
+        self._expected = list(self.cluster.agents.values())
         self._calls = deque(self.cluster.not_reregistered)
         self._call_rounds = CALL_ROUNDS
         self.timers.arm(ctx, "call", CALL_AFTER_US + self._recovery_ms() * 1_000)
@@ -174,9 +240,8 @@ class AgentFailures(TermPart):
             self._call_rounds = self._call_rounds - 1
             self.timers.arm(ctx, "call", self.settings.ping_interval_ms * 1_000)
 
-    def _removable(self, ctx: Context) -> list[AgentId]:
-        """Agents past their re-registration deadline. Those not seen in this term are excluded while too many are."""
-        late = self.liveness.overdue(ctx.now_us, len(self.cluster.agents))
+    def _removable(self, ctx: Context, late: list[AgentId]) -> list[AgentId]:
+        """Those of the `late` agents that may be given up. Those not seen in this term may not while too many are."""
         silent = self.cluster.not_reregistered
         limit = self.settings.recovery_removal_limit_permille
         too_many = limit < 1_000 and self.recovered_agents > 0 and len(silent) * 1_000 > limit * self.recovered_agents
@@ -367,7 +432,7 @@ class AgentFailures(TermPart):
         self.journal.add(ctx, "agent-gone", cause, record.agent_id)
         self._retire_key(record)
         if entry is not None and entry.connected:
-            ctx.send(entry.address, ShutdownAgent(GONE, end_tasks=True))
+            ctx.send(entry.address, ShutdownAgent(GONE_TEXT, end_tasks=True))
         self._report_unreachable_gone(ctx, record.agent_id, text)
         self.portions.do(ctx, ("lose", record.agent_id), self._remove_gone(ctx, operation, record, text))
 
@@ -433,6 +498,7 @@ class AgentFailures(TermPart):
         self.portions.give_up(("join", agent_id))
         concerned: dict[FrameworkId, None] = dict.fromkeys((*entry.executors, *(t.framework_id for t in entry.tasks)))
         concerned |= dict.fromkeys(held.framework_id for held in self.outstanding.on_agent(agent_id))
+        concerned |= entry.awaited_by
         self.offers.rescind(ctx, self.outstanding.of_agent(agent_id), "agent-lost")
         self.liveness.forget(agent_id)
         if entry.connected:
@@ -465,7 +531,10 @@ class AgentFailures(TermPart):
         since_us = since_us if task.state is TaskState.UNREACHABLE else 0
         if task.forwarded not in TERMINAL:
             status = status_of(task, task.state, reason, text, ctx.now_us, since_us)
+            agent = self.cluster.agents[task.agent_id]
             if task.state is state:
-                status = replace(status, killed_by=announcer_of_loss(self.cluster.agents[task.agent_id]))
+                status = replace(status, killed_by=announcer_of_loss(agent))
+            if task.state is TaskState.UNREACHABLE:
+                status = replace(status, patience_ms=patience_ms(self.cluster, agent, since_us, ctx.now_us))
             self.sessions.send_status(ctx, task, status)
         self.cluster.forget_task(task)

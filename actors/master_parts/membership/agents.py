@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ....protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, host_of, node_of
-from ....protocol.keys import agent_key_id
+from ....protocol.keys import GONE_TEXT, agent_key_id
 from ....protocol.messages.agents import (
     ExecutorReport,
     KillTask,
@@ -46,7 +46,7 @@ from ..reconciliation import status_of
 from ..resource_operations import ResourceOperations
 from ..sessions import Sessions
 from . import removals
-from .agent_failures import GONE, MACHINE_DOWN, AgentFailures
+from .agent_failures import MACHINE_DOWN, AgentFailures
 from .history import History, shift_us, shifted
 from .restores import Restores
 
@@ -296,7 +296,7 @@ class Agents(TermPart):
     def on_register_agent(self, ctx: Context, sender: Address, message: RegisterAgent) -> None:
         message = replace(message, key_id=agent_key_id(ctx.principal))
         if message.key_id in self.cluster.keys.retired:
-            self._shut_down_agent(ctx, sender, GONE, end_tasks=True)
+            self._shut_down_agent(ctx, sender, GONE_TEXT, end_tasks=True)
             return
 
         work = self._validate(ctx, Request(sender, LOCAL, message), message)
@@ -387,7 +387,7 @@ class Agents(TermPart):
         if known is not None and known.registration != message.registration:
             self._shut_down_agent(ctx, request.sender, _NOT_KNOWN.format(message.agent_id))
         elif isinstance(known, AgentRecord) and known.state == "gone":
-            self._shut_down_agent(ctx, request.sender, GONE, end_tasks=True)
+            self._shut_down_agent(ctx, request.sender, GONE_TEXT, end_tasks=True)
         else:
             # If this master was paused, the agent may have joined under a newer leader that this master does not know.
             # So the registry, which answers only the current leader, decides whether the agent is unknown.
@@ -468,7 +468,7 @@ class Agents(TermPart):
             if refused.reason == "unknown-agent":
                 self.restores.note_unknown_agent(ctx, request.message)
             unknown = _NOT_KNOWN.format(request.message.agent_id)
-            text = unknown if refused.reason == "unknown-agent" else GONE
+            text = unknown if refused.reason == "unknown-agent" else GONE_TEXT
             self._shut_down_agent(ctx, request.sender, text, end_tasks=refused.reason == "gone")
         return True
 
@@ -555,7 +555,6 @@ class Agents(TermPart):
         self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry, joined: Rejoined
     ) -> None:
         """Send `Registered`. If it cannot name all missing tasks, have the agent register again for the rest."""
-        ping_timeout_ms = self.settings.ping_interval_ms * self.settings.max_missed_pings
         missing = tuple(joined.missing[:MAX_MISSING_TASKS])
         launched = tuple(filter(set(missing).__contains__, joined.launched))
         ctx.send(
@@ -564,7 +563,7 @@ class Agents(TermPart):
                 entry.agent_id,
                 self.term.cluster_id,
                 self.term.number,
-                ping_timeout_ms,
+                self.settings.ping_timeout_ms,
                 missing,
                 message.attempt,
                 launched,
@@ -620,6 +619,7 @@ class Agents(TermPart):
         info = entry.info
         if not entry.registered:
             entry.registered = True
+            entry.awaited_by.clear()
             self.cluster.not_reregistered.pop(agent_id, None)
             self.scheduling.add_agent(agent_id, entry.total, info.attributes, dict(entry.used))
             if not entry.ready:

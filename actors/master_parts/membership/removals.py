@@ -1,8 +1,15 @@
-"""What follows when an agent is gone: its key is revoked, and then only the number of its id is remembered."""
+"""What follows when an agent is gone: its key is retired, and then only the number of its id is remembered."""
 
 from __future__ import annotations
 
-from ....protocol.messages.registry import AgentRecord, Committed, ForgetAgents, GoneAgentsRecord, ProposalRefused
+from ....protocol.messages.registry import (
+    AgentRecord,
+    Committed,
+    ForgetAgents,
+    GoneAgentsRecord,
+    KeyRecord,
+    ProposalRefused,
+)
 from ...actor import SECOND_US, Context
 from ...composition import after_commit, after_refusal, recovers, timer
 from ...registry_client import Operation, RegistryClient
@@ -32,7 +39,8 @@ class Removals(TermPart):
     def forget_due(self, ctx: Context, _rest: str) -> None:
         gone = [record for record in self.cluster.inactive_agents.values() if record.state == "gone"]
         if any(ctx.now_us - record.since_us >= (KEY_US if record.key_id else RECORD_US) for record in gone):
-            self.registry.propose(ctx, TIMER, ForgetAgents(ctx.now_us - KEY_US, ctx.now_us - RECORD_US))
+            command = ForgetAgents(ctx.now_us - KEY_US, ctx.now_us - RECORD_US, retires_keys=True)
+            self.registry.propose(ctx, TIMER, command)
         if gone:
             self.timers.arm(ctx, TIMER, KEY_US)
 
@@ -41,6 +49,8 @@ class Removals(TermPart):
         for record in committed.records:
             if isinstance(record, GoneAgentsRecord):
                 self.use_numbers(ctx, record)
+            elif isinstance(record, KeyRecord):
+                self.cluster.keys.put(record)
             elif isinstance(record, AgentRecord) and record.agent_id in self.cluster.inactive_agents:
                 self.cluster.inactive_agents[record.agent_id] = record
 

@@ -24,7 +24,7 @@ from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Demand, Launch, Offer, Status
-from ....protocol.task_state import Reason, TaskState, must_be_killed
+from ....protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
 from ..placement import HostPorts
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
@@ -38,11 +38,16 @@ DECLARE = "declare"
 RECONCILE = "reconcile/"
 """Followed by a task's id: the timer that asks about it again, after an answer that decided nothing."""
 RECONCILE_AGAIN_S = 10.0
+PATIENCE = "patience/"
+"""Followed by a task's id: the timer that ends the wait for its unreachable host."""
+LATE_RANKS_S = 300.0
+"""When all hosts of a gang were unreachable and one has returned, the others have this long."""
 
 
 class Engine(Framework):
     """Runs the instances of `spec`. `state.outcome` is empty until the end, then `finished` or `failed: …`."""
 
+    awaits_unreachable_ranks = True
     has_log: ClassVar[bool] = True
     """Whether the instances' records are persisted, each before its launch is sent."""
     max_gang_bytes: ClassVar[int] = MAX_TASKS_BYTES // 2
@@ -78,11 +83,16 @@ class Engine(Framework):
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.state.framework_id = framework_id
         self._declared = None
+        for task_id in self.state.running:  # its host may have returned unheard; the reconciliation tells
+            self.state.take_back(task_id)
         self._proceed()
 
     def on_timer(self, name: str) -> None:
         if name == DECLARE:
             self._declare_demand()
+            return
+        if name.startswith(PATIENCE):
+            self._end_wait(TaskId(name.removeprefix(PATIENCE)))
             return
 
         task_id = TaskId(name.removeprefix(RECONCILE))
@@ -93,14 +103,16 @@ class Engine(Framework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         offers = self._host_ports.usable(offers, self.now_s, unlisted=self._has_fixed_ports)
+        self._launch(offers)
+        self.state.sites.save(self._log_record, self.state.launched)
+        self._proceed()
+
+    def _launch(self, offers: Sequence[Offer]) -> None:
         waiting = self.state.waiting()
         if waiting and waiting[0].head.spec.gang:
             self._launch_gang(waiting[0].head, offers)
         else:
             self._launch_instances(offers)
-
-        self.state.sites.save(self._log_record, self.state.launched)
-        self._proceed()
 
     def _launch_instances(self, offers: Sequence[Offer]) -> None:
         for offer, shares in zip(offers, self.state.shares(offers), strict=True):
@@ -120,6 +132,11 @@ class Engine(Framework):
             for offer in offers:
                 why = group.gang_refusal(offer)
                 self.decline(offer, DEFAULT_REFUSE_S if why else 0, why)
+            return
+
+        if group.away:  # there is room for the ranks that are away, so the gang starts over
+            self._give_up_away(group, next(iter(group.away)))
+            self._launch(offers)
             return
 
         group.ready = deque(sorted(group.ready))  # ranks follow the order of the launch
@@ -175,19 +192,67 @@ class Engine(Framework):
         self._host_ports.note(status, self.now_s)
         if is_sidecar(status.task_id):
             return
-        if status.task_id in self.state.running and self._is_inconclusive(status):
-            self.set_timer(RECONCILE + status.task_id, RECONCILE_AGAIN_S)
-            return
+        if status.task_id in self.state.running and status.state is not TaskState.UNREACHABLE:
+            self._take_back(status.task_id)
+            if self._is_inconclusive(status):
+                self.set_timer(RECONCILE + status.task_id, RECONCILE_AGAIN_S)
+                self._proceed()
+                return
 
         is_current = self.state.apply_status(status)
         self._persist_changes()
-        if not is_current and status.agent_id and must_be_killed(status.state):  # its agent was lost, and has returned
+        if not is_current and status.agent_id and must_be_killed(status.state):  # it was replaced while it was away
             self.kill(status.task_id, status.agent_id)
+        elif status.state is TaskState.UNREACHABLE and status.task_id in self.state.running:
+            self._limit_wait(status)
         self._proceed()
 
+    def _take_back(self, task_id: TaskId) -> None:
+        """Go on with an attempt whose host has returned."""
+        if not self.state.take_back(task_id):
+            return
+
+        self._declared = None  # the demand has shrunk
+        group = self.state.group_of(task_id)
+        is_first_back = group.spec.gang and group.running == len(group.away) + 1
+        if is_first_back and group.away:  # from now on this rank holds its room, and the other hosts may follow
+            for status in group.away.values():
+                self.set_timer(PATIENCE + status.task_id, LATE_RANKS_S)
+
+    def _limit_wait(self, status: Status) -> None:
+        """Bound the wait for an attempt that is away, unless the wait costs nothing."""
+        _, index = self.state.running[status.task_id]
+        if self.state.is_waiting_costly(self.state.group_of(status.task_id), index):
+            self.set_timer(PATIENCE + status.task_id, status.patience_ms / 1_000)
+
+    def _end_wait(self, task_id: TaskId) -> None:
+        if task_id not in self.state.running:
+            return
+
+        _, index = self.state.running[task_id]
+        group = self.state.group_of(task_id)
+        # Without a leader, the host's return would go unheard. The next reconciliation sets the timer again.
+        if self.connected and index in group.away and self.state.is_waiting_costly(group, index):
+            self._give_up_away(group, index)
+            self._proceed()
+
+    def _give_up_away(self, group: Group, index: int) -> None:
+        self.state.give_up_away(group, index)
+        self._persist_changes()
+        self._declared = None
+        self._needs_revive = True  # what is declined while a gang ends must be offered again when it is ready
+
+    def kill(
+        self, task_id: str, agent_id: str | None = None, grace_s: float | None = None, operation_id: str = ""
+    ) -> None:
+        super().kill(task_id, agent_id, grace_s, operation_id)
+        self.state.note_kill(TaskId(task_id))
+
     def _is_inconclusive(self, status: Status) -> bool:
-        """Whether to disregard an end. In a reconciliation that tells no cause, a lost host looks like a failure.
-        The agent's own update follows, or else the agent is given up."""
+        """Whether to disregard an end. In a reconciliation that tells no cause, a lost host looks like a failure, and
+        the news of an agent's return has no details. The agent's own update follows, or else the agent is given up."""
+        if status.reason is Reason.AGENT_REREGISTERED:
+            return is_terminal(status.state)
         return status.reason is Reason.RECONCILIATION and status.state in (TaskState.FAILED, TaskState.KILLED)
 
     def _reconcile_again(self, task_id: TaskId) -> None:

@@ -12,7 +12,7 @@ from ....actors.constraints import Constraint, is_one_per_agent
 from ....protocol.durations import duration_ms
 from ....protocol.environment import INDEX
 from ....protocol.ids import Role, TaskId
-from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, Task, TaskLimits
+from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, Status, Task, TaskLimits
 from ....protocol.priorities import EXCLUSIVE_LABEL
 from ....protocol.resources.bundle import Resources, port_resources
 from ....protocol.validation.time_limits import task_size
@@ -61,6 +61,8 @@ class Group:
         self.rank_ends: dict[int, End] = {}
         #: Number of instances whose task is believed to be running.
         self.running = 0
+        #: Of those, the instances whose host is unreachable: index -> the update that said so (state.py).
+        self.away: dict[int, Status] = {}
         #: How it ended: `finished`, `failed`, `cancelled` or `skipped`; empty before.
         self.result = ""
 
@@ -153,6 +155,13 @@ class Group:
             return self.spec.chosen()
         return (index,)
 
+    def withdraw(self, index: int) -> None:
+        """Take an index out of `ready`, if it is there. Retries are near one end, so the search begins at that end."""
+        order = self.ready if self.retries_go_first else reversed(self.ready)
+        steps = next((steps for steps, other in enumerate(order) if other == index), None)
+        if steps is not None:
+            del self.ready[steps if self.retries_go_first else -1 - steps]
+
     def forget(self, *names: str) -> None:
         """Drop these cached properties. They are made anew if they are used again."""
         for name in names:
@@ -163,7 +172,7 @@ class Group:
         if not self.spec.max_running:
             return len(self.ready)
 
-        busy_slots = self.running
+        busy_slots = self.running - len(self.away)
         if self.sizer is not None and self.spec.instances > 1:  # otherwise it shares its sizer with other groups
             busy_slots -= self.sizer.beyond_slots
         free_slots = max(0, self.spec.max_running - busy_slots)

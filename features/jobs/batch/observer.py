@@ -19,6 +19,13 @@ class Observer:
         """An attempt has ended or is lost. Returns what that counts as; `end` is what it would be in a batch."""
         return end
 
+    def attempt_away(self, instance: Instance) -> None:
+        """The attempt's host has become unreachable. The attempt has not ended: the host may return with it."""
+
+    def may_replace(self, instance: Instance) -> bool:
+        """Whether another attempt could follow one that is lost. This question must change nothing."""
+        return True
+
     def may_run_again(self, instance: Instance, end: End) -> bool:
         """Whether to allow a retry that the spec allows. For a gang it is asked once, with the decisive rank."""
         return True

@@ -19,7 +19,7 @@ from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec
 from ..summary import CANCELLED, state_of_outcome
-from .attempts import InstanceRecord
+from .attempts import End, InstanceRecord, after_end
 from .group import Group
 from .observer import Observer
 from .pending import PendingQueues
@@ -122,6 +122,7 @@ class BatchOrder:
             if fate != FINISHED:
                 if not group.running:  # otherwise it is chained, and its agent is about to drop it
                     self._close(group, fate)
+                self.unwanted += [status.task_id for status in group.away.values()]
                 return
             self._open(group)
 
@@ -156,6 +157,7 @@ class BatchOrder:
             elif record is not None and record.is_chained:
                 self.instances.put((group.spec.name, indexes[0]), replace(record, is_chained=False))
 
+        group.ready.extend(index for index in group.away if self.is_replaceable(group, index))
         unlaunched = chain.from_iterable(indexes for indexes, record in ranges if record is None)
         if group.same_index:
             for index in unlaunched:
@@ -289,6 +291,12 @@ class BatchOrder:
         return "cancelled" if result == CANCELLED else "skipped"
 
     # -- instances --------------------------------------------------------------------------------------------------
+
+    def is_replaceable(self, group: Group, index: int) -> bool:
+        """Whether the instance would run again if its present attempt were lost with its host."""
+        instance = (group.spec.name, index)
+        record = after_end(self.instances[instance], End.HOST_LOST, group.spec)
+        return record.awaits_retry and self.observer.may_replace(instance)
 
     def _make_ready(self, group: Group, index: int) -> None:
         if group.retries_go_first:

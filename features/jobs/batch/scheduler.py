@@ -224,7 +224,7 @@ class Batch(Engine):
     def idle_demands(self, now_s: float) -> list[Demand] | None:
         """Return the demands if the batch only waits, and a new scheduler would know as much; otherwise None."""
         state = self.state
-        if state.outcome or state.running or state.away or self._homes or self._host_ports.avoids_any(now_s):
+        if state.outcome or state.running or state.lost or self._homes or self._host_ports.avoids_any(now_s):
             return None
 
         waiting = state.waiting()

@@ -7,6 +7,11 @@ from these records and the spec.
 
 In a chain of short tasks, an instance goes from `waiting` to `launched`: it is queued behind its dependency, and its
 agent starts it only after that has finished. If it is dropped, it is `waiting` again.
+
+An attempt whose host is unreachable is **away**. It stays the instance's attempt, and its record does not change, so
+the host can return with it, or with its end. Meanwhile the instance is also `ready`, and the attempt counts as lost
+only when the next one is launched. A gang is given up when there is room for the ranks that are away. If no attempt can
+follow, or other ranks run on in vain, the engine waits only for `Status.patience_ms`.
 """
 
 from __future__ import annotations
@@ -43,16 +48,16 @@ from .requeues import REQUEUE_LABEL
 _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GONE_BY_OPERATOR})
 """States of a task whose agent has not returned."""
 
-MAX_AWAY = 10_000
+MAX_LOST = 10_000
 """Limit on tasks remembered in case their lost agents return; beyond it the oldest is evicted."""
 T = TypeVar("T")
 
 
-def remember(away: dict[TaskId, T], task_id: TaskId, place: T) -> None:
-    """Add a task whose agent was lost; at most MAX_AWAY are kept."""
-    if len(away) >= MAX_AWAY:
-        del away[next(iter(away))]
-    away[task_id] = place
+def remember(lost: dict[TaskId, T], task_id: TaskId, place: T) -> None:
+    """Add a task whose agent was lost; at most MAX_LOST are kept."""
+    if len(lost) >= MAX_LOST:
+        del lost[next(iter(lost))]
+    lost[task_id] = place
 
 
 class GroupProgress(NamedTuple):
@@ -89,8 +94,10 @@ class BatchState(BatchOrder):
         super().__init__(spec, kept or {})
         #: For the names of output files; the scheduler sets it at its registration.
         self.framework_id = ""
-        #: Attempt whose agent was lost -> its instance. The loss does not count if the agent returns with the attempt.
-        self.away: dict[TaskId, Instance] = {}
+        #: Attempt that was given up with its agent -> its instance. The loss does not count if the agent returns.
+        self.lost: dict[TaskId, Instance] = {}
+        #: The attempts in `running` that the batch is killing. It does not wait for their hosts.
+        self.killed: set[TaskId] = set()
         #: Whether the last `place` stopped at a limit of its own, so that the rest of the offer is still useful.
         self.cut_short = False
         #: Those of its tasks that travel as ranges.
@@ -249,8 +256,10 @@ class BatchState(BatchOrder):
         return True
 
     def _place_next(self, group: Group, offer: Offer, bundle: Resources, tasks: list[Task], *, queued: bool) -> bool:
-        """Add the group's first ready instance to `tasks`. Returns False if the message has no room for it."""
+        """Add the group's first ready instance to `tasks`. Returns False if that could not be done."""
         index = group.ready[0]
+        if index in group.away and not self._give_way(group, index):
+            return False
         record = self._next_attempt((group.spec.name, index), offer.agent_id)
         task = self._make_task(group, index, record, bundle, queued=queued)
 
@@ -407,6 +416,15 @@ class BatchState(BatchOrder):
             return False
 
         group = self.group_of(status.task_id)
+        if status.state is TaskState.UNREACHABLE and self._may_await(group, status):
+            self._mark_away(group, status)
+            return True
+
+        self.take_back(status.task_id)
+        self._apply_to_attempt(group, instance, status)
+        return True
+
+    def _apply_to_attempt(self, group: Group, instance: Instance, status: Status) -> None:
         # After a restart, only the reason says that the task was queued.
         was_queued = is_queue_drop(status.state, status.reason) or group.is_queued(status.task_id)
         if group.sizer is not None:
@@ -417,7 +435,6 @@ class BatchState(BatchOrder):
             self.end_attempt(status, instance, end)
         if self.unsettled:
             self.settle()
-        return True
 
     def adopt_newer_task(self, status: Status) -> bool:
         """Take a task that a restored log lacks as the attempt of a waiting instance. Returns whether it is one."""
@@ -443,9 +460,7 @@ class BatchState(BatchOrder):
         """Release what an attempt has held, and conclude it; a rank's, once its whole gang has ended."""
         name, index = instance
         group = self.groups[name]
-        self._release(group, status.task_id)
-        if status.state is TaskState.UNREACHABLE and end is not End.EVICTED:
-            remember(self.away, status.task_id, instance)
+        self._release(group, status, end)
 
         record = self.instances[instance]
         if record.state == "requeueing":
@@ -467,8 +482,13 @@ class BatchState(BatchOrder):
             return replace(record, state="failed", awaits_retry=False)
         return record
 
-    def _release(self, group: Group, task_id: TaskId) -> None:
-        del self.running[task_id]
+    def _release(self, group: Group, status: Status, end: End) -> None:
+        task_id = status.task_id
+        instance = self.running.pop(task_id)
+        if status.state is TaskState.UNREACHABLE and end is not End.EVICTED:
+            remember(self.lost, task_id, instance)
+
+        self.killed.discard(task_id)
         group.running -= 1
         group.placement.remove(task_id)
 
@@ -490,6 +510,8 @@ class BatchState(BatchOrder):
         self.instances.put(instance, replace(self.instances[instance], end=end, why=why))
         group.rank_ends[index] = end
 
+        if end is not End.FINISHED:
+            self.unwanted += [status.task_id for status in group.away.values()]
         if not group.running:
             self._end_gang(group)
 
@@ -525,16 +547,103 @@ class BatchState(BatchOrder):
 
     def _forgive_agent_loss(self, status: Status) -> None:
         """A lost agent reports an earlier attempt, or that it never had it. So that attempt did not crash the agent."""
-        if status.state in _STILL_AWAY or status.task_id not in self.away:
+        if status.state in _STILL_AWAY or status.task_id not in self.lost:
             return
 
-        name, returned_index = self.away.pop(status.task_id)
+        name, returned_index = self.lost.pop(status.task_id)
         if name not in self.groups:  # an open batch has forgotten it
             return
         for index in self.groups[name].indexes_sharing_fate(returned_index):
             record = self.instances[name, index]
             if record.agent_losses:
                 self.instances.put((name, index), replace(record, agent_losses=record.agent_losses - 1))
+
+    # -- attempts that are away ------------------------------------------------------------------------------------
+
+    def _may_await(self, group: Group, status: Status) -> bool:
+        """Whether the batch still wants an attempt whose host is unreachable."""
+        instance = self.running[status.task_id]
+        _, index = instance
+        is_gang_broken = any(end is not End.FINISHED for end in group.rank_ends.values())
+        if status.task_id in self.killed or self.instances[instance].state != "launched":
+            return False
+        if self.outcome or group.given_up or is_gang_broken:
+            return False
+        return status.patience_ms > 0 or self.is_replaceable(group, index)
+
+    def _mark_away(self, group: Group, status: Status) -> None:
+        instance = self.running[status.task_id]
+        _, index = instance
+        is_news = index not in group.away
+        group.away[index] = status
+        if not is_news:
+            return
+
+        if group.sizer is not None:
+            group.sizer.apply_status(status)
+        group.placement.remove(status.task_id)
+        self.observer.attempt_away(instance)
+        if not group.opened:  # it is chained, and its dependency may have failed
+            heappush(self.unsettled, group.rank)
+            self.settle()
+        elif self.is_replaceable(group, index):
+            self._make_ready(group, index)
+
+    def take_back(self, task_id: TaskId) -> bool:
+        """Count an attempt as running again, and seek no replacement for it. Returns whether it was away."""
+        name, index = self.running[task_id]
+        group = self.groups[name]
+        if group.away.pop(index, None) is None:
+            return False
+
+        group.withdraw(index)
+        group.placement.add(task_id, self.sites[self.agent_of(task_id)])
+        self.pending.update(group)
+        return True
+
+    def note_kill(self, task_id: TaskId) -> None:
+        """Call this when a task is killed. If its host is unreachable, the master's answer then ends the attempt."""
+        if task_id in self.running:
+            self.killed.add(task_id)
+            self.take_back(task_id)
+
+    def is_waiting_costly(self, group: Group, index: int) -> bool:
+        """Whether the wait for an attempt that is away must have an end: nothing will replace the attempt, or the other
+        ranks of its gang hold their room in vain."""
+        has_idle_ranks = group.spec.gang and group.running > len(group.away)
+        return has_idle_ranks or not self.is_replaceable(group, index)
+
+    def give_up_away(self, group: Group, index: int) -> None:
+        """Count an attempt that is away as lost; with a rank, its whole gang."""
+        indexes = list(group.away) if group.spec.gang else [index]
+        statuses = [group.away[index] for index in indexes]
+        for status in statuses:
+            self.take_back(status.task_id)
+        for status in statuses:
+            self._apply_to_attempt(group, self.running[status.task_id], status)
+
+        if group.spec.gang:
+            self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
+
+    def _give_way(self, group: Group, index: int) -> bool:
+        """Count an attempt that is away as lost, because the next one is about to be launched. The instance keeps its
+        place in `ready`. Returns False if it may not run again after all, and has ended."""
+        instance = (group.spec.name, index)
+        status = group.away.pop(index)
+        end = self.observer.attempt_ended(instance, status, end_of(status, group.spec))
+        self._release(group, status, end)
+
+        record = self._record_after(group, index, end)
+        if record.awaits_retry:
+            self.instances.put(instance, record)
+            self.observer.instance_requeued(instance)
+            return True
+
+        group.withdraw(index)
+        self.pending.update(group)
+        self.conclude(instance, record, self.describe(status))
+        self.settle()
+        return False
 
     # -- questions -------------------------------------------------------------------------------------------------
 
@@ -565,8 +674,13 @@ class BatchState(BatchOrder):
         return self.pending.first()
 
     def started(self) -> Counter[str]:
-        """For each group, how many tasks are believed to be running, and are not queued behind another."""
-        return Counter(name for task_id, (name, _) in self.running.items() if not self.groups[name].is_queued(task_id))
+        """For each group, how many tasks are believed to be running, and are neither away nor queued behind another."""
+        started = Counter[str]()
+        for task_id, (name, index) in self.running.items():
+            group = self.groups[name]
+            if index not in group.away and not group.is_queued(task_id):
+                started[name] += 1
+        return started
 
     def progress(self) -> list[GroupProgress]:
         """The counts of each group, in the order of the spec."""

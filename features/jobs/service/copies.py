@@ -68,6 +68,9 @@ class Successor(msgspec.Struct, array_like=True):
     is_alone: bool = False
     """The slot was emptied for it, and no other task may fill it meanwhile."""
     unready_parts: tuple[str, ...] = ()
+    is_host_ephemeral: bool = False
+    away: Successor | None = None
+    """The successor before this one, if its host is unreachable and this one is not launched yet."""
 
 
 class OwnRoom(msgspec.Struct, array_like=True):
@@ -119,11 +122,23 @@ class Copy(msgspec.Struct, array_like=True):
     """The scalars that the slot has really been given: for its last task or, in an update, for the one before."""
     last_size: Resources = Resources()
     """The scalars of its last task."""
+    is_host_ephemeral: bool = False
+    away: Copy | None = None
+    """The last task of an empty slot, if that task's host is unreachable. The host may return with it (returns.py)."""
 
 
 def is_ready(copy: Copy) -> bool:
     """Whether the slot's own task and its sidecars pass their checks, and are meant to go on."""
     return bool(copy.running_since_us) and not copy.ending
+
+
+def move_task(source: Copy, target: Copy) -> None:
+    """Move the task of `source` to the empty `target`."""
+    target.version = source.version
+    for field in ("task_id", "agent_id", "running_since_us", "ports", "is_stale", "unready_parts", "is_host_ephemeral"):
+        empty = getattr(target, field)
+        setattr(target, field, getattr(source, field))
+        setattr(source, field, empty)
 
 
 def holder_of(copy: Copy, task_id: TaskId) -> Copy | Successor:
@@ -228,7 +243,7 @@ class ServiceCopies:
         #: Tasks without a slot that are being killed.
         self.leaving: dict[TaskId, AgentId] = {}
         #: Task whose agent was lost -> its slot. If the agent returns with the task, the task did not crash it.
-        self.away: dict[TaskId, Copy] = {}
+        self.lost: dict[TaskId, Copy] = {}
         self.changed: dict[str, bytes] = {}
         self._kills: Kills = []
         #: Running task that is not ready -> why. Reconciliation restores the keys after a restart.
@@ -438,6 +453,8 @@ class ServiceCopies:
         copy.ports = successor.ports
         copy.running_since_us = successor.running_since_us
         copy.unready_parts = successor.unready_parts
+        copy.is_host_ephemeral = successor.is_host_ephemeral
+        copy.away = None
         copy.failures = copy.not_before_us = copy.agent_losses = 0
         copy.ending = False
         copy.is_stale = False
@@ -471,6 +488,7 @@ class ServiceCopies:
         copy.running_since_us = 0
         copy.is_stale = False
         copy.unready_parts = version.parts
+        copy.away = None
         self._persist(copy)
         return task
 
@@ -497,7 +515,7 @@ class ServiceCopies:
         if status.state in GONE_FOR_US:
             return
 
-        copy = self.away.pop(status.task_id, None)
+        copy = self.lost.pop(status.task_id, None)
         if copy is not None and copy.agent_losses:
             copy.agent_losses -= 1
             copy.given_up = ""
@@ -555,10 +573,13 @@ class ServiceCopies:
             if _uptime_us(copy, now_us) > HARMLESS_US:
                 copy.agent_losses = 0
             copy.agent_losses += 1
-            remember(self.away, copy.task_id, copy)
+            remember(self.lost, copy.task_id, copy)
             if 0 < self.spec.max_agent_losses <= copy.agent_losses:
                 copy.given_up = agents_lost(f"copy {copy.index}", copy.agent_losses, status.agent_id)
 
+        if status.state is TaskState.UNREACHABLE and not copy.ending:
+            copy.away = Copy(copy.index, failures=earlier_failures)
+            move_task(copy, copy.away)
         copy.task_id = TaskId("")
         copy.agent_id = AgentId("")
         copy.running_since_us = 0

@@ -130,7 +130,7 @@ class ServiceDemands:
 
         if count:
             demand = replace(demand, count=count, spread=True, spare=count - anywhere)
-            demand = replace(demand, needs_lasting_host=bool(spec.volumes))
+            demand = replace(demand, needs_lasting_host=spec.needs_lasting_host)
             yield self._with_peers(demand, version, copies), version.constraints
 
     def _with_peers(self, demand: Demand, version: Version, copies: list[Copy]) -> Demand:

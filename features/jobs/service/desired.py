@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice
+from itertools import count, islice
 from typing import Any
 
 import msgspec
@@ -212,7 +212,7 @@ class DesiredService(ServiceCopies):
         # A version that has never run keeps one slot, so that the service says why it waits.
         instances = len(self.hosts) if self.is_proven else max(1, len(self.hosts))
         kept = self.kept_instances
-        if instances != self.spec.instances:
+        if instances != self.spec.instances or any(copy.away is not None for copy in self.watched()):
             self._change_service(replace(self.spec, instances=instances))
             self.kept_instances = kept  # the copies that an update's constraints exclude stay until it has succeeded
             self._persist_desired()
@@ -296,6 +296,7 @@ class DesiredService(ServiceCopies):
             # One copy on each host that should have one comes before all others.
             first_on_host = {copy.agent_id: copy.index for copy in reversed(slots) if copy.agent_id in self.hosts}
             slots.sort(key=lambda copy: copy.agent_id in self.draining)
+            slots = [copy for copy in slots if copy.away is None]
             slots.sort(key=lambda copy: first_on_host.get(copy.agent_id) != copy.index)
         elif spec.instances < len(slots) and spec.scale_down == spec.placement == SPREAD and not spec.volumes:
             unready = [copy for copy in slots if not is_ready(copy)]
@@ -318,7 +319,10 @@ class DesiredService(ServiceCopies):
     def _resize(self) -> None:
         """Choose the wanted slots, and the version of those that are new."""
         staying = {copy.index for copy in self.staying(self.spec)}
-        free = (index for index in range(self.spec.instances) if index not in staying)
+        taken = set(staying)
+        if self.spec.every_host:  # the slot of a copy that is away stays with its host
+            taken.update(copy.index for copy in self.copies.values() if copy.away is not None)
+        free = (index for index in count() if index not in taken)
         chosen = staying | set(islice(free, self.spec.instances - len(staying)))
         # While the desired version is in doubt, more copies must not mean more of it.
         is_in_doubt = not self.is_proven and (self.trial.stopped or self.trial.needs_promotion or self.trial.is_paused)
@@ -372,8 +376,9 @@ class DesiredService(ServiceCopies):
         """Like `restart`, but if the minimum forbids it, the restart stops at its deadline and says so."""
         self.trial = replace(self.trial, most_healthy=0, ready_before=self.ready, is_rollback=False, excused=())
         for copy in self.copies.values():
-            if copy.task_id:
-                copy.is_stale = True
+            holder = copy if copy.task_id else copy.away
+            if holder is not None:
+                holder.is_stale = True
                 self._persist(copy)
         self.retry()
 

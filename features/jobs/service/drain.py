@@ -14,8 +14,9 @@ from collections.abc import Mapping
 
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.messages.values import Status
+from ....protocol.task_state import TaskState
 from ..specs.services import ServiceSpec
-from .copies import Copy, OwnRoom, is_over, is_ready
+from .copies import Copy, OwnRoom, is_over, is_ready, move_task
 from .state import Missing, ServiceState, part_of
 from .version import MAIN
 
@@ -99,7 +100,7 @@ class MovableService(ServiceState):
             self._kill_predecessor(predecessor)
         elif predecessor.agent_id not in self.draining and not copy.task_id:
             self._forget_predecessor(predecessor)
-            _move_task(predecessor, copy)
+            move_task(predecessor, copy)
             self.by_task[copy.task_id] = copy
             self._persist(copy)
 
@@ -112,7 +113,7 @@ class MovableService(ServiceState):
             copy.predecessor = predecessor
             copy.room = OwnRoom()
             copy.failures = self.failures(copy, now_us)
-            _move_task(copy, predecessor)
+            move_task(copy, predecessor)
             del self.by_task[predecessor.task_id]
             self.moving[predecessor.task_id] = predecessor
             self._persist(copy)
@@ -163,16 +164,10 @@ class MovableService(ServiceState):
         self.unconfirmed.discard(status.task_id)
         if part == MAIN and is_over(status):
             self.unready.pop(task_id, None)
+            copy = self.copies[predecessor.index]
+            if status.state is TaskState.UNREACHABLE and not copy.task_id:
+                copy.away = predecessor
             self._forget_predecessor(predecessor)
         else:
             self._update_readiness(predecessor, predecessor, status, now_us)
         return True
-
-
-def _move_task(source: Copy, target: Copy) -> None:
-    """Move the task of `source` to the empty `target`."""
-    target.version = source.version
-    for field in ("task_id", "agent_id", "running_since_us", "ports", "is_stale", "unready_parts"):
-        empty = getattr(target, field)
-        setattr(target, field, getattr(source, field))
-        setattr(source, field, empty)

@@ -38,9 +38,9 @@ from .autoscaler import Autoscaler, Reading
 from .copies import Copy, is_over
 from .demands import ServiceDemands
 from .desired import differences
-from .drain import MovableService
 from .hosts import MatchingHosts
 from .probe_task import ProbeTask
+from .returns import ReturningService
 from .state import Missing, ServiceState
 from .version import Version
 from .volumes import ServiceVolumes
@@ -115,6 +115,14 @@ class CopyCounts:
             self._placements[version.constraints] = Placement(version.constraints, self.state.spec.placement)
             self._count(self._placements[version.constraints], version.constraints, self.state.copies)
         return self._placements[version.constraints]
+
+    def is_far_enough(self, copy: Copy, agent_id: AgentId) -> bool:
+        """Whether a task of this slot on the agent would keep the distances to the tasks of the other slots."""
+        self.refresh()
+        placement = self.of(self.state.version_for(copy))
+        placement.remove(f"{copy.index}.0")
+        self.state.uncounted.add(copy.index)
+        return placement.has_room_at(self.state.sites[agent_id])
 
     def _count(self, placement: Placement, constraints: tuple[Constraint, ...], indexes: Iterable[int]) -> None:
         state = self.state
@@ -277,7 +285,7 @@ class Service(Framework):
         self.labels = {"mesos-actor/kind": "service"}
         if spec.parent:
             self.labels = {**self.labels, PARENT_LABEL: spec.parent}
-        self.state = MovableService(spec)
+        self.state = ReturningService(spec)
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
         self._declared_demands: list[Demand] = []
@@ -322,7 +330,7 @@ class Service(Framework):
         return {}
 
     def on_start(self) -> None:
-        self.state = MovableService(self.spec, self.kept)
+        self.state = ReturningService(self.spec, self.kept)
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
         self.volumes = ServiceVolumes(self.state, self.kept, self.persist)
         self.autoscaler = Autoscaler(self.state, self.kept, self.persist)
@@ -347,12 +355,21 @@ class Service(Framework):
             occupied = {agent_id for _, agent_id in self.state.launched()}
             hosts = self.hosts.apply_rows(result, self.state.wanted.constraints, occupied)
             if hosts is not None:
-                self.state.cover(hosts)
+                self._cover(hosts)
                 self._proceed()
         elif self.state.spec.volumes and self.volumes.apply_rows(result):
             self.state.uncounted.update(copy.index for copy in self.state.watched())
             self.declared = None
             self._proceed()
+
+    def _cover(self, hosts: dict[AgentId, bool]) -> None:
+        """Have a copy on each of these hosts. One that has returned unheard gets none until its old copy is known."""
+        returned = {holder.task_id: holder.agent_id for holder in self.state.away() if holder.agent_id in hosts}
+        if returned:
+            self.reconcile(returned)
+        for agent_id in returned.values():
+            hosts.pop(agent_id, None)
+        self.state.cover(hosts)
 
     def on_operation(self, result: OperationResult) -> None:
         if not result.operation_id.startswith(_SAMPLE):
@@ -374,6 +391,7 @@ class Service(Framework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         offers = self._place_probe_task(self.host_ports.usable(offers, self.now_s))
+        offers = self._decline_ephemeral(offers)
         now_us = self._now_us()
         max_per_agent = self.spread_wait.max_per_agent(self.state, offers, now_us)
         missing = self.state.missing(now_us)
@@ -422,6 +440,13 @@ class Service(Framework):
                 return [other for other in offers if other is not offer]
         return offers
 
+    def _decline_ephemeral(self, offers: Sequence[Offer]) -> Sequence[Offer]:
+        """Decline the offers of ephemeral hosts if the service needs a lasting one. Returns the other offers."""
+        if not self.state.spec.needs_lasting_host:
+            return offers
+        self.decline([offer for offer in offers if offer.is_ephemeral], why="it needs a host that is not ephemeral")
+        return [offer for offer in offers if not offer.is_ephemeral]
+
     def _look_for_room(self, offers: Sequence[Offer]) -> None:
         """Try whether a `stop-first` copy on a draining agent would fit elsewhere, so that it may be stopped."""
         for seeker in self.state.seeking_room():
@@ -444,7 +469,8 @@ class Service(Framework):
 
     def _occupied(self) -> list[tuple[TaskId, AgentId]]:
         """The tasks with their agents, and the agents of the volumes."""
-        return [*self.state.launched(), *((TaskId(""), home) for home in self.volumes.homes.values())]
+        away = ((holder.task_id, holder.agent_id) for holder in self.state.away())
+        return [*self.state.launched(), *away, *((TaskId(""), home) for home in self.volumes.homes.values())]
 
     def on_update(self, status: Status) -> None:
         if not self.probe_task.has_launched(status.task_id):
@@ -466,6 +492,9 @@ class Service(Framework):
             self._declared_rooms = None
 
         was_in_doubt = bool(self.state.unconfirmed)
+        awaiting = self.state.slot_awaiting(status.task_id)
+        if awaiting is not None:
+            self._apply_return(awaiting, status)
         known = self.state.apply_status(status, self._now_us())
         self._persist_changes()
         if known and not is_sidecar(status.task_id):
@@ -478,8 +507,16 @@ class Service(Framework):
 
         # Thousands of copies may start together, and they are not all looked at for each update.
         is_urgent = is_over(status) or self.state.relapsed or (was_in_doubt and not self.state.unconfirmed)
+        is_urgent = is_urgent or awaiting is not None
         delay_us = TOGETHER_US if is_urgent else self.state.healthy_us
         self._wake_by(self._now_us() + delay_us)
+
+    def _apply_return(self, copy: Copy, status: Status) -> None:
+        """Take back a copy that was away, unless another copy has been put where this one breaks a distance."""
+        is_welcome = self.counts.is_far_enough(copy, status.agent_id)
+        self.state.apply_return(copy, status, is_welcome)
+        if self.state.spec.every_host and status.state is not TaskState.UNREACHABLE:
+            self.hosts = MatchingHosts()  # a list that is under way may lack the host
 
     def _replace_outdated(self, status: Status) -> None:
         """Restart the service, unless an update is under way. The agent repeats its report."""
@@ -578,6 +615,13 @@ class Service(Framework):
             raise InvalidInput(
                 "volume: only its size and path can change, and others can be added or left out; remove the service, "
                 "which keeps the volumes, and apply the new one"
+            )
+
+        exposed = self.state.on_ephemeral_hosts() if parsed.needs_lasting_host else []
+        if exposed:
+            raise InvalidInput(
+                f"at_most_one: {exposed[0]} runs on an ephemeral host, which could be removed while the copy still "
+                "runs; remove the service, and apply the new one"
             )
 
         if parsed.parent != self.spec.parent:

@@ -448,7 +448,10 @@ class ServiceState(DesiredService):
             if version.refusal(offer) is None:
                 bundles, available, room_bytes = version.fit(available, len(copies), room_bytes)
                 for copy, bundle in zip(copies, bundles, strict=False):
-                    tasks.append(launch(copy, version, bundle, offer.agent_id))
+                    task = launch(copy, version, bundle, offer.agent_id)
+                    holder_of(copy, task.task_id).is_host_ephemeral = offer.is_ephemeral
+                    self._persist(copy)
+                    tasks.append(task)
         return tasks
 
     def _launch_successor(self, copy: Copy, version: Version, resources: Resources, agent_id: AgentId) -> Task:
@@ -458,6 +461,7 @@ class ServiceState(DesiredService):
         successor.task_id = task.task_id
         successor.agent_id = agent_id
         successor.unready_parts = version.parts
+        successor.away = None
         self._persist(copy)
         return task
 
@@ -467,7 +471,8 @@ class ServiceState(DesiredService):
         """Process an update of a task or a sidecar. Returns False if the task has no slot and should not run."""
         self.unconfirmed.discard(status.task_id)
         task_id, part = part_of(status.task_id)
-        if self.spec.at_most_one and status.state is TaskState.UNREACHABLE:  # it keeps its slot, and serves nobody
+        # The copy keeps its slot, and serves nobody. That of an `every_host` service moves to no other host anyway.
+        if self.spec.at_most_one and not self.spec.every_host and status.state is TaskState.UNREACHABLE:
             text = CUT_OFF.format(status.agent_id)
             status = replace(status, state=TaskState.RUNNING, healthy=False, source=Source.AGENT, message=text)
 
@@ -573,6 +578,8 @@ class ServiceState(DesiredService):
         if successor.is_alone:
             self._keep_room(copy, successor, status, now_us)
         copy.successor = Successor(since_us=successor.since_us, is_alone=successor.is_alone)
+        if status.state is TaskState.UNREACHABLE:
+            copy.successor.away = successor
         self._persist(copy)
         if is_refused(status):
             self.trial.not_before_us = max(self.trial.not_before_us, now_us + self.backoff_us)

@@ -97,7 +97,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """Run one copy on each host that meets the constraints, in place of a number of `instances`."""
     at_most_one: bool = False
     """Never run a copy twice at a time. One whose host is cut off is replaced only when the host is back, or an
-    operator has declared it gone. Updates are then `stop-first`."""
+    operator has declared it gone. Updates are then `stop-first`, and no copy runs on an ephemeral host."""
     after: tuple[str, ...] = ()
     """Other `[[service]]` tables of the file, which must be ready before `apply` starts or changes this one."""
     scale_down: Literal["spread", "highest"] = "spread"
@@ -165,6 +165,12 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.scale is None:
             return self.instances
         return max(self.scale.min, self.min_instances or 0)
+
+    @property
+    def needs_lasting_host(self) -> bool:
+        """Whether no ephemeral host will do. Such a host is removed when it stays unreachable, with its volumes, and
+        although a copy may still run there. The copies of `every_host` never move, so they cannot run twice."""
+        return bool(self.volumes) or (self.at_most_one and not self.every_host)
 
     @property
     def drain_minimum(self) -> int:

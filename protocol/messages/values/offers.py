@@ -173,6 +173,8 @@ class Offer(Value, frozen=True):
     """The largest `Task.max_completion_ms` that the operator and the host's end allow here; 0: any."""
     too_long_by_default: Many[tuple[int, int, int]] = ()
     """The thousandths of cpus, mem and gpus of the declared tasks whose default time limit is above that."""
+    is_ephemeral: bool = False
+    """Whether the host will go away, and is removed without an operator if it stays unreachable."""
 
 
 class Launch(Value, frozen=True):

@@ -97,6 +97,8 @@ class Status(Value, frozen=True):
     RECONCILIATION."""
     predates_restore: bool = False
     """For a job: the task ran before the registry was restored from a backup, so the job's log may lack it."""
+    patience_ms: int = 0
+    """With UNREACHABLE: for how much longer work that cannot start anew should wait for the agent's return."""
 
     @property
     def is_preempted(self) -> bool:

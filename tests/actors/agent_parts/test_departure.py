@@ -211,7 +211,7 @@ def test_any_task_but_the_hosts_own_services_restarts_the_idle_time() -> None:
 
 @pytest.mark.parametrize("failover_after_s", [None, 0, 40])
 def test_only_an_ephemeral_host_is_soon_removed_after_it_vanished(failover_after_s: int | None) -> None:
-    sim = cluster(1)
+    sim = cluster(1, master={"outage_window_ms": 0})
     ephemeral_id = add_ephemeral(sim).agent_id
     for agent in sim.agents:
         agent.host.crash(machine=True)

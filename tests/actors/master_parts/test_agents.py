@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.master_parts.membership.agent_failures import GONE
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.actors.tables.failure_detector import FailureDetector
 from mesos_actor.protocol.durations import MAX_DURATION_MS
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, ExecutorId, FrameworkId, OperationId, Role, TaskId
+from mesos_actor.protocol.keys import GONE_TEXT
 from mesos_actor.protocol.messages.agents import (
     AcknowledgeUpdate,
     ExecutorReport,
@@ -217,7 +217,7 @@ def test_a_lost_link_lets_the_newcomer_in_at_once() -> None:
 
 
 def test_a_new_agent_at_an_old_ones_address_puts_the_old_one_away() -> None:
-    world = World()
+    world = World(MasterSettings(outage_window_ms=0))
     old = world.agent("a")
     world.framework()
 
@@ -546,13 +546,13 @@ def test_an_agent_marked_gone_is_shut_down_for_ever() -> None:
     world.deliver("peer:cli/client", MarkAgentGone(OperationId("g"), agent_id))
 
     assert world.one("peer:cli/client", OperationResult).ok
-    assert world.one(A, ShutdownAgent).text == GONE
+    assert world.one(A, ShutdownAgent).text == GONE_TEXT
     [status] = world.updates()
     assert (status.state, status.reason) == (TaskState.GONE_BY_OPERATOR, Reason.AGENT_REMOVED_BY_OPERATOR)
     world.deliver(A, register(world, agent_id=agent_id))
-    assert world.one(A, ShutdownAgent).text == GONE
+    assert world.one(A, ShutdownAgent).text == GONE_TEXT
     world.deliver(A, register(world))
-    assert world.one(A, ShutdownAgent).text == GONE
+    assert world.one(A, ShutdownAgent).text == GONE_TEXT
     assert framework
 
 

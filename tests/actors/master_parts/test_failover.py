@@ -323,7 +323,11 @@ def test_a_deadline_keeps_to_the_remaining_time_where_the_leaders_clocks_were_co
 
 def silent_world(limit_permille: int, agents: int, back: int) -> World:
     """A new leader's cluster in which so many of its agents have come back; their windows have passed."""
-    world = World(MasterSettings(reregister_window_ms=MINUTE_MS, recovery_removal_limit_permille=limit_permille))
+    world = World(
+        MasterSettings(
+            reregister_window_ms=MINUTE_MS, outage_window_ms=0, recovery_removal_limit_permille=limit_permille
+        )
+    )
     ids = [world.agent(f"a{n}") for n in range(agents)]
     world.start()
     for n in range(back):
@@ -502,7 +506,7 @@ def test_removals_that_are_held_do_not_keep_others(monkeypatch: pytest.MonkeyPat
 
 
 def test_agents_are_removed_one_by_one_when_that_is_asked_for() -> None:
-    settings = MasterSettings(reregister_window_ms=MINUTE_MS, agent_removal_interval_ms=20_000)
+    settings = MasterSettings(reregister_window_ms=MINUTE_MS, outage_window_ms=0, agent_removal_interval_ms=20_000)
     world = World(settings)
     ids = [world.agent(f"a{n}") for n in range(3)]
     world.start()

@@ -77,7 +77,7 @@ def test_a_batch_that_cannot_start_and_a_failed_cron_run_are_warnings() -> None:
 
 
 def test_hosts_with_the_same_problem_share_a_row_and_a_new_leader_knows_the_jobs_problems() -> None:
-    sim = cluster(agents=3, masters=3, master={"reregister_window_ms": 30_000})
+    sim = cluster(agents=3, masters=3, master={"reregister_window_ms": 30_000, "outage_window_ms": 0})
     submit(sim, "service", WEB | {"instances": 1, "cpus": 64})
     sim.run(5)
     old = sim.leading_host()

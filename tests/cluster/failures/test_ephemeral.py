@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 
 import pytest
@@ -51,6 +52,22 @@ def test_it_offers_its_allocation_and_leaves_nothing_after_sigterm(bare: Cluster
     assert [row["state"] for row in bare.rows("agents")] == ["gone"]
     assert bare.task("t.0")["state"] == "KILLED"
     assert [job["outcome"] for job in bare.rows("frameworks") if job.get("outcome")] == []
+
+
+def test_a_host_that_was_removed_in_its_absence_ends_its_tasks(bare: Cluster) -> None:
+    agent, (task, *_) = start_with_task(bare)
+    (host,) = bare.json("hosts")
+    agent.signal(signal.SIGSTOP)
+    bare.master.kill()  # so that the order to exit has no connection to wait in
+    bare.master.start()
+
+    bare.ok("gone", host["agent_id"])
+    until(lambda: re.search(r'"retired_until_us": ?[1-9]', bare.ok("registry", "export")), "its key is retired")
+    agent.signal(signal.SIGCONT)
+
+    agent.ended()
+    assert not is_alive(task)
+    assert "handshakes_refused" not in bare.logs()
 
 
 @pytest.mark.thorough

@@ -181,16 +181,25 @@ def test_a_launch_that_is_lost_on_its_way_is_sent_again(failover: bool) -> None:
     assert (result.state, result.attempts, len(accepts)) == (FINISHED, 1, 2)
 
 
-def an_agent_is_cut_off(retries: int = 0) -> tuple[Bench, CommandRun]:
+def an_agent_is_cut_off(retries: int = 0, for_s: float = 60) -> tuple[Bench, CommandRun]:
     bench = Bench()
-    run = bench.running("sleep", "200", retries=retries, streams_output=True)
-    bench.sim.faults.isolate(host_of(run).replace("host", "agent"), at_s=bench.sim.now_s, for_s=60)
-    bench.result(run, 300)
+    run = bench.running("sleep", str(for_s + 140), retries=retries, streams_output=True)
+    bench.sim.faults.isolate(host_of(run).replace("host", "agent"), at_s=bench.sim.now_s, for_s=for_s)
+    bench.result(run, for_s + 240)
     return bench, run
 
 
-def test_the_job_of_a_lost_agent_is_lost_and_is_killed_when_the_agent_returns() -> None:
+def test_a_job_without_retries_waits_for_an_agent_that_is_cut_off() -> None:
     bench, run = an_agent_is_cut_off()
+
+    result = bench.result(run)
+    assert (result.state, result.attempts) == (FINISHED, 1)
+    assert not bench.user.records[run].output_lost
+
+
+@pytest.mark.slow
+def test_the_job_of_a_lost_agent_is_lost_and_is_killed_when_the_agent_returns() -> None:
+    bench, run = an_agent_is_cut_off(for_s=400)
     assert bench.result(run).state is LOST and len(bench.user.records[run].output_lost) == 2
     bench.sim.until(lambda: not any(agent.running() for agent in bench.sim.agents), 200)
     bench.sim.run(1)

@@ -91,6 +91,26 @@ def test_a_job_on_a_lost_host_runs_again_unless_it_says_no(line: str, end: str) 
     assert {"1": end} == listed(sim)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["--no-requeue", "-N 2", "-N 2 --no-requeue"])
+def test_a_job_outlasts_the_absence_of_a_node_that_nothing_replaces(line: str) -> None:
+    starts = []
+
+    def script(job: Allocation) -> Run:
+        starts.append(job.restarts)
+        return Run(duration_us=100_000_000)
+
+    sim = slurm_cluster(script)
+    job = sbatch(sim, f"{line} --ntasks-per-node 2")
+    sim.run(3)
+    busy = next(agent for agent in sim.agents if agent.running())
+    sim.faults.isolate(busy.name, at_s=sim.now_s, for_s=180)
+    sim.run(200)
+    outcome(sim, job)
+
+    assert (listed(sim), starts) == ({"1": "COMPLETED 0:0"}, [0])
+
+
 @pytest.mark.parametrize("real", ["-a 5-6", "-N 2"])
 @pytest.mark.parametrize("claimed", ["-a 1", "-a 9,11,12", ""])
 def test_a_label_that_describes_another_job_hides_no_other_job(real: str, claimed: str) -> None:

@@ -170,6 +170,21 @@ def test_a_caller_leaves_a_replaced_incarnation_that_it_can_still_reach() -> Non
     assert ledger.ask(Ledger.append, 2).result(40) == 2
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("restart", "agents"), [("transient", 1), ("temporary", 2)])
+def test_an_actor_that_nothing_has_replaced_goes_on_when_its_host_returns(restart: Any, agents: int) -> None:
+    sim = cluster(agents)
+    actors = sim.actors()
+    ledger = actors.spawn(Ledger, name="ledger", restart=restart)
+    ledger.ask(Ledger.append, 1).result()
+
+    sim.faults.cut(actors.agent_of(ledger), "master", at_s=sim.now_s, for_s=180)
+    sim.run(200)
+
+    assert ledger.ask(Ledger.append, 2).result(40) == 2
+    assert len(sim.launched) == 1
+
+
 def test_a_spawn_outlasts_a_transfer_of_leadership() -> None:
     sim = cluster(masters=3)
     sim.run(5)

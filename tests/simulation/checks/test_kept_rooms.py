@@ -7,30 +7,12 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.simulation.judge.record import EndedBy, Process
+from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.testing import SECOND_US, SimCluster, cluster, workload
 from tests.actors.problems import listing
-from tests.simulation.judge.scenes import POOL, batch, hosts, service
+from tests.simulation.judge.scenes import POOL, SHAPES, batch, hosts, problems, runs_of, service
 
 TROUBLE_S = 20
-SHAPES: dict[str, dict[str, Any]] = {
-    "plain": {},
-    "fixed port": {"ports": {"http": 1_050}},
-    "unlisted port": {"ports": {"http": 80}},
-    "scaled": {"ports": 1, "scale": {"min": 1, "max": 1, "http": "/"}},
-    "sidecar": {"cpus": 0.5, "sidecar": [{"name": "proxy", "command": ["sleep", "100000"], "cpus": 0.5, "mem": 32}]},
-    "at most one": {"at_most_one": True},
-    "every host": {"every_host": True},
-}
-"""Keys of a service that takes one cpu."""
-
-
-def runs_of(sim: SimCluster, prefix: str) -> list[Process]:
-    return [process for process in sim.ledger() if process.task_id.startswith(prefix) and not process.is_helper]
-
-
-def problems(sim: SimCluster) -> str:
-    return " ".join(str(row) for row in listing.rows(sim, "problems"))
 
 
 def update(db: workload.RunJob, **keys: Any) -> workload.OrderJob:

@@ -7,7 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 from mesos_actor.simulation import recording
+from mesos_actor.simulation.judge.record import Process
 from mesos_actor.testing import SECOND_US, SimCluster, cluster, workload
+from tests.actors.problems import listing
 
 BATCH_KEYS = ("role", "priority", "preemptible", "hold", "nice")
 POOL = {
@@ -17,6 +19,16 @@ POOL = {
     "idle_time": "20s",
     "commands": {"launch": "up", "terminate": "down"},
 }
+SHAPES: dict[str, dict[str, Any]] = {
+    "plain": {},
+    "fixed port": {"ports": {"http": 1_050}},
+    "unlisted port": {"ports": {"http": 80}},
+    "scaled": {"ports": 1, "scale": {"min": 1, "max": 1, "http": "/"}},
+    "sidecar": {"cpus": 0.5, "sidecar": [{"name": "proxy", "command": ["sleep", "100000"], "cpus": 0.5, "mem": 32}]},
+    "at most one": {"at_most_one": True},
+    "every host": {"every_host": True},
+}
+"""Keys of a service that takes one cpu."""
 
 
 def hosts(*resources: str) -> SimCluster:
@@ -41,12 +53,20 @@ def service(at_s: float, name: str, user: str = "ann", **keys: Any) -> workload.
     return workload.RunJob(round(at_s * SECOND_US), file, user)
 
 
+def runs_of(sim: SimCluster, prefix: str) -> list[Process]:
+    return [process for process in sim.ledger() if process.task_id.startswith(prefix) and not process.is_helper]
+
+
+def problems(sim: SimCluster) -> str:
+    return " ".join(str(row) for row in listing.rows(sim, "problems"))
+
+
 def promises_broken_in(scenario: Callable[[], object], for_s: float = 100) -> set[str]:
     """Play a test's scenario until it ends or its own assertion fails, and run on. Return the promises that the judge
-    finds broken, other than by known faults."""
+    finds broken."""
     with contextlib.suppress(AssertionError):
         scenario()
     assert recording.current is not None
     sim = recording.current.sims.pop()
     sim.run(for_s)
-    return {breach.promise for breach in sim.breaches() if breach.known is None}
+    return {breach.promise for breach in sim.breaches()}

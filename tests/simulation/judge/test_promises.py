@@ -10,7 +10,7 @@ from functools import cache
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.simulation.judge.promises import Exemption, KnownFault, Promise
+from mesos_actor.simulation.judge.promises import Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record, Trouble, TroubleKind
 from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.testing import SECOND_US, workload
@@ -205,7 +205,7 @@ def test_a_true_record_keeps_every_promise(day: Callable[[], Record]) -> None:
 
 @pytest.mark.parametrize(("promise", "lie"), LIES, ids=[promise for promise, _ in LIES])
 def test_a_falsified_record_breaks_its_promise(promise: Promise, lie: Callable[[], Record]) -> None:
-    assert promise in {breach.promise for breach in judge(lie()) if breach.known is None}
+    assert promise in {breach.promise for breach in judge(lie())}
 
 
 def test_every_promise_is_seen_to_break() -> None:
@@ -229,7 +229,7 @@ def test_a_short_trouble_excuses_no_second_run(kind: TroubleKind) -> None:
 
     breaches = judge(replace(record, troubles=[Trouble(kind, host, 5, 10)]))
 
-    assert Promise.SUCCESS_COUNTS_ONCE in {breach.promise for breach in breaches if breach.known is None}
+    assert Promise.SUCCESS_COUNTS_ONCE in {breach.promise for breach in breaches}
 
 
 def test_a_slow_disk_is_a_trouble() -> None:
@@ -282,7 +282,7 @@ def test_an_exemption_is_granted_by_the_users_documents(exemption: Exemption) ->
     assert exemption.page.removeprefix("reference/") in PAGE.read_text()
 
 
-def test_the_page_lists_every_promise_and_every_known_fault() -> None:
+def test_the_page_lists_every_promise() -> None:
     listed = re.findall(r"^\| `([a-z-]+)` \|", PAGE.read_text(), re.MULTILINE)
 
-    assert listed == [*Promise, *KnownFault]
+    assert listed == list(Promise)

@@ -123,10 +123,42 @@ BLIND = (
         "features.jobs.batch.state",
         old="            self._forgive_agent_loss(status)\n            return False\n",
         new=(
-            "            was_away = status.task_id in self.away\n"
+            "            was_lost = status.task_id in self.lost\n"
             "            self._forgive_agent_loss(status)\n"
-            "            return was_away\n"
+            "            return was_lost\n"
         ),
+    ),
+    Bug(
+        "returned-attempt-not-taken-back",
+        "jobs",
+        "A task whose host was cut off for half a minute is killed at the host's return, and begins again from zero.",
+        "features.jobs.batch.state",
+        old="        return status.patience_ms > 0 or self.is_replaceable(group, index)\n",
+        new="        return status.patience_ms > 0 and not self.is_replaceable(group, index)\n",
+    ),
+    Bug(
+        "returned-copy-not-taken-back",
+        "jobs",
+        "A service's copy whose host was cut off for half a minute is killed at the host's return.",
+        "features.jobs.service.returns",
+        old="is_wanted = is_alive and is_welcome and not self.removing",
+        new="is_wanted = is_alive and is_welcome and self.removing",
+    ),
+    Bug(
+        "outage-not-suspected",
+        "recovery",
+        "After a switch has restarted, the first host that returns gets the work of the others, which begins again.",
+        "actors.tables.failure_detector",
+        old="silent >= MIN_OUTAGE_AGENTS and 2 * silent > agents",
+        new="silent >= MIN_OUTAGE_AGENTS and silent > 2 * agents",
+    ),
+    Bug(
+        "dead-host-awaited-by-new-leader",
+        "recovery",
+        "A host that dies together with the leader is missed only after ten minutes, and its services stay down.",
+        "actors.master_parts.membership.agent_failures",
+        old='if agent.info.version in ("", __version__)]',
+        new='if agent.info.version not in ("", __version__)]',
     ),
     Bug(
         "short-outage-ends-host",
@@ -173,8 +205,8 @@ BLIND = (
         "recovery",
         "After a failover, the tasks of an agent that is slow to register again are declared gone, and run twice.",
         "actors.master_parts.reconciliation",
-        old="if (agent is not None and not agent.registered) or (not agent_id and cluster.not_reregistered):",
-        new="if not agent_id and cluster.not_reregistered:",
+        old="if agent is not None and not agent.registered:",
+        new="if False:",
     ),
     Bug(
         "postponed-retry-is-dropped",
@@ -297,7 +329,7 @@ SIGHTED = (
         "jobs",
         "A copy with at_most_one is replaced while its host is only cut off.",
         "features.jobs.service.state",
-        old="if self.spec.at_most_one and status.state is TaskState.UNREACHABLE:",
+        old="if self.spec.at_most_one and not self.spec.every_host and status.state is TaskState.UNREACHABLE:",
         new="if False:",
     ),
     Bug(

@@ -377,7 +377,7 @@ def test_whatever_ends_how_nothing_begins_too_early(groups: list[dict[str, Any]]
         if data.draw(st.integers(0, 9)) == 0:
             batch = BatchState(batch.spec, kept)
             for task_id in [
-                one for one, instance in batch.running.items() if instance in ends and one not in batch.away
+                one for one, instance in batch.running.items() if instance in ends and one not in batch.lost
             ]:
                 batch.apply_status(status(task_id, TaskState.UNKNOWN))
 

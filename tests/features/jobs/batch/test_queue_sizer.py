@@ -249,10 +249,16 @@ def test_the_ends_of_a_chain_may_arrive_in_any_order(ends: str, expected: list[s
     for order in permutations(range(3)):
         batch, tasks = first_queue(groups)
         kept: dict[str, bytes] = {}
+        away = []
         for position in order:
             if restarts:
                 batch = BatchState(batch.spec, store(batch, kept))
-            batch.apply_status(status(tasks[position], TaskState(ends.split()[position])))
+                for answer in away:  # to its reconciliation
+                    batch.apply_status(answer)
+            update = status(tasks[position], TaskState(ends.split()[position]))
+            batch.apply_status(update)
+            if update.state is TaskState.UNREACHABLE:
+                away.append(update)
 
         assert ids(batch.place(offer())) == expected
         assert bool(batch.outcome) is (not expected)

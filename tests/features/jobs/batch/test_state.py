@@ -308,12 +308,14 @@ def test_a_task_under_which_agents_are_lost_does_not_travel_on() -> None:
 @pytest.mark.parametrize("later", [TaskState.RUNNING, TaskState.FINISHED, TaskState.DROPPED])
 def test_an_agent_that_was_only_away_is_not_counted(later: TaskState) -> None:
     batch = state({"name": "t"})
+    (task,) = batch.place(offer())
     for _ in range(9):
-        (task,) = batch.place(offer())
         batch.apply_status(status(task, TaskState.UNREACHABLE))
+        (replacement,) = batch.place(offer())
         assert not batch.apply_status(status(task, later))
+        task = replacement
 
-    assert batch.outcome == "" and batch.waiting()
+    assert batch.outcome == "" and list(batch.running) == [task.task_id]
 
 
 def test_a_batch_may_go_on_whatever_becomes_of_its_agents() -> None:

@@ -1,18 +1,12 @@
-"""Small scenarios in which the cluster has broken a promise. One whose name is a `KnownFault` is expected to fail.
-
-To mend a fault, delete its member of `KnownFault`. Its scenario then stays as an ordinary test, and the search stops at
-every other run that shows the fault.
-"""
+"""Small scenarios in which the cluster once broke a promise."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
 from mesos_actor.actors.scheduling import SchedulerCore
-from mesos_actor.simulation.judge.promises import KnownFault
 from mesos_actor.simulation.runs.story import tell_story
 from mesos_actor.testing import SECOND_US, BrokenPromise, SimCluster, workload
 from tests.simulation.judge.scenes import POOL, batch, hosts, service
@@ -146,28 +140,15 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
         preempts_past_a_plan,
     )
 }
-KNOWN = [str(fault) for fault in KnownFault]
-
-
-def case(name: str) -> Any:
-    expected = pytest.mark.xfail(name in KNOWN, reason="a known fault", raises=BrokenPromise, strict=True)
-    return pytest.param(name, marks=expected)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", list(map(case, SCENARIOS)))
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_every_promise_is_kept(name: str) -> None:
     sim = SCENARIOS[name]()
-    sim.known_faults.clear()
     sim.run(300)
 
-    # Another breach than the expected one is no expected failure.
-    assert {str(breach.known) for breach in sim.breaches()} <= {name}
     sim.check()
-
-
-def test_every_known_fault_has_a_scenario() -> None:
-    assert set(KNOWN) <= set(SCENARIOS)
 
 
 def test_the_story_in_the_documents_is_a_true_one(monkeypatch: pytest.MonkeyPatch) -> None:

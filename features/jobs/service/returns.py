@@ -1,0 +1,112 @@
+"""Takes back the copies with which an unreachable host returns. Pure.
+
+When a host becomes unreachable, its copies leave their slots, and the slots ask for room elsewhere. But each slot keeps
+its last task as `away` until another is launched. If the host returns before that, the task is the slot's own again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ....protocol.ids import AgentId, TaskId
+from ....protocol.messages.values import Status
+from ....protocol.task_state import TaskState, must_be_killed
+from .copies import Copy, Successor, holder_of, move_task
+from .drain import MovableService
+from .state import part_of
+from .version import MAIN
+
+
+class ReturningService(MovableService):
+    """The state of a service, including the copies that are away."""
+
+    def away(self) -> Iterator[Copy | Successor]:
+        """Yield the tasks whose hosts are unreachable, and which nothing has replaced."""
+        for copy in self.copies.values():
+            yield from _away_from(copy)
+
+    def on_ephemeral_hosts(self) -> list[TaskId]:
+        """The tasks that run on ephemeral hosts, or may still run there."""
+        present = (holder_of(copy, task_id) for task_id, copy in self.by_task.items())
+        holders = (*present, *self.moving.values(), *self.away())
+        return [holder.task_id for holder in holders if holder.is_host_ephemeral]
+
+    def doubt_all(self) -> dict[TaskId, AgentId]:
+        """Also doubt that the copies are still away. Their slots launch nothing until the leader has said so."""
+        away = {holder.task_id: holder.agent_id for holder in self.away()}
+        tasks = super().doubt_all() | away
+        self.unconfirmed.update(away)
+        return tasks
+
+    def empty_slots(self, now_us: int) -> list[Copy]:
+        return [copy for copy in super().empty_slots(now_us) if self._may_fill(copy)]
+
+    def _may_fill(self, copy: Copy) -> bool:
+        if copy.away is None:
+            return True
+        return not self.spec.every_host and copy.away.task_id not in self.unconfirmed
+
+    def slot_awaiting(self, task_id: TaskId) -> Copy | None:
+        """Return the slot from which this task, or the main task of this sidecar, is away."""
+        main_id, _ = part_of(task_id)
+        index = main_id.removeprefix(f"{self.spec.name}.").partition(".")[0]
+        copy = self.copies.get(int(index)) if index.isdecimal() else None
+        if copy is not None and any(holder.task_id == main_id for holder in _away_from(copy)):
+            return copy
+        return None
+
+    def apply_return(self, copy: Copy, status: Status, is_welcome: bool) -> None:
+        """Process the news of a task that is away from this slot, before `apply_status`.
+
+        A task that still runs gets its place back, if the service wants that place and the task `is_welcome` on its
+        host. Otherwise the slot forgets the task, which is then killed like any other without a slot.
+        """
+        task_id, part = part_of(status.task_id)
+        is_alive = must_be_killed(status.state)
+        if status.state is TaskState.UNREACHABLE or (part != MAIN and not is_alive):
+            return
+
+        is_wanted = is_alive and is_welcome and not self.removing
+        if copy.away is not None and copy.away.task_id == task_id:
+            self._return_copy(copy, copy.away, is_wanted)
+        elif copy.successor is not None and copy.successor.away is not None:
+            self._return_successor(copy, copy.successor, copy.successor.away, is_wanted)
+        self._persist(copy)
+
+    def _return_copy(self, copy: Copy, away: Copy, is_wanted: bool) -> None:
+        copy.away = None
+        is_emptied = copy.successor is not None and copy.successor.is_alone
+        if not is_wanted or is_emptied or not (copy.index in self.members or self.spec.every_host):
+            return
+
+        self.lost.pop(away.task_id, None)
+        move_task(away, copy)
+        copy.failures = away.failures
+        copy.agent_losses = max(0, copy.agent_losses - 1)
+        copy.given_up = ""
+        self.by_task[copy.task_id] = copy
+        if self.spec.every_host:
+            self._cover_returned_host(copy)
+
+    def _cover_returned_host(self, copy: Copy) -> None:
+        """The service has scaled down when the host left the list of agents."""
+        self.hosts.add(copy.agent_id)
+        if copy.index not in self.members:
+            self.members.add(copy.index)
+            self.set_instances(len(self.members))
+
+    def _return_successor(self, copy: Copy, waiting: Successor, away: Successor, is_wanted: bool) -> None:
+        waiting.away = None
+        if not is_wanted:
+            return
+
+        copy.successor = away
+        self.by_task[away.task_id] = copy
+        self.trial.failures = max(0, self.trial.failures - 1)  # the loss was not the new version's fault
+        self._persist_trial()
+
+
+def _away_from(copy: Copy) -> Iterator[Copy | Successor]:
+    for holder in (copy, copy.successor):
+        if holder is not None and holder.away is not None:
+            yield holder.away

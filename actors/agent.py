@@ -10,6 +10,7 @@ The handlers follow the order of a task's life cycle. The logic is in agent_part
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from itertools import chain
 
 from ..protocol.ids import Address, ContainerId, Node, address
 from ..protocol.location import copied
@@ -32,6 +33,8 @@ from ..protocol.messages.containers import (
     GarbageCollected,
     RecoverContainers,
     ReportCondition,
+    ReportSlowStarts,
+    SlowContainer,
 )
 from ..protocol.messages.records import AgentIdentityRecord
 from ..protocol.messages.reload import ApplySettings
@@ -146,6 +149,8 @@ class Agent(Actor):
         self.oversubscription = Oversubscription(settings, self.workload, self.requests, kills, self._report_conditions)
         self.unsaved_results: Collection[ContainerId] | None = None
         """Set by the extension that answers Vacate: the sandboxes whose declared files are only here."""
+        #: The last report of each containerizer.
+        self._slow_containers: dict[str, tuple[SlowContainer, ...]] = {}
         self._shutdown_text = ""
         self._polls_left = 0
         for create in extensions:
@@ -355,6 +360,7 @@ class Agent(Actor):
             keys_digest=self.keys.digest,
             leaving=self.workload.serving(leaving=True),
             has_unsaved_results=bool(self.unsaved_results),
+            slow_starts=self.workload.slow_starts(chain.from_iterable(self._slow_containers.values())),
         )
 
     def send_pong(self, ctx: Context) -> None:
@@ -370,6 +376,16 @@ class Agent(Actor):
     def on_report_condition(self, ctx: Context, _sender: Address, message: ReportCondition) -> None:
         """A port reports or clears a problem with this host."""
         self.conditions.take(ctx, message)
+
+    @handles(ReportSlowStarts, sender=Sender.PORT)
+    def on_report_slow_starts(self, ctx: Context, _sender: Address, message: ReportSlowStarts) -> None:
+        """A containerizer reports the starts that hang. Unlike a condition, they concern only their own jobs."""
+        known = {slow.text for slow in self._slow_containers.get(message.source, ())}
+        for text in sorted({slow.text for slow in message.containers} - known):
+            ctx.warn("start_hangs", text=text)
+
+        self._slow_containers[message.source] = message.containers
+        self._report_conditions(ctx)
 
     def on_link_lost(self, ctx: Context, node: Node) -> None:
         """The link to the master or to an executor was lost."""

@@ -45,8 +45,9 @@ def closed_after(descriptor: int) -> Iterator[int]:
         os.close(descriptor)
 
 
-def open_inside(root: int, path: str, flags: int, links: int = NO_LINKS) -> int:
-    """Open `path` within the directory descriptor `root`. `links` is NO_LINKS, INNER_LINKS or ROOT_LINKS."""
+def open_inside(root: int, path: str, flags: int, links: int = NO_LINKS, known_as: str = "") -> int:
+    """Open `path` within the directory descriptor `root`. `links` is NO_LINKS, INNER_LINKS or ROOT_LINKS. With
+    INNER_LINKS, an absolute link may name `root` by its real path, or by the path `known_as`."""
     if links != ROOT_LINKS and "/" not in path and path not in ("", ".", "..") and not flags & os.O_PATH:
         # Most paths are a plain file name, which needs only one call that every Linux supports.
         try:
@@ -59,22 +60,31 @@ def open_inside(root: int, path: str, flags: int, links: int = NO_LINKS) -> int:
     except OSError as error:
         if links != INNER_LINKS or error.errno != errno.EXDEV or path.startswith("/"):
             raise
-    return linux_calls.open_at(root, _within(root, path), flags, NO_LINKS)
+    return linux_calls.open_at(root, _within(root, path, known_as), flags, NO_LINKS)
 
 
-def _within(root: int, path: str) -> str:
+def _within(root: int, path: str, known_as: str) -> str:
     """Resolve a path with an absolute symlink that points back inside `root`. If a component is concurrently replaced
     by a symlink, opening the result fails."""
     top = os.readlink(f"/proc/self/fd/{root}").rstrip("/")  # noqa: PTH115
-    real = real_path(f"{top}/{path}")
+
+    def read_link(link: str) -> str:
+        if not link.startswith(f"{top}/"):  # a task's link may lead to a file system that does not answer
+            raise OSError(errno.EXDEV, "it is not looked up", link)
+        target = os.readlink(link)  # noqa: PTH115
+        if known_as and f"{target}/".startswith(f"{known_as}/"):
+            return top + target.removeprefix(known_as)
+        return target
+
+    real = real_path(f"{top}/{path}", read_link)
     if not real.startswith(f"{top}/"):
         raise OSError(errno.EXDEV, "it leads out", path)
     return real[len(top) + 1 :]
 
 
-def real_path(path: str) -> str:
+def real_path(path: str, read_link: Callable[[str], str] = os.readlink) -> str:
     """Like `os.path.realpath` of an absolute path, but ELOOP beyond MAX_NAMES. That function has no bound, so a task's
-    symlinks could keep it busy for hours."""
+    symlinks could keep it busy for hours. `read_link` gets each name on the way, and raises OSError for no link."""
     waiting = path.split("/")[::-1]
     real = ""
     for _ in range(MAX_NAMES):
@@ -82,7 +92,7 @@ def real_path(path: str) -> str:
             real = real.rpartition("/")[0]
         elif name not in ("", "."):
             try:
-                target = os.readlink(f"{real}/{name}")  # noqa: PTH115
+                target = read_link(f"{real}/{name}")
             except OSError:  # no symlink, or missing
                 real += f"/{name}"
             else:

@@ -10,15 +10,12 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import functools
-import grp
 import heapq
 import os
-import pwd
 import stat
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -44,6 +41,7 @@ from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender, may_send
 from .disk.space import space_of
 from .empty_sandboxes import find_tombstone
+from .host_paths.owner_names import owner_names
 from .inside import INNER_LINKS, closed_after, open_inside, remove_tree
 from .launcher.process_tree import boot_id
 from .output.files import STREAMS, OutputFiles, Span, open_sandbox
@@ -101,7 +99,7 @@ def _former_files(sandbox: str) -> dict[str, DirectoryEntry] | None:
     tombstone = find_tombstone(sandbox)
     if tombstone is None:
         return None
-    owner = _name(pwd.getpwuid, tombstone.user_id), _name(grp.getgrgid, tombstone.group_id)
+    owner = owner_names(tombstone.user_id, tombstone.group_id)
     modes = tombstone.modes()
     return {name: DirectoryEntry(name, mode, 1, 0, tombstone.changed_s, *owner) for name, mode in modes.items()}
 
@@ -131,21 +129,13 @@ def _opened(sandbox: str, path: str, flags: int) -> contextlib.AbstractContextMa
     if "\0" in path:
         raise ValueError(path)
     with closed_after(os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)) as top:
-        return closed_after(open_inside(top, path, flags, INNER_LINKS))
+        return closed_after(open_inside(top, path, flags, INNER_LINKS, sandbox))
 
 
 def _entry(name: bytes, about: os.stat_result) -> DirectoryEntry:
-    owner = _name(pwd.getpwuid, about.st_uid), _name(grp.getgrgid, about.st_gid)
+    owner = owner_names(about.st_uid, about.st_gid)
     text = name.decode(errors="replace")
     return DirectoryEntry(text, about.st_mode, about.st_nlink, about.st_size, int(about.st_mtime), *owner)
-
-
-@functools.lru_cache(maxsize=1_000)
-def _name(look_up: Callable[[int], Sequence[object]], number: int) -> str:
-    try:
-        return str(look_up(number)[0])
-    except KeyError:
-        return str(number)
 
 
 MAX_DELETIONS = 10_000

@@ -32,9 +32,10 @@ from ...protocol.ids import (
     id_number,
     node_of,
 )
-from ...protocol.messages.agents import ExecutorReport
+from ...protocol.messages.agents import MAX_SLOW_STARTS, ExecutorReport, SlowStart
 from ...protocol.messages.base import Message, Record
-from ...protocol.messages.containers import LaunchContainer, UpdateContainer
+from ...protocol.messages.bounds import MAX_CONDITION_TEXT, MAX_FEW
+from ...protocol.messages.containers import LaunchContainer, SlowContainer, UpdateContainer
 from ...protocol.messages.history import LaunchOrigin
 from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord, task_key
 from ...protocol.messages.values import (
@@ -445,6 +446,25 @@ class Workload:
         runs = (entry for entry in self.containers.values() if isinstance(entry, TaskRun) and entry.group_container)
         keepers = (run.group_container for run in runs if run.task.command and run.task.command.group_volumes)
         return tuple(dict.fromkeys((*self.containers, *keepers)))
+
+    def slow_starts(self, reported: Iterable[SlowContainer]) -> tuple[SlowStart, ...]:
+        """Return the tasks of these containers by framework and cause, in the order of `reported`."""
+        task_ids: dict[tuple[FrameworkId, str], list[TaskId]] = {}
+        since_us: dict[tuple[FrameworkId, str], int] = {}
+        for slow in reported:
+            container = self.containers.get(slow.container_id)
+            if container is None:
+                continue
+
+            key = (container.framework_id, slow.text[:MAX_CONDITION_TEXT])
+            own = [container.task.task_id] if isinstance(container, TaskRun) else container.runs
+            task_ids.setdefault(key, []).extend(own)
+            since_us.setdefault(key, slow.since_us)
+
+        return tuple(
+            SlowStart(framework_id, tuple(ids[:MAX_FEW]), text, since_us[framework_id, text])
+            for (framework_id, text), ids in list(task_ids.items())[:MAX_SLOW_STARTS]
+        )
 
     def serving(self, leaving: bool = False) -> tuple[FrameworkId, ...]:
         """The hosted frameworks that are not leaving, or those that are; at most MAX_REPORTED_FRAMEWORKS."""

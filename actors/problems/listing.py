@@ -31,6 +31,7 @@ from .members import of_lost_role, of_root_users
 from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 from .restores import of_newer_copies, of_orphan
+from .slow_starts import of_slow_starts
 
 if TYPE_CHECKING:
     from ...protocol.rows.cluster import StatusRow
@@ -572,6 +573,7 @@ def problems(view: View) -> list[Problem]:
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
     found += of_root_users(view)
     found += of_drivers(view)
+    found += of_slow_starts(view)
     if view.supply is not None:
         found += view.supply.problems(view.now_us)
     live = view.viewer.frameworks()

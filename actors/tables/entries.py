@@ -28,7 +28,7 @@ from ...protocol.ids import (
     Term,
     UpdateId,
 )
-from ...protocol.messages.agents import RunTasks, UpdateAccess
+from ...protocol.messages.agents import RunTasks, SlowStart, UpdateAccess
 from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import EVERY_HOST, Cordon, Drain
 from ...protocol.messages.jobs import Job, Progress
@@ -301,6 +301,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     reports: int = 0
     #: the problems that it last reported
     conditions: tuple[Condition, ...] = ()
+    #: the starts that it last reported as hanging
+    slow_starts: tuple[SlowStart, ...] = ()
     #: set by the leader while the host is quarantined for failing every task
     quarantine: Condition | None = None
     #: what it can lend to revocable tasks, including what they hold

@@ -218,6 +218,8 @@ def why(
     if first["kind"] == "framework":
         problems = cluster.query("problems", {"framework_id": first["framework_id"]})
         known = [first]
+    elif first["kind"] == "task" and any(row["kind"] == "task" and row["state"] == "STAGING" for row in rows):
+        problems = cluster.query("problems", {"framework_id": first["framework_id"], "kind": "start-hangs"})
     elif first["kind"] == "host":
         problems = cluster.query("problems", {"agent_id": first["agent_id"]})
         known = cluster.query("frameworks")

@@ -26,11 +26,12 @@ from ...isolation.containerizer import Containerizer, ContainerizerConfig, FindS
 from ...isolation.disk.volumes import VolumesPort, check_disks
 from ...isolation.exec_sessions.port import ExecPort
 from ...isolation.exec_sessions.stand_in import FindStandIn
+from ...isolation.host_paths.rights import Hidden
 from ...isolation.host_resources import detect, measure, visible_gpus
 from ...isolation.launcher.container import running_in
 from ...isolation.launcher.process_tree import boot_id
 from ...isolation.output.watch import BoundedOutput, OutputWatch
-from ...isolation.pipeline.fetch import Downloads, Hidden, Sources
+from ...isolation.pipeline.fetch import Downloads, Sources
 from ...isolation.pipeline.template_port import TemplatesPort
 from ...isolation.privacy.secret_files import PrivacyCleanup
 from ...isolation.sandbox import FileSandbox

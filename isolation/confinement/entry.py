@@ -20,7 +20,7 @@ Fields, all optional, built by plan.fields_of:
     proc, sys, dev   true: fresh /proc, /sys (read-only), minimal /dev
     shm_bytes        the size of /dev/shm in a minimal /dev
     devices          [[path, "c" or "b", major, minor, mode]...]: extra nodes for a minimal /dev, not for the host's
-    volumes          [{source, within, target, read_only}...], mounted in this order
+    volumes          [{source, within, target, read_only, opened_as}...], mounted in this order. opened_as is like user
     driver_mounts    like volumes, and mounted before them
     hooks            with a root: {bundle: an empty directory, programs: [{path, args, env, timeout_s}...]} (hooks.py)
     warning          a line for the command's standard error
@@ -63,7 +63,7 @@ from ..privacy import hiding
 from ..privacy.locking import lock_mounts
 from ..spawn_errors import SpawnError, step
 from . import mounts, namespaces, privileges, terminal, user_namespace
-from .syscalls import processor_error
+from .syscalls import RESOLVE_NO_XDEV, processor_error
 
 KNOWN = frozenset(
     (
@@ -119,15 +119,27 @@ def enter(
     if fields.get("terminal"):
         terminal.take_control()
 
-    # As in Docker, an image's user need not be able to reach the directory. On the host's files it must be.
-    has_image = bool(fields.get("root") or fields.get("overlay"))
     cwd = fields.get("cwd", "")
-    if cwd:
-        change_directory_inside(cwd if has_image else "/")
+    is_entered = not cwd or _enter_with_our_rights(cwd, fields)
     privileges.reduce(fields, team_namespace)
-    if cwd and not has_image:
+    if not is_entered:
         change_directory_inside(cwd)
     return pid_namespace.redirect if pid_namespace else os.dup2
+
+
+def _enter_with_our_rights(cwd: str, fields: dict[str, Any]) -> bool:
+    """As in Docker, an image's user need not be able to reach the working directory. On the host's files the user must
+    be, and root may be refused there. Returns False if the directory must be entered as the user."""
+    change_directory_inside("/")
+    if not (fields.get("root") or fields.get("overlay")):
+        return False
+
+    has_members_volume = any("opened_as" in volume for volume in fields.get("volumes", ()))
+    try:
+        change_directory_inside(cwd, RESOLVE_NO_XDEV if has_members_volume else 0)
+    except SpawnError:
+        return False  # the attempt as the user reports the error
+    return True
 
 
 def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None) -> None:
@@ -152,11 +164,12 @@ def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None) -> No
         lock_mounts()
 
 
-def change_directory_inside(path: str) -> None:
-    """Follows no link of /proc: those lead out of the root and to what is hidden. Raises SpawnError."""
+def change_directory_inside(path: str, resolve: int = 0) -> None:
+    """Follows no link of /proc: those lead out of the root and to what is hidden. `resolve` has further flags of
+    openat2(2). Raises SpawnError."""
     with (
         step(f"enter the working directory {path!r} in the container", "sandbox"),
         closed_after(os.open("/", _DIRECTORY)) as root,
-        closed_after(open_inside(root, path, _DIRECTORY, ROOT_LINKS)) as directory,
+        closed_after(open_inside(root, path, _DIRECTORY, ROOT_LINKS | resolve)) as directory,
     ):
         os.fchdir(directory)

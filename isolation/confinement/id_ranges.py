@@ -9,14 +9,13 @@ volumes depend on it: `<directory>/<first id>` is a symbolic link whose text is 
 from __future__ import annotations
 
 import contextlib
-import grp
-import pwd
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from ...protocol.errors import InvalidInput
 from ...runtime.store import sync_directory
+from ..host_paths.helper import helper_of
 
 FIRST_ID = 1 << 31
 RANGE_SIZE = 1 << 16
@@ -26,10 +25,9 @@ RANGE_COUNT = (1 << 15) - 1
 
 def ids_of_host() -> Iterator[range]:
     """The ids that the host has given to accounts, or to other container engines (subuid(5)). Raises OSError."""
-    for user in pwd.getpwall():
-        yield range(user.pw_uid, user.pw_uid + 1)
-    for group in grp.getgrall():
-        yield range(group.gr_gid, group.gr_gid + 1)
+    with helper_of(None) as helper:
+        numbers = helper.call("list_ids")
+    yield from (range(number, number + 1) for number in numbers)
 
     for path in (Path("/etc/subuid"), Path("/etc/subgid")):
         with contextlib.suppress(FileNotFoundError):
@@ -55,23 +53,27 @@ class IdRanges:
             if user_id not in self._first_ids:
                 self._directory.mkdir(mode=0o700, exist_ok=True)
                 self._first_ids = {int(link.readlink().name): int(link.name) for link in self._directory.iterdir()}
+            if user_id in self._first_ids:
+                return self._first_ids[user_id]
 
+        reserved = list(self._reserved())  # without the lock: a name service that hangs must not hold up other users
+        with self._lock:
             if user_id not in self._first_ids:
-                first_id = self._find_free_range(user_id)
+                first_id = self._find_free_range(user_id, reserved)
                 (self._directory / str(first_id)).symlink_to(str(user_id))
                 sync_directory(self._directory)
                 sync_directory(self._directory.parent)
                 self._first_ids[user_id] = first_id
             return self._first_ids[user_id]
 
-    def _find_free_range(self, user_id: int) -> int:
+    def _find_free_range(self, user_id: int, reserved: Iterable[range]) -> int:
         taken = set(self._first_ids.values())
         if user_id - user_id % RANGE_SIZE in taken:
             raise InvalidInput(f"user: the id {user_id} belongs to another user's images; use one below {FIRST_ID}")
 
         # A directory service may not list its users.
         taken.update(known - known % RANGE_SIZE for known in (user_id, *self._first_ids))
-        for ids in self._reserved():
+        for ids in reserved:
             taken.update(range(ids.start - ids.start % RANGE_SIZE, min(ids.stop, 1 << 32), RANGE_SIZE))
 
         for attempt in range(RANGE_COUNT):

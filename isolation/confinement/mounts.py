@@ -14,7 +14,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -58,7 +58,7 @@ class Inside:
     def target(self, path: str, source: int | None = None) -> int:
         """Open the mount point at `path`. If it is missing, create a file if `source` is a file, else a directory.
         Raises SpawnError, OSError."""
-        is_file = source is not None and not stat.S_ISDIR(os.fstat(source).st_mode)
+        is_file = source is not None and not _is_directory(source)
         try:
             found = self.open(path)
         except FileNotFoundError:
@@ -66,7 +66,7 @@ class Inside:
                 text = f"{path} does not exist on this host; make it, name another one, or give the container an image"
                 raise SpawnError("spawn", text) from None
             found = make_inside(self.root, path, is_file=is_file)
-        if stat.S_ISDIR(os.fstat(found).st_mode) == is_file:
+        if _is_directory(found) == is_file:
             os.close(found)
             kinds = ("a file", "a directory") if is_file else ("a directory", "a file")
             raise SpawnError("spawn", f"cannot mount {kinds[0]} on {path}, which is {kinds[1]} in the container")
@@ -77,6 +77,41 @@ class Inside:
         target = self.target(path, source)
         linux_calls.attach_mount(mount, target)
         os.close(target)
+
+
+def _is_directory(descriptor: int) -> bool:
+    """Asks for no attributes, which a file system with root squash may refuse to root."""
+    try:
+        os.close(os.open(".", _ANYTHING, dir_fd=descriptor))
+    except NotADirectoryError:
+        return False
+    except PermissionError:
+        return True  # only a directory is checked for the right to search it
+    return True
+
+
+@contextmanager
+def _acting_as(user: Sequence[Any] | None) -> Iterator[None]:
+    """Within the block, use files with the ids `[uid, gid, groups]`, and without capabilities. None changes nothing."""
+    if user is None:
+        yield
+        return
+
+    user_id, group_id, groups = user
+    own_group_id = os.getegid()
+    own_groups = os.getgroups()
+    death_signal = linux_calls.parent_death_signal()
+    try:
+        os.setgroups(groups)
+        os.setegid(group_id)
+        os.seteuid(user_id)
+        linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, death_signal)  # each change of ids clears it
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(own_group_id)
+        os.setgroups(own_groups)
+        linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, death_signal)
 
 
 @contextmanager
@@ -119,7 +154,12 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None) -> None
         _dev(inside, fields, in_user_namespace="user" in namespaces)
     for volume, (mount, source) in zip(wanted, volumes, strict=True):
         with _step(f"mount the volume {volume['source']!r} on {volume['target']}"):
-            inside.attach(mount, volume["target"], source)
+            # Without an image, the mount point is a path of the host too.
+            with _acting_as(None if inside.may_create else volume.get("opened_as")):
+                target = inside.target(volume["target"], source)
+            linux_calls.attach_mount(mount, target)
+        for descriptor in (target, source, mount):
+            os.close(descriptor)
     for hook in hooks.get("programs", ()):
         run_hook(hook, hooks["bundle"])
     _hide(inside, fields.get("masked", ()), fields.get("read_only_paths", ()))
@@ -217,18 +257,39 @@ def _source(volume: dict[str, Any]) -> int:
     """Open the volume's source on the host. If `within` is set, the path must stay inside that directory."""
     path = volume["source"]
     within = volume.get("within", "")
+    user = volume.get("opened_as")
     if not within:
         with _step(f"open the volume {path!r}"):
-            return os.open(path, _ANYTHING)
+            return _open_operators_path(path, _ANYTHING, user)
     with _step(f"open {within!r}, which holds the volume {path!r}"):
-        above = os.open(within, _DIRECTORY)
+        above = _open_operators_path(within, _DIRECTORY, user)
     try:
-        return open_inside(above, path, _ANYTHING, INNER_LINKS)
+        with _acting_as(user):
+            return _open_mounted(lambda flags: open_inside(above, path, flags, INNER_LINKS, within))
     except OSError as error:
         why = f"it leads out of {within!r}" if error.errno == errno.EXDEV else error.strerror
         raise SpawnError("spawn", f"cannot open the volume {path!r} in {within!r}: {why}") from None
     finally:
         os.close(above)
+
+
+def _open_mounted(open_with: Callable[[int], int]) -> int:
+    """Open a directory or a file. Only O_DIRECTORY triggers an automount, such as that of a home."""
+    try:
+        return open_with(_DIRECTORY)
+    except NotADirectoryError:
+        return open_with(_ANYTHING)
+
+
+def _open_operators_path(path: str, flags: int, user: Sequence[Any] | None) -> int:
+    """The operator has allowed this path, so the user need not reach it. With root squash, only the user may."""
+    try:
+        return _open_mounted(lambda kind: os.open(path, kind | flags))
+    except PermissionError:
+        if user is None:
+            raise
+    with _acting_as(user):
+        return _open_mounted(lambda kind: os.open(path, kind | flags))
 
 
 # -- the kernel's own file systems ---------------------------------------------------------------

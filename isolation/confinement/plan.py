@@ -44,6 +44,8 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     target: str
     read_only: bool = False
     within: str = ""
+    opened_as: User | None = None
+    """The user whose ids open the path below `within`; None: the agent's."""
 
 
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
@@ -213,6 +215,8 @@ def _volumes(plan: Confinement, *, own_dev: bool) -> list[dict[str, Any]]:
             "target": target,
             "read_only": volume.read_only,
         }
+        if volume.opened_as is not None:
+            found[target]["opened_as"] = _user(volume.opened_as)
     # Mount parents first, or they would hide the mounts below them.
     return sorted(found.values(), key=lambda entry: entry["target"].count("/"))
 

@@ -61,12 +61,14 @@ KEEP_SIZE = 0x01
 PUNCH_HOLE = 0x02
 COLLAPSE_RANGE = 0x08
 
+RESOLVE_NO_XDEV = 0x01
 RESOLVE_NO_MAGICLINKS = 0x02
 RESOLVE_NO_SYMLINKS = 0x04
 RESOLVE_BENEATH = 0x08
 RESOLVE_IN_ROOT = 0x10
 
 PR_SET_PDEATHSIG = 1
+PR_GET_PDEATHSIG = 2
 PR_SET_DUMPABLE = 4
 PR_SET_KEEPCAPS = 8
 PR_SET_NAME = 15
@@ -146,6 +148,13 @@ def setns(descriptor: int, kind: int) -> None:
 def prctl(option: int, second: int, third: int = 0) -> int:
     """prctl with up to two arguments."""
     return _checked(_libc.prctl(ctypes.c_int(option), *map(ctypes.c_long, (second, third, 0, 0))))
+
+
+def parent_death_signal() -> int:
+    """The signal that this process gets when its parent ends; 0: none."""
+    number = ctypes.c_int()
+    prctl(PR_GET_PDEATHSIG, ctypes.addressof(number))
+    return number.value
 
 
 def set_name(name: str) -> None:

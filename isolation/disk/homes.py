@@ -1,4 +1,4 @@
-"""Home directories for the members of teams whose Unix user has none on this host.
+"""Home directories for the members of teams whose Unix user has none on this host (host_paths/home_states.py).
 
 A home is `<work_dir>/homes/<principal>-<uid>`, and lasts until an operator removes it. privacy/plan.py hides it from
 the tasks of all other principals.
@@ -10,7 +10,6 @@ measured, none starts at REFUSAL_FACTOR times the limit.
 
 from __future__ import annotations
 
-import functools
 import os
 import shutil
 import threading
@@ -24,7 +23,7 @@ from ...protocol.errors import StorageError
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.ports import TimerHandle
-from ..pipeline.command import Owner
+from ..host_paths.accounts import Owner
 from ..pipeline.isolator import IsolatorContext, IsolatorError, Limitation
 from ..pipeline.paths import directory_name
 from ..pipeline.records import ExecContexts
@@ -44,16 +43,6 @@ class _Excess(NamedTuple):
 
     usage: DiskUsage
     text: str
-
-
-@functools.lru_cache(maxsize=1_000)
-def _has_own_home(owner: Owner) -> bool:
-    try:
-        return Path(owner.home).stat().st_uid == owner.user_id
-    except (FileNotFoundError, NotADirectoryError):
-        return False
-    except PermissionError:
-        return True  # on NFS, root may see less than the user
 
 
 class Homes:
@@ -92,12 +81,9 @@ class Homes:
             self._schedule.close()
         self._round.close()
 
-    def provide(self, launch: LaunchContainer, owner: Owner | None) -> str:
-        """Return the home of a launch as `owner`, or "" if it needs none of ours. May be called on any thread. Raises
+    def provide(self, launch: LaunchContainer, owner: Owner) -> str:
+        """Return the home of a team's launch as `owner`, who has none of their own. May be called on any thread. Raises
         IsolatorError, OSError."""
-        if owner is None or not launch.is_of_a_team or _has_own_home(owner):
-            return ""
-
         path = self._directory / directory_name("principal", f"{quote(launch.principal, safe='@')}-{owner.user_id}")
         home = str(path)
         with self._lock:

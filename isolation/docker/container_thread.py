@@ -12,8 +12,8 @@ import os
 import stat
 import threading
 import time
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -25,13 +25,16 @@ from ...protocol.ownership import TRUSTED
 from ...protocol.validation.container import sandbox_source
 from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
 from ..disk.block_device import NoDisk, disk_for
+from ..host_paths.accounts import refresh_account
+from ..host_paths.helper import cancelled_by, helper_of
+from ..host_paths.rights import Reader, ReadRules
 from ..images.errors import FULL_ERRNOS, ImageError, image_failure_text
 from ..images.logins import login_of
 from ..images.source import open_regular
 from ..inside import real_path
 from ..output.files import STREAMS, written_bytes
-from ..pipeline.command import CommandError, owner_of
-from ..pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
+from ..pipeline.command import CommandError, as_host_user, owner_of
+from ..pipeline.fetch import DEFAULT_SOURCES, Sources, fetch
 from ..pipeline.helper_process import FetchError
 from ..pipeline.isolator import IsolatorError
 from .engine import Engine, EngineError, ignoring
@@ -83,7 +86,7 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
 
     def _run(self) -> None:
         try:
-            with closing(self.open_engine()) as self._engine:
+            with closing(self.open_engine()) as self._engine, cancelled_by(self.cancelled):
                 self._watch(self._prepare(self.launch) if self.launch is not None else self.name)
         except IsolatorError as failed:
             self.tell("failed", failed)
@@ -96,6 +99,7 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
 
     def _prepare(self, launch: LaunchContainer) -> str:
         """Get the image, fetch the files and start the container. Returns its engine id."""
+        launch = self._as_its_user(launch)
         try:
             self._fetch(launch)
             image = self._image(launch)
@@ -122,6 +126,21 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             text = image_failure_text(error) if error.kind == "image" else str(error)
             raise IsolatorError("fetch" if error.kind == "image" else "spawn", text) from None
         return engine_id
+
+    def _as_its_user(self, launch: LaunchContainer) -> LaunchContainer:
+        """Give the sandbox to the launch's user, and return the launch with a team's user as numbers."""
+        try:
+            refresh_account(launch.command.user.partition(":")[0])
+            launch = as_host_user(launch)
+            uid, _, gid = launch.command.user.partition(":")
+            if uid.isdecimal() and os.geteuid() == 0:  # a name in the image may mean another user on the host
+                os.chown(self.sandbox, int(uid), int(gid) if gid.isdecimal() else -1)
+        except (CommandError, OverflowError) as error:
+            raise IsolatorError("sandbox", str(error)) from None
+        except OSError as error:
+            reason = "full" if error.errno in FULL_ERRNOS else "sandbox"
+            raise IsolatorError(reason, f"cannot make the sandbox: {error.strerror}: {error.filename}") from None
+        return launch
 
     def _fetch(self, launch: LaunchContainer) -> None:
         if launch.command.uris:
@@ -151,18 +170,25 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             return name
         if spec.pull == "never":
             raise IsolatorError("fetch", f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
+        if not on_disk:
+            with self._turn_to_pull(), permit.pulling(self.cancelled):
+                self._engine.pull(name, self.cancelled, login)
+            return name
+
+        # Opened first: a file that does not answer must not take the turn of other pulls.
+        rights = rights_of(launch.command.user)
+        rules = ReadRules(rights[2] if rights else None)
+        with open_regular(reference.path, rules, self.sandbox) as file, self._turn_to_pull():
+            loaded = self._engine.load(file, self.cancelled)
+        return name or loaded
+
+    @contextmanager
+    def _turn_to_pull(self) -> Iterator[None]:
         while not self.pulls.acquire(timeout=0.2):
             self._stop_if_cancelled()
         try:
             self._stop_if_cancelled()
-            if not on_disk:
-                with permit.pulling(self.cancelled):
-                    self._engine.pull(name, self.cancelled, login)
-                return name
-            rights = rights_of(launch.command.user)
-            with open_regular(reference.path, rights[2] if rights else None, self.sandbox) as file:
-                loaded = self._engine.load(file, self.cancelled)
-            return name or loaded
+            yield
         finally:
             self.pulls.release()
 
@@ -176,7 +202,9 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
 
             roots = (real_path(self.sandbox),) if sandbox_source(volume) else self.options.volume_roots
             try:
-                real = real_path(str(Path(self.sandbox, volume.host_path)))
+                with helper_of(None) as helper:  # the engine mounts it as root
+                    real = str(helper.call("real_path", str(Path(self.sandbox, volume.host_path))))
+                    helper.call("touch", real)
             except OSError as error:
                 raise IsolatorError("sandbox", f"volume: 'host_path' {volume.host_path!r}: {error.strerror}") from None
             problem = volume_error(msgspec.structs.replace(volume, host_path=real), roots)

@@ -40,10 +40,11 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.validation.team_limits import default_pids
+from ..host_paths.slow_starts import SlowStarts
 from ..images.errors import FULL_ERRNOS
 from ..images.logins import login_of
 from ..images.registry import RegistryOptions, look_up_digest
-from ..pipeline.command import CommandError, as_host_user
+from ..pipeline.command import CommandError
 from ..pipeline.digests import answer_lookup
 from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, recovered_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources
@@ -188,6 +189,7 @@ class DockerContainerizer:
         """List the engine's containers. Retries while the engine is unreachable; launches fail meanwhile."""
         self._outlet = outlet
         self._reporter = ExitReporter(outlet, self._exits, self._exit_repeat_us)
+        self._slow_starts = SlowStarts("docker", outlet, self._starting_launch)
         make_sandboxes(self._work_dir)
         self._calls = EngineCalls(self._open, self._options.pause_s, self._on_refused)
         self._measurements = Measurements(self._calls.threads, self._reporter.send)
@@ -213,6 +215,7 @@ class DockerContainerizer:
     def close(self) -> None:
         """Disconnect from the engine. The containers keep running."""
         self._calls.close()
+        self._slow_starts.close()
         self._reporter.close()
         for container in self._containers.values():
             if container.watch is not None:
@@ -277,13 +280,9 @@ class DockerContainerizer:
     def _launch(self, message: LaunchContainer) -> None:
         container_id = message.container_id
         try:
-            message = as_host_user(message)
             sandbox = sandbox_of(self._work_dir, message.framework_id, container_id)
             make_sandbox(sandbox)
-            uid, _, gid = message.command.user.partition(":")
-            if uid.isdecimal() and os.geteuid() == 0:  # a name in the image may mean another user on the host
-                os.chown(sandbox, int(uid), int(gid) if gid.isdecimal() else -1)
-        except (CommandError, InvalidInput, OverflowError) as error:
+        except InvalidInput as error:
             self._fail(container_id, "sandbox", str(error))
             return
         except OSError as error:
@@ -291,7 +290,14 @@ class DockerContainerizer:
             self._fail(container_id, reason, f"cannot make the sandbox: {error.strerror}: {error.filename}")
             return
         self._found.pop(container_id, None)
+        self._slow_starts.add(container_id)
         self._begin(container_id, engine_name(self._key, container_id), sandbox, message)
+
+    def _starting_launch(self, container_id: ContainerId) -> LaunchContainer | None:
+        container = self._containers.get(container_id)
+        if container is None or container.watch is None or container.state or container.exit:
+            return None
+        return container.watch.launch
 
     def _begin(self, container_id: ContainerId, name: str, sandbox: str, launch: LaunchContainer | None) -> _Container:
         container = _Container(self._recoveries)

@@ -20,6 +20,7 @@ from ..cgroups.host import cgroup_of
 from ..cgroups.tree import is_cgroup_of
 from ..confinement.namespaces import KINDS
 from ..docker import spec
+from ..host_paths.accounts import refresh_account
 from ..inside import closed_after
 from ..launcher.process_tree import children_of, marker_of, stat_of
 from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, limits_of, owner_of, umask_of
@@ -142,6 +143,7 @@ class Targets:
         sandbox = context.sandbox or self.sandbox(spawn.launch)
         if spawn.nested_id:
             sandbox = f"{sandbox}/containers/{directory_name('container_id', spawn.nested_id)}"
+        refresh_account(command.user)
         owner = None if "user" in context.confine else owner_of(command.user)
         names = {use.name for use in command.secret_uses if use.variable}
         names |= {name for name in command.secrets if name.startswith(PREFIX)}
@@ -163,7 +165,7 @@ class Targets:
                 **limits_of(command.rlimits),
             },
             "umask": umask_of(command),
-            "user": owner and [owner.user_id, owner.group_id, os.getgrouplist(owner.name, owner.group_id)],
+            "user": owner and [owner.user_id, owner.group_id, list(owner.groups)],
             "terminal": spawn.terminal is not None,
             **{name: context.confine[name] for name in PRIVILEGES if name in context.confine},
         }

@@ -6,6 +6,7 @@ Source: OCI image-spec image-layout.md; Docker's "Image Tarball" (manifest.json 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import tempfile
 from contextlib import AbstractContextManager
@@ -21,8 +22,9 @@ from ...protocol.validation.image_reference import (
     is_digest,
     is_named,
 )
+from ..host_paths.files import HostFile
+from ..host_paths.rights import AGENTS_RULES, UNREADABLE, Reader, ReadRules, read_if_regular
 from ..inside import INNER_LINKS, closed_after, open_inside
-from ..pipeline.fetch import UNREADABLE, AnyReader, PrivateReader, read_if_regular
 from .blob import MAGIC_BYTES, Blob, Layer, UnpackLimits, checked_digest, digest_of, is_compressed, verified
 from .errors import ImageError, from_os_error
 from .manifest import (
@@ -59,42 +61,41 @@ class Files(Protocol):
     def close(self) -> None: ...
 
 
-def open_regular(path: str, reader: AnyReader | None, sandbox: str = "") -> IO[bytes]:
-    """Open a regular file if `reader` has permission. A relative path must resolve inside `sandbox`, including through
-    symlinks. Raises ImageError."""
+def open_regular(path: str, rules: ReadRules, sandbox: str = "") -> IO[bytes]:
+    """Open a regular file if `rules` allow it. A relative path must resolve inside `sandbox`, including through
+    symlinks. The file may have no descriptor. Raises ImageError."""
     try:
-        file = read_if_regular(_find(path, reader, sandbox))
-    except PermissionError:
-        raise ImageError(f"{path}: {UNREADABLE}") from None
+        return HostFile(path, rules) if path.startswith("/") else _open_in_sandbox(path, rules.reader, sandbox)
     except OSError as error:
+        if error.errno == errno.EINVAL:
+            raise ImageError(f"{path}: it is not a regular file") from None
+        if isinstance(error, PermissionError):
+            raise ImageError(f"{path}: {UNREADABLE}") from None
         where = path if path.startswith("/") else f"{path} in the task's sandbox"
         raise from_os_error(f"{where}: cannot open", error) from None
+
+
+def _open_in_sandbox(path: str, reader: Reader | None, sandbox: str) -> IO[bytes]:
+    with closed_after(os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)) as top:
+        file = read_if_regular(open_inside(top, path, os.O_PATH | os.O_CLOEXEC, INNER_LINKS, sandbox))
     if file is None:
-        raise ImageError(f"{path}: it is not a regular file")
+        raise OSError(errno.EINVAL, "not a regular file")
     if reader is not None and not reader.may_read(file.fileno()):
         file.close()
-        raise ImageError(f"{path}: {UNREADABLE}")
+        raise PermissionError(errno.EACCES, UNREADABLE)
     return file
-
-
-def _find(path: str, reader: AnyReader | None, sandbox: str) -> int:
-    flags = os.O_PATH | os.O_CLOEXEC
-    if path.startswith("/"):
-        return reader.find(path) if isinstance(reader, PrivateReader) else os.open(path, flags)
-    with closed_after(os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)) as top:
-        return open_inside(top, path, flags, INNER_LINKS)
 
 
 class DirectoryFiles:
     """Image files in a directory. Symlinks are allowed, because all data is verified by digest or validated as JSON."""
 
-    def __init__(self, path: str, reader: AnyReader | None, sandbox: str = "") -> None:
+    def __init__(self, path: str, rules: ReadRules, sandbox: str = "") -> None:
         self._path = path
-        self._reader = reader
+        self._rules = rules
         self._sandbox = sandbox
 
     def open(self, name: str) -> IO[bytes]:
-        return open_regular(f"{self._path}/{name}", self._reader, self._sandbox)
+        return open_regular(f"{self._path}/{name}", self._rules, self._sandbox)
 
     def close(self) -> None:
         """There is nothing to close."""
@@ -103,11 +104,12 @@ class DirectoryFiles:
 class ArchiveFiles:
     """Image files in a tarball, indexed once. A compressed tarball is first decompressed into `scratch`."""
 
-    def __init__(self, path: str, reader: AnyReader | None, scratch: str | None = None, sandbox: str = "") -> None:
+    def __init__(self, path: str, rules: ReadRules, scratch: str | None = None, sandbox: str = "") -> None:
         self._what = path
-        self._file = _seekable(open_regular(path, reader, sandbox), path, scratch)
+        self._file = _seekable(open_regular(path, rules, sandbox), path, scratch)
         try:
-            self._size_bytes = os.fstat(self._file.fileno()).st_size
+            self._size_bytes = self._file.seek(0, os.SEEK_END)
+            self._file.seek(0)
             self._found = self._index()
         except BaseException:
             self._file.close()
@@ -149,17 +151,17 @@ class ArchiveFiles:
             raise ImageError(f"{self._what}: it has no file {name[:200]!r}")
         if isinstance(at, str):
             raise ImageError(f"{self._what}: {name[:200]!r} is more than {MAX_LINKS} links from a file")
-        return _Section(self._file.fileno(), *at)  # type: ignore[return-value]
+        return _Section(self._file, *at)  # type: ignore[return-value]
 
     def close(self) -> None:
         self._file.close()
 
 
 class _Section:
-    """A part of an open file, read without moving that file's own position."""
+    """A part of an open file, which keeps a position of its own."""
 
-    def __init__(self, descriptor: int, offset: int, size: int) -> None:
-        self._descriptor = descriptor
+    def __init__(self, file: IO[bytes], offset: int, size: int) -> None:
+        self._file = file
         self._offset = offset
         self._end = offset + size
 
@@ -171,7 +173,8 @@ class _Section:
 
     def read(self, size: int = -1, /) -> bytes:
         left = self._end - self._offset
-        data = os.pread(self._descriptor, left if size < 0 else min(size, left), self._offset)
+        self._file.seek(self._offset)
+        data = self._file.read(left if size < 0 else min(size, left))
         self._offset += len(data)
         return data
 
@@ -374,13 +377,13 @@ class DockerArchiveSource:
 
 
 def disk_source(
-    reference: ImageReference, reader: AnyReader | None = None, scratch: str | None = None, sandbox: str = ""
+    reference: ImageReference, rules: ReadRules = AGENTS_RULES, scratch: str | None = None, sandbox: str = ""
 ) -> ImageSource:
-    """Open the local image `reference` with the permissions of `reader`. Relative paths start at `sandbox`."""
+    """Open the local image `reference` as far as `rules` allow. Relative paths start at `sandbox`."""
     what = f"image {str(reference)!r}"
     if reference.transport == LAYOUT:
-        return LayoutSource(DirectoryFiles(reference.path, reader, sandbox), what, reference.tag)
-    files = ArchiveFiles(reference.path, reader, scratch, sandbox)
+        return LayoutSource(DirectoryFiles(reference.path, rules, sandbox), what, reference.tag)
+    files = ArchiveFiles(reference.path, rules, scratch, sandbox)
     kinds = {DOCKER_ARCHIVE: "manifest.json", LAYOUT_ARCHIVE: "oci-layout"}
     if kinds[reference.transport] not in files:
         others = [f"name it {kind}:{reference.path}" for kind, name in kinds.items() if name in files]

@@ -36,8 +36,8 @@ from ...protocol.messages.values import ContainerSpec
 from ...protocol.validation.image_reference import parse_image_reference
 from ...runtime.storage.checksummed import Unusable, seal, unseal
 from ...runtime.store import sync_directory
+from ..host_paths.rights import AGENTS_RULES, ReadRules
 from ..inside import closed_after, remove_all
-from ..pipeline.fetch import AnyReader
 from ..pipeline.paths import directory_name
 from .blob import UnpackLimits, checked_digest
 from .errors import ImageError, from_os_error
@@ -472,12 +472,12 @@ def provide(
     store: ImageStore,
     spec: ContainerSpec,
     registries: RegistryOptions | None = None,
-    reader: AnyReader | None = None,
+    rules: ReadRules = AGENTS_RULES,
     scratch: Path | None = None,
     sandbox: str = "",
     login: Login | None = None,
 ) -> StoredImage:
-    """Get the image named by `spec`. Host files are read with the permissions of `reader`. Compressed tarballs are
+    """Get the image named by `spec`. Host files are read as far as `rules` allow. Compressed tarballs are
     decompressed in `scratch`. Relative paths start at the task's `sandbox`. An image that was pulled with a secret
     is found only with the same `login`; for any other, the registry is asked again.
 
@@ -487,7 +487,7 @@ def provide(
     reference = parse_image_reference(spec.image)
     name = str(reference)
     if reference.is_on_disk:
-        return store.add(disk_source(reference, reader, str(scratch) if scratch else None, sandbox), name)
+        return store.add(disk_source(reference, rules, str(scratch) if scratch else None, sandbox), name)
     # An image referenced by digest never changes.
     found = store.find(name + fingerprint(login)) if spec.pull != "always" or reference.digest else None
     if found is not None:

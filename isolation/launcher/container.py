@@ -212,6 +212,11 @@ class Container:
         """The main process once it has executed the command; else 0."""
         return max(0, self.pid) if self.report < 0 and self.failure is None else 0
 
+    @property
+    def is_starting(self) -> bool:
+        """Whether this launcher has begun to start the command, and has not heard that it was executed."""
+        return not (self.ended or self.adopted) and (self.report >= 0 or not self.pid)
+
     def is_due(self) -> bool:
         """Whether to kill the remaining processes now: the grace period has expired, or nobody needs one."""
         if self.deadline is None or self.deadline <= time.monotonic():

@@ -1,7 +1,8 @@
 """Starts one program, with posix_spawn if possible, else by forking the launcher.
 
 The cost of posix_spawn is independent of the caller's size (it uses vfork), but it cannot change the user, set limits
-or start in a cgroup. Short tasks avoid the fork by reuse/. Standard library only: the launcher imports this.
+or start in a cgroup. Short tasks avoid the fork by reuse/. Only the forked child asks the name service, or touches a
+file system that may stop answering (local_disks.py). Standard library only: the launcher imports this.
 """
 
 # ruff: noqa: PTH110, PTH116
@@ -19,6 +20,7 @@ from typing import Any, NoReturn, TypeVar
 from ..portable_calls import spawn_in_session
 from ..spawn_errors import SpawnError, error_text, step
 from .cgroup_members import write_file
+from .local_disks import is_on_local_disks
 from .program import SUPERVISION_FIELDS, Program, Shortcut, limit_number
 
 RESET_SIGNALS = [
@@ -38,8 +40,8 @@ _FULL = (errno.ENOSPC, errno.EDQUOT)
 DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
 """Where programs are looked for when the container has no PATH."""
 
-POSIX_SPAWN_FIELDS = SUPERVISION_FIELDS | {"argv", "env", "cwd", "chdir", "out", "err", "input", "user"}
-"""A program that sets any other field is started by a fork. So is one whose `user` is not the launcher's."""
+POSIX_SPAWN_FIELDS = SUPERVISION_FIELDS | {"argv", "env", "cwd", "chdir", "out", "err", "input"}
+"""A program that sets any other field is started by a fork. So is one that is not on the host's own disks."""
 
 _Redirect = Callable[[int, int], object]
 _Result = TypeVar("_Result")
@@ -70,7 +72,7 @@ def resolve(name: str, path: str) -> str:
 
 
 def needs_fork(program: Program) -> bool:
-    """Whether posix_spawn cannot start `program`, whatever its user is."""
+    """Whether posix_spawn cannot start `program`, wherever its files are."""
     return not program.sets_only(POSIX_SPAWN_FIELDS)
 
 
@@ -85,7 +87,7 @@ def spawn(program: Program, stdin: int = -1) -> tuple[int, int]:
     except (OSError, ValueError) as error:
         raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {error_text(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
-    if needs_fork(program) or not _is_own_user(program.user):
+    if needs_fork(program) or not is_on_local_disks(program.argv[0], path, program.cwd, program.chdir):
         return _fork(program, path, stdin)
     if not program.chdir:
         return _start(program, path, stdin)
@@ -191,13 +193,18 @@ def _raised(program: Program) -> str:
     return ", ".join(found)
 
 
-def _is_own_user(user: str) -> bool:
-    return not user or user == str(os.geteuid()) or _user(user)[0] == os.geteuid()
-
-
 def identity_of(program: Program) -> tuple[int, int, str] | None:
-    """The user id, group id and name of the program's user; None for our own. Raises SpawnError."""
-    return None if _is_own_user(program.user) else _user(program.user)
+    """The user id, group id and name of the program's user; None for our own. May block for any time, so call it only
+    in a child of the launcher. Raises SpawnError."""
+    if not program.user or program.user == str(os.geteuid()):
+        return None
+
+    identity = _user(program.user)
+    if identity[0] == os.geteuid():
+        return None
+    if os.geteuid() != 0:
+        raise SpawnError("spawn", f"user: only an agent run by root can start a command as {program.user!r}")
+    return identity
 
 
 def _user(user: str) -> tuple[int, int, str]:
@@ -218,9 +225,8 @@ def _fork(program: Program, path: str, stdin: int) -> tuple[int, int]:
         _confinement()  # import before the fork, or every child would import it again
     if program.output_files:
         from . import output_files  # noqa: F401 - for the child, which cannot import once it is confined
-    identity = identity_of(program)
-    if identity is not None and os.geteuid() != 0:
-        raise SpawnError("spawn", f"user: only an agent run by root can start a command as {program.user!r}")
+    if program.user:
+        import pwd  # noqa: F401 - once, and not in every child
     pipe: list[int] = []
     try:
         pipe += os.pipe2(os.O_CLOEXEC)
@@ -231,7 +237,7 @@ def _fork(program: Program, path: str, stdin: int) -> tuple[int, int]:
         raise SpawnError("spawn", f"cannot start a process: {error_text(error)}") from None
     reader, writer = pipe
     if pid == 0:
-        _become(program, path, identity, stdin, writer)
+        _become(program, path, stdin, writer)
     os.close(writer)
     return pid, reader
 
@@ -355,12 +361,13 @@ def _execute_wrapper(program: Program, file: str) -> None:
         os.write(2, os.fsencode(f"mesos-actor: this rank is offered no MPI: {cause}; {advice}\n"))
 
 
-def _become(program: Program, path: str, identity: tuple[int, int, str] | None, stdin: int, writer: int) -> NoReturn:
+def _become(program: Program, path: str, stdin: int, writer: int) -> NoReturn:
     """The forked child: everything up to the exec. This plain path must carry out every field of `program`."""
     try:
         os.setsid()
         signal.set_wakeup_fd(-1)
         close_descriptors(writer, stdin)  # a slow child must not hold the lock, or another task's input
+        identity = identity_of(program)
         finish_entering = _begin_entering_cgroup(program)
         for number in RESET_SIGNALS:
             signal.signal(number, signal.SIG_DFL)

@@ -18,6 +18,9 @@ The rules:
 `Starts` has the children that have not executed their programs yet. A task can delay its child for any time: by a low
 CPU limit, a FIFO in place of its output file, or SIGSTOP from another of its user's processes. So the launcher waits
 only briefly, and reads the child's report when it arrives.
+
+A child that waits for a file system may not even die: behind another process's lookup of the same name, it sleeps
+uninterruptibly. Once it has been sent KILL it can never execute its command, so its container ends without it.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ import os
 import select
 import signal
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -81,6 +85,9 @@ class Starts:
 LOG_RETRY_S = 1.0
 """Retry interval after a failed write to the exit log."""
 
+DYING_S = 2.0
+"""How long a killed container whose command has not been executed waits for its processes to die."""
+
 _NEVER_RAN = "killed before its command ran"
 
 _RECORDS_BYTES = 400
@@ -106,6 +113,8 @@ class Watcher:
         #: Containers to look at in the next `_settle`.
         self._changed: dict[str, Container] = {}
         self._deadlines: list[tuple[float, str]] = []
+        #: Containers that were killed while they started, and when to end them at the latest; the earliest first.
+        self._dying: deque[tuple[float, Container]] = deque()
         self._children = tree.OwnChildren()
         self.starts = Starts()
         self._stop_hooks = StopHooks()
@@ -475,6 +484,25 @@ class Watcher:
             self._log.add(["kill", container.id, int(grace_s * 1000)])
             if grace_s > 0 and not self._start_stop_hook(container, grace_s):
                 self._send_stop_signal(container)
+            if container.is_starting:
+                self._dying.append((time.monotonic() + DYING_S, container))
+
+    def _abandon_start(self, container: Container) -> None:
+        """End a killed container if it is still starting. What is left of it is reaped as strays."""
+        self.on_reports()
+        self.on_answers()
+        self._find_strays()
+        if not container.is_starting:
+            return
+
+        if container.pid or container.runner:
+            self._signal_family(container, signal.SIGKILL)
+        if self._mains.get(container.pid) is container:
+            self._strays[container.pid] = self._mains.pop(container.pid)
+        if container.report >= 0:
+            os.close(self.starts.drop(container))
+        container.note(_NEVER_RAN)
+        self._end(container)
 
     def _start_stop_hook(self, container: Container, grace_s: float) -> bool:
         """Returns whether the stop signal must wait for it."""
@@ -535,6 +563,8 @@ class Watcher:
                 self._find_strays()
                 looked = True
             self._signal_family(container, signal.SIGKILL)
+        while self._dying and self._dying[0][0] <= now:
+            self._abandon_start(self._dying.popleft()[1])
         for container in self._stop_hooks.take_overdue(now):
             self._send_stop_signal(container)
         self.adoption.on_time()
@@ -549,6 +579,8 @@ class Watcher:
         times = [t for t in (*due, self.reused.next_time(), self._stop_hooks.next_time()) if t is not None]
         if self._deadlines:
             times.append(self._deadlines[0][0])
+        if self._dying:
+            times.append(self._dying[0][0])
         return min(times, default=None)
 
     def _signal_family(self, container: Container, number: int) -> None:

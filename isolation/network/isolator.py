@@ -48,13 +48,13 @@ from ...protocol.validation.network import (
 )
 from ..outlet import Outlet
 from ..pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError, Limitation, Warnings
+from ..pipeline.paths import RESOLVER
 from ..pipeline.records import ContainerRecords
 from ..pipeline.threads import Threads
 from .commands import Connection, NetworkError, NetworkHost
 from .plan import BANDWIDTH, EXECUTOR_PORTS, FIRST, GATEWAY, Endpoint, Plan, described, free_number, resolver
 from .rules import no_rules, port_owners, rules
 
-RESOLVER = "/etc/resolv.conf"
 UPSTREAM = "/run/systemd/resolve/resolv.conf"
 """Lists the upstream servers of systemd-resolved (systemd-resolved.service(8))."""
 RESOLVER_ENDING = ".resolv"

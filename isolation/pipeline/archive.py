@@ -21,7 +21,7 @@ from ..images.blob import Blob, decompressed
 from ..images.directory import Parts
 from ..images.errors import ImageError
 from ..images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, Source, TarReader
-from .fetch_target import ZIP_ENDINGS, ArchiveOrder, Target, relative_parts
+from .fetch_target import ArchiveOrder, Target, is_zip, relative_parts
 from .helper_process import FetchError, answer, order_of
 
 MAX_MEMORY_BYTES = 256 << 20
@@ -29,7 +29,6 @@ MAX_MEMORY_BYTES = 256 << 20
 MAX_LINK_BYTES = 4_096
 _REST_BYTES = 64 << 20
 """Maximum bytes read after the end of a compressed archive to reach its checksum."""
-_ZIP_MAGIC = (b"PK\3\4", b"PK\5\6")
 _DAMAGED = (
     zipfile.BadZipFile,
     EOFError,
@@ -47,7 +46,7 @@ def unpack(name: str, source: IO[bytes], target: Target, below: Parts, max_membe
     FetchError, or OSError for disk errors."""
     blob = Blob(source, "the archive")
     try:
-        if blob.peek(4) in _ZIP_MAGIC or name.endswith(ZIP_ENDINGS):  # a zip may begin with a program
+        if is_zip(name, blob.peek(4)):
             _unzip(source, target, below, max_members)
         else:
             _untar(blob, target, below, max_members)

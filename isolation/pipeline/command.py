@@ -7,11 +7,9 @@ Kernel document: getrlimit(2). Mesos: src/slave/containerizer/mesos/isolators/po
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import os
 import posixpath
-import pwd
 import resource
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -24,9 +22,10 @@ from ...protocol.errors import MesosActorError
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import UNLIMITED, Command, RLimit
 from ...protocol.validation.rlimits import rlimits_error
+from ..host_paths.accounts import AccountError, Owner, last_account, own_name
+from ..host_paths.rights import Reader
 from ..launcher.program import UMASK
 from ..launcher.spawn import DEFAULT_PATH
-from .fetch import Reader
 
 INHERITED = ("PATH", "HOME", "LANG")
 """The only variables that a task without an image inherits from the agent. Others may contain secrets."""
@@ -39,33 +38,12 @@ class CommandError(MesosActorError):
     """The command cannot be executed as it is. The text names the field, the value and the fix."""
 
 
-class Owner:
-    """The user that a task runs as, if different from the agent's."""
-
-    def __init__(self, entry: pwd.struct_passwd) -> None:
-        self.name = entry.pw_name
-        self.user_id = entry.pw_uid
-        self.group_id = entry.pw_gid
-        self.home = entry.pw_dir
-
-    def reader(self) -> Reader:
-        return Reader(self.user_id, os.getgrouplist(self.name, self.group_id))
-
-
-@functools.lru_cache(maxsize=1_000)
 def owner_of(user: str) -> Owner | None:
-    """Look up `user`; None for the agent's own user. Cached per process. Raises CommandError."""
-    if not user:
-        return None
+    """The account of `user`, as `accounts.last_account` gives it; None for the agent's own. Raises CommandError."""
     try:
-        entry = pwd.getpwuid(int(user)) if user.isdigit() else pwd.getpwnam(user)
-    except (KeyError, OverflowError, ValueError):
-        raise CommandError(f"user: there is no user {user!r} on this host") from None
-    if entry.pw_uid == os.geteuid():
-        return None
-    if os.geteuid() != 0:
-        raise CommandError(f"user: only an agent run by root can start a command as {user!r}; leave it empty")
-    return Owner(entry)
+        return last_account(user)
+    except AccountError as error:
+        raise CommandError(str(error)) from None
 
 
 def argv_of(command: Command) -> list[str]:
@@ -92,18 +70,17 @@ def umask_of(command: Command) -> int:
 
 
 @functools.lru_cache(maxsize=1_000)
-def _inherited(user: str, has_image: bool) -> dict[str, str]:
+def _inherited(owner: Owner | None, has_image: bool) -> dict[str, str]:
     # The sandbox's path is too long for the Unix sockets that programs create below TMPDIR.
     kept = {"PATH": DEFAULT_PATH, "TMPDIR": "/tmp", **environment.NO_MPI_BINDING}
     if has_image:  # it has its own programs, locales and users
         return kept
 
     kept |= {name: os.environ[name] for name in INHERITED if name in os.environ}
-    owner = owner_of(user)
     if owner is not None:
         kept["HOME"] = owner.home
-    with contextlib.suppress(KeyError):  # the agent's user may have no name
-        kept["USER"] = kept["LOGNAME"] = owner.name if owner else pwd.getpwuid(os.geteuid()).pw_name
+    if name := owner.name if owner else own_name():
+        kept["USER"] = kept["LOGNAME"] = name
     return kept
 
 
@@ -114,7 +91,8 @@ def environment_of(
 
     The command cannot set reserved variables. Raises CommandError naming a variable that cannot be set.
     """
-    inherited = _inherited(launch.command.user, bool(launch.command.image))
+    has_image = bool(launch.command.image)
+    inherited = _inherited(None if has_image else owner_of(launch.command.user), has_image)
     return launch_environment(launch, sandbox, extra, {**inherited, **defaults})
 
 
@@ -191,7 +169,7 @@ def host_identity(launch: LaunchContainer) -> Reader | None:
     if user.isdecimal() and group.isdecimal():
         return Reader(int(user), [int(group)])
     owner = owner_of(user)
-    return Reader(0, [0]) if owner is None else Reader(owner.user_id, [owner.group_id])
+    return Reader(0, [0]) if owner is None else owner.reader()
 
 
 def as_host_user(launch: LaunchContainer) -> LaunchContainer:
@@ -199,7 +177,7 @@ def as_host_user(launch: LaunchContainer) -> LaunchContainer:
     identity = host_identity(launch)
     if identity is None:
         return launch
-    return replace(launch, command=replace(launch.command, user=f"{identity.user_id}:{min(identity.groups)}"))
+    return replace(launch, command=replace(launch.command, user=f"{identity.user_id}:{identity.group_id}"))
 
 
 CAP_SYS_RESOURCE = 24

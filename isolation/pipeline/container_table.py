@@ -89,7 +89,7 @@ class Container(msgspec.Struct, eq=False):
     pid: int = 0
     exit: ContainerExited | None = None
     preparing: threading.Event | None = None
-    """While it is prepared on a thread, and not sent to the launcher yet: the event that cancels the preparation."""
+    """While it waits for its account or is prepared on a thread: the event that cancels that."""
     limitation: Limitation | None = None
     """The limit that it was killed for."""
     asked: bool = False

@@ -1,7 +1,8 @@
 """The fetcher: copies, downloads or unpacks files into a task's sandbox before the task starts.
 
-An agent thread copies files; a process running as the task's user unpacks archives (fetch_target.py). Nothing is
-written through a symlink, outside the sandbox or beyond the limits.
+An agent thread copies files, and reads those of the host through a helper (host_paths/). A process running as the
+task's user unpacks archives (fetch_target.py). Nothing is written through a symlink, outside the sandbox or beyond the
+limits.
 
 A download goes to a file without a name, and the cache keeps that file open. So no task can find or change an entry,
 and nothing is left after the agent's exit. Mesos too starts with an empty cache.
@@ -14,7 +15,6 @@ import hashlib
 import io
 import os
 import shutil
-import stat
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -28,11 +28,13 @@ from ...protocol.container_settings import ContainerSettings
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Uri
 from ...protocol.validation.uris import public_name
+from ..host_paths.files import HostFile
+from ..host_paths.helper import cancelled_by
+from ..host_paths.rights import Hidden, Reader, ReadRules
 from ..images.errors import FULL_ERRNOS
-from ..inside import open_through
 from ..outlet import Outlet
 from ..portable_calls import memfd_create
-from .fetch_target import ArchiveOrder, Target, is_archive, relative_parts, unpack_in_helper
+from .fetch_target import ArchiveOrder, Target, is_archive, is_zip, relative_parts, unpack_in_helper
 from .helper_process import FetchError, run_in_helper
 
 MAX_ENTRIES = 128
@@ -42,6 +44,7 @@ DISK_SHARE = 20
 VARIABLES = ("http_proxy", "https_proxy", "no_proxy", "ssl_cert_file", "ssl_cert_dir")
 """The agent's environment variables that apply to downloads, in either case."""
 _POLL_S = 0.1
+_CHUNK_BYTES = 1 << 20
 _PROGRAM = "from mesos_actor.isolation.pipeline.download_process import main; main()"
 
 Opened = BufferedReader | BufferedRandom
@@ -166,67 +169,10 @@ def _reopened(descriptor: int) -> BufferedReader:
 MAX_BYTES = 16 << 30
 """Maximum total bytes fetched into one sandbox."""
 
-MEMORY_DIRECTORY = "/dev/shm"
-"""A file system in memory, which holds the tasks' secrets."""
-
-OF_OTHER_TASKS = ("/proc", "/sys", MEMORY_DIRECTORY)
-"""Directories in which the agent sees other tasks. A private launch fetches nothing from them."""
-
-UNREADABLE = "the task's user may not read it"
-
 MAX_MEMBERS = 200_000
 """Files, directories and links in one archive."""
 ENTRY_BYTES = 4_096
 """The least that a team's fetched file or directory counts. Its project quota applies only after the fetch."""
-
-
-class Reader:
-    """The user whose read permissions apply, so that a task cannot gain access to files through a root agent."""
-
-    def __init__(self, user_id: int, groups: Iterable[int]) -> None:
-        self.user_id = user_id
-        self.groups = frozenset(groups)
-
-    def _may(self, found: os.stat_result, bit: int) -> bool:
-        if found.st_uid == self.user_id:
-            return bool(found.st_mode & (bit << 6))
-        if found.st_gid in self.groups:
-            return bool(found.st_mode & (bit << 3))
-        return bool(found.st_mode & bit)
-
-    def may_search(self, directory: os.stat_result) -> bool:
-        """Whether the permission bits allow this user to look up names in the directory."""
-        return self._may(directory, 1)
-
-    def may_read(self, descriptor: int) -> bool:
-        """Whether the permission bits allow this user to open the file. Checks the open file, because its name may
-        refer to another file by now."""
-        real = _real_path(descriptor)
-        try:
-            found = os.fstat(descriptor)
-            if not os.path.samestat(real.lstat(), found):
-                return False  # it was reached through /proc, and is in another container or in memory
-            return self._may(found, 4) and all(self.may_search(parent.stat()) for parent in real.parents)
-        except OSError:
-            return False  # it was moved away meanwhile
-
-
-class Hidden(NamedTuple):
-    """A directory that private launches must not see, and its identity when the agent started."""
-
-    path: str
-    device: int
-    inode: int
-
-    @classmethod
-    def of(cls, path: Path) -> Hidden:
-        """Raises OSError."""
-        found = path.stat()
-        return cls(os.path.realpath(path), found.st_dev, found.st_ino)
-
-    def holds(self, file: Path) -> bool:
-        """Whether the file with this real path is in the directory, even if that was renamed. Raises OSError."""
-        return any((found.st_dev, found.st_ino) == self[1:] for found in map(os.stat, file.parents))
 
 
 class Sources(NamedTuple):
@@ -254,75 +200,12 @@ class Sources(NamedTuple):
         as_user = bool(launch.team_name)
         return self._replace(private=launch.private, connects_as_user=as_user, avoids_loopback=launch.avoids_loopback)
 
-    def check_readable(self, descriptor: int, reader: Reader | None) -> None:
-        """Raise FetchError unless the task may have this open file of the host."""
-        if self.private and _is_of_a_process(descriptor):
-            raise FetchError("while the access table is enforced, nothing is fetched through /proc")
-        if self.private and (
-            _is_in_memory(descriptor) or any(folder.holds(_real_path(descriptor)) for folder in self.hidden)
-        ):
-            raise FetchError(UNREADABLE)
-        if reader is not None and not reader.may_read(descriptor):
-            raise FetchError(UNREADABLE)
-        if self.shared_roots is not None and _is_of_a_process(descriptor):
-            raise FetchError("with --confine-all, nothing is fetched through /proc")
-        if self.shared_roots is not None and not Reader(-1, ()).may_read(descriptor):
-            real = _real_path(descriptor)
-            if not any(real.is_relative_to(os.path.realpath(root)) for root in self.shared_roots):
-                raise FetchError("with --confine-all, a file must be readable by all users, or be in --volume-roots")
+    def rules_for(self, reader: Reader | None) -> ReadRules:
+        """Return what a launch with these sources may read of the host, as `reader`."""
+        return ReadRules(reader, self.hidden if self.private else None, self.shared_roots)
 
 
 DEFAULT_SOURCES = Sources()
-
-
-class PrivateReader(NamedTuple):
-    """The read permissions of a private launch: those of `user` (None: the agent's), without the hidden directories."""
-
-    user: Reader | None
-    hidden: tuple[Hidden, ...]
-
-    def find(self, path: str) -> int:
-        """Return an O_PATH descriptor of the host's `path`. Raises OSError: PermissionError if the way leads through a
-        directory that is closed to the launch, whatever that directory holds."""
-        closed = {folder[1:] for folder in self.hidden}
-        for directory in OF_OTHER_TASKS:
-            with contextlib.suppress(FileNotFoundError):
-                closed.add(Hidden.of(Path(directory))[1:])
-
-        def may_search(found: os.stat_result) -> bool:
-            return (found.st_dev, found.st_ino) not in closed and (self.user is None or self.user.may_search(found))
-
-        return open_through(path, may_search)
-
-    def may_read(self, descriptor: int) -> bool:
-        """Whether the launch may have this open file of the host."""
-        try:
-            Sources(hidden=self.hidden, private=True).check_readable(descriptor, self.user)
-        except (FetchError, OSError):  # OSError: it was moved away meanwhile
-            return False
-        return True
-
-
-AnyReader = Reader | PrivateReader
-
-
-def _real_path(descriptor: int) -> Path:
-    return Path(f"/proc/self/fd/{descriptor}").readlink()
-
-
-def _is_of_a_process(descriptor: int) -> bool:
-    """Whether the file is in /proc, or has no name on the host, like a memory file or a file of another container.
-    Permission bits do not tell who may read such a file."""
-    real = _real_path(descriptor)
-    try:
-        return real.is_relative_to("/proc") or not os.path.samestat(real.lstat(), os.fstat(descriptor))
-    except OSError:
-        return True
-
-
-def _is_in_memory(descriptor: int) -> bool:
-    """Whether the file is on the file system of the tasks' secrets."""
-    return _real_path(descriptor).is_relative_to(os.path.realpath(MEMORY_DIRECTORY))
 
 
 def source_of(uri: Uri) -> Path:
@@ -368,17 +251,15 @@ def fetch(
         target.give_top()
         for uri in uris:
             check()
-            with _naming(uri):
+            with _naming(uri), cancelled_by(cancelled):
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
                     source = sources.downloads.open(
                         uri, Path(sandbox), target.left_bytes, cancelled, principal, *access
                     )
                 else:
-                    name, source = _open_local(uri, PrivateReader(reader, sources.hidden) if sources.private else None)
+                    name, source = _open_local(uri, sources.rules_for(reader))
                 with source:
-                    if uri.data is None and not uri.is_download:
-                        sources.check_readable(source.fileno(), reader)
                     _store(uri, name, source, sandbox, target, user, cancelled)
 
 
@@ -411,18 +292,7 @@ def _naming(uri: Uri) -> Iterator[None]:
         raise FetchError(f"uri {public_name(uri)!r}: {error.strerror or error}{where}", full) from None
 
 
-def read_if_regular(handle: int) -> Opened | None:
-    """Open the file of an O_PATH descriptor for reading, and close that descriptor. Returns None for any other kind of
-    file, without opening it: that alone starts a watchdog device, or wakes the writer of a FIFO. Raises OSError."""
-    try:
-        if not stat.S_ISREG(os.fstat(handle).st_mode):
-            return None
-        return os.fdopen(os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb")
-    finally:
-        os.close(handle)
-
-
-def _open_local(uri: Uri, reader: PrivateReader | None) -> tuple[str, Opened]:
+def _open_local(uri: Uri, rules: ReadRules) -> tuple[str, Opened]:
     """The name and the content of a file that needs no download."""
     if uri.data is not None:
         carried = os.fdopen(memfd_create("uri"), "w+b")
@@ -430,13 +300,7 @@ def _open_local(uri: Uri, reader: PrivateReader | None) -> tuple[str, Opened]:
         carried.seek(0)
         return Path(uri.path).name, carried
     path = source_of(uri)
-    try:
-        file = read_if_regular(os.open(path, os.O_PATH | os.O_CLOEXEC) if reader is None else reader.find(str(path)))
-    except PermissionError:
-        raise FetchError(UNREADABLE) from None
-    if file is None:
-        raise FetchError("not a regular file")
-    return path.name, file
+    return path.name, HostFile(str(path), rules)
 
 
 def _store(
@@ -446,7 +310,7 @@ def _store(
         verify(source, uri.sha256)
     below = relative_parts(uri.output_file, "output_file")
     if not uri.extract:
-        of_file = stat.S_IMODE(os.fstat(source.fileno()).st_mode) if uri.data is None else 0
+        of_file = source.permissions if isinstance(source, HostFile) else 0
         parts = below or relative_parts(name, "the file's name")
         mode = of_file & 0o755 | 0o644 | (0o111 if uri.executable else 0)
         target.write(parts, source, mode)
@@ -462,5 +326,29 @@ def _store(
         entry_bytes=target.entry_bytes,
         user=user,
     )
+    if isinstance(source, HostFile):
+        target.left_bytes -= _unpack_host_file(source, order, sandbox, cancelled)
+        return
+
     os.lseek(source.fileno(), 0, os.SEEK_SET)  # the helper shares the descriptor's position, not the buffer's
     target.left_bytes -= unpack_in_helper(source, order, sandbox, cancelled)
+
+
+def _unpack_host_file(source: HostFile, order: ArchiveOrder, sandbox: str, cancelled: threading.Event) -> int:
+    """A tar archive is piped to its unpacker. A zip is read from its end, so it is first copied, like a download."""
+    import tempfile  # most agents never unpack
+
+    source.seek(0)
+    is_a_zip = is_zip(order.name, source.read(4))
+    source.seek(0)
+    if not is_a_zip:
+        return unpack_in_helper(source, order, sandbox, cancelled, is_file=False)
+
+    max_bytes = 2 * order.max_bytes + _CHUNK_BYTES  # a zip of small files is larger than they are
+    with tempfile.TemporaryFile(dir=Path(sandbox).parent) as copy:
+        while chunk := source.read(_CHUNK_BYTES):
+            if copy.tell() + len(chunk) > max_bytes:
+                raise FetchError(f"more than {order.max_bytes} bytes, the bound for what is fetched here")
+            copy.write(chunk)
+        copy.seek(0)
+        return unpack_in_helper(copy, order, sandbox, cancelled)

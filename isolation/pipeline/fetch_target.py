@@ -20,6 +20,7 @@ from .helper_process import FetchError, run_in_helper
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst")
 ZIP_ENDINGS = (".zip",)
+_ZIP_MAGIC = (b"PK\3\4", b"PK\5\6")
 _CHUNK_BYTES = 1 << 20
 _KEPT_MODE = 0o775
 """No set-user-ID bits, and nothing that every user of the host could change."""
@@ -169,6 +170,11 @@ def is_archive(name: str) -> bool:
     return name.endswith(TAR_ENDINGS + ZIP_ENDINGS)
 
 
+def is_zip(name: str, start: bytes) -> bool:
+    """Whether the archive with this name and these first four bytes is a zip, which may begin with a program."""
+    return start in _ZIP_MAGIC or name.endswith(ZIP_ENDINGS)
+
+
 _PROGRAM = "from mesos_actor.isolation.pipeline.archive import main; main()"
 
 
@@ -184,7 +190,9 @@ class ArchiveOrder(msgspec.Struct, frozen=True, kw_only=True):
     entry_bytes: int = 0
 
 
-def unpack_in_helper(archive: IO[bytes], order: ArchiveOrder, sandbox: str, cancelled: threading.Event) -> int:
-    """Unpack the open file `archive`. Blocks; ends the process when `cancelled` is set. Returns how many bytes were
-    written. Raises FetchError, OSError when no process can be started."""
-    return int(run_in_helper(_PROGRAM, order, archive, sandbox, cancelled, is_file=True))
+def unpack_in_helper(
+    archive: IO[bytes], order: ArchiveOrder, sandbox: str, cancelled: threading.Event, *, is_file: bool = True
+) -> int:
+    """Unpack the open file `archive`, or without `is_file` the stream. Blocks; ends the process when `cancelled` is
+    set. Returns how many bytes were written. Raises FetchError, OSError."""
+    return int(run_in_helper(_PROGRAM, order, archive, sandbox, cancelled, is_file=is_file))

@@ -23,6 +23,7 @@ TEMPORARY = {"/tmp": ".tmp", "/var/tmp": ".var-tmp"}
 """Directory -> its name in the sandbox, where the task's disk limit counts it."""
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
 """Where a container with an image sees its sandbox. (Mesos: --sandbox_directory)"""
+RESOLVER = "/etc/resolv.conf"
 LONG_NAME = 50
 """Ids up to this many characters are never shortened (255 bytes, minus the digest, at 4 bytes per character)."""
 

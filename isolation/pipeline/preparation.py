@@ -24,12 +24,15 @@ from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Command, ContainerSpec
 from ...protocol.validation.network import BRIDGE
 from ..disk.homes import Homes
+from ..host_paths.accounts import Owner
+from ..host_paths.helper import cancelled_by
+from ..host_paths.home_states import NO_HOME, HomeState
+from ..host_paths.slow_starts import paths_of_launch
 from ..images.errors import FULL_ERRNOS
 from ..launcher.program import Program
 from ..privacy.plan import with_privacy
 from .command import (
     CommandError,
-    Owner,
     argv_of,
     directory_of,
     environment_of,
@@ -88,15 +91,18 @@ def may_take_shortcut(launch: LaunchContainer) -> bool:
 
 def queue_of(launch: LaunchContainer) -> str:
     """The thread queue for a slow launch. A tenant with downloads, and each team, has its own: a slow server or a
-    large archive delays no other."""
+    large archive delays no other. So has each job that names paths of the host, which may never answer."""
+    if any(path.startswith("/") for path in paths_of_launch(launch)):
+        return f"{launch.tenant} {launch.framework_id}"
     return launch.tenant if launch.private or any(uri.is_download for uri in launch.command.uris) else ""
 
 
 class Sandbox(msgspec.Struct, frozen=True):
-    """The sandbox's path and owner (None for the agent's own user)."""
+    """The sandbox's path and owner (None for the agent's own user), and the state of that owner's home."""
 
     path: str
     owner: Owner | None
+    home_state: HomeState = HomeState.PRESENT
 
 
 class Preparation:
@@ -118,9 +124,15 @@ class Preparation:
 
     def is_slow(self, launch: LaunchContainer) -> bool:
         """Whether the launch must be prepared on a thread. A running task can hold a volume's lock for any time."""
-        return _needs_fetcher(launch) or bool(launch.volumes and launch.team_name) or self._isolation.slow(launch)
+        if any(launch.team_name or volume.directory.root for volume in launch.volumes):
+            return True
 
-    def make_sandbox(self, launch: LaunchContainer) -> Sandbox:
+        container = launch.command.container
+        if launch.is_of_a_team and container is not None and container.volumes:  # their mount points are resolved
+            return True
+        return _needs_fetcher(launch) or self._isolation.slow(launch)
+
+    def make_sandbox(self, launch: LaunchContainer, home_state: HomeState) -> Sandbox:
         """Create the container's directory with the correct owner, and the files that need no fetcher. Raises
         IsolatorError."""
         try:
@@ -148,7 +160,7 @@ class Preparation:
                 reason = "sandbox"
             text = f"cannot make the sandbox: {error.strerror}: {error.filename}"
             raise IsolatorError(reason, text) from None
-        return Sandbox(path, owner)
+        return Sandbox(path, owner, home_state)
 
     def contribution(
         self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event | None = None
@@ -169,8 +181,9 @@ class Preparation:
 
     def _with_privacy(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Contribution:
         try:
-            home = self._homes.provide(launch, sandbox.owner)
-            if home:
+            home = ""
+            if sandbox.owner is not None and sandbox.home_state is HomeState.NONE:
+                home = self._homes.provide(launch, sandbox.owner)
                 added = msgspec.structs.replace(added, defaults={**added.defaults, "HOME": home})
             added = with_privacy(added, launch, sandbox.path, self._work_dir, self._sources.hidden, home)
             ExecContexts(self._work_dir).write(launch.container_id, context_of(added))
@@ -185,7 +198,8 @@ class Preparation:
                 self._fetch(launch, sandbox, cancelled)
             if cancelled.is_set():
                 raise IsolatorError("fetch", "cancelled")
-            return self.contribution(launch, sandbox, cancelled)
+            with cancelled_by(cancelled):
+                return self.contribution(launch, sandbox, cancelled)
         except FetchError as error:
             raise _explain(error) from None
         except CommandError as error:
@@ -200,7 +214,7 @@ class Preparation:
         uris = launch.command.uris
         rights = (owner.user_id, owner.group_id, owner.reader()) if owner else None
         if (reader := host_identity(launch)) is not None:
-            rights = (reader.user_id, min(reader.groups), reader)
+            rights = (reader.user_id, reader.group_id, reader)
         with contextlib.ExitStack() as stack:
             outlet = functools.cache(lambda: stack.enter_context(self._isolation.outlet(launch)))
             sources = self._sources.of(launch)._replace(is_of_a_team=launch.is_of_a_team, outlet=outlet)
@@ -226,6 +240,9 @@ class Preparation:
             chdir = directory_of(command, sandbox.path)
 
         confine = dict(added.confine)
+        if sandbox.owner is not None and sandbox.home_state is HomeState.MISSING:
+            confine["warning"] = "; ".join(filter(None, (confine.get("warning"), _explain_missing(sandbox.owner))))
+
         stop_signal = 0
         if command.stop_signal is not None:
             stop_signal = _stop_signal_number(command.stop_signal, of_image=confine.pop("stop_signal", 0))
@@ -259,6 +276,13 @@ class Preparation:
             team=launch.team if launch.private else "",
             stop_signal=stop_signal,
         )
+
+
+def _explain_missing(owner: Owner) -> str:
+    return (
+        f"the home directory {owner.home} is missing on this host; an operator can mount or create it, or let the "
+        f"agent provide one: usermod --home {NO_HOME} {owner.name}"
+    )
 
 
 def _user_on_host(command: Command) -> str:

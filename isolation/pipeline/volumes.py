@@ -31,7 +31,7 @@ def source_of(volume: GroupVolume, launch: LaunchContainer, sandbox: str) -> Pat
 def make_group_volumes(launch: LaunchContainer, sandbox: str) -> None:
     """Create the missing directories, and the links in `sandbox`. Raises CommandError, InvalidInput or OSError."""
     of_team = host_identity(launch)
-    owner = (of_team.user_id, min(of_team.groups)) if of_team else sandbox_owner(sandbox)
+    owner = (of_team.user_id, of_team.group_id) if of_team else sandbox_owner(sandbox)
 
     for volume in launch.command.group_volumes:
         source = source_of(volume, launch, sandbox)

@@ -22,12 +22,13 @@ from ...protocol import environment
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.validation import capabilities
 from ..cgroups.tree import tree_of
+from ..host_paths.helper import helper_of
+from ..host_paths.rights import MEMORY_DIRECTORY, Hidden, Reader
 from ..inside import real_path
 from ..pipeline import volumes
 from ..pipeline.command import directory_of
-from ..pipeline.fetch import MEMORY_DIRECTORY, Hidden
 from ..pipeline.isolator import Contribution
-from ..pipeline.paths import TEMPORARY, directory_name
+from ..pipeline.paths import RESOLVER, TEMPORARY, directory_name
 from .secret_files import SecretFiles
 
 _EMPTY_MOUNT_POINTS = ("/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd")
@@ -64,11 +65,25 @@ def _with_own_files(confine: dict[str, Any], sandbox: str, kept: Sequence[str], 
         own = cgroup.rpartition("/")[0]
         hidden = [*confine["hidden"], list(_hidden(tree_of(own)))]
         confine = confine | {"hidden": hidden, "kept": [*confine["kept"], own]}
-    targets = [os.path.normpath(volume["target"]) for volume in confine.get("volumes", ())]
-    paths = {*kept, *map(_real_path_of_own, kept), *targets, *map(real_path, targets), *_program()}
+    mounted = confine.get("volumes", ())
+    targets = [os.path.normpath(volume["target"]) for volume in mounted]
+    paths = {*kept, *map(_real_path_of_own, kept), *targets, *map(_real_target, mounted), *_program()}
     names = {directory: name for directory, name in _temporary().items() if directory not in targets}
     below = sorted(path for path in paths if path.startswith(tuple(f"{directory}/" for directory in names)))
     return confine | {"own_temporary": [sandbox, names, below]}
+
+
+def _real_target(volume: dict[str, Any]) -> str:
+    """The real path of a volume's mount point. Blocks if the job has named it, see `Preparation.is_slow`."""
+    if volume["target"] == RESOLVER:
+        return real_path(RESOLVER)
+
+    reader = None
+    if "opened_as" in volume:
+        user_id, group_id, groups = volume["opened_as"]
+        reader = Reader(user_id, groups, group_id)
+    with helper_of(reader) as helper:
+        return str(helper.call("real_path", volume["target"]))
 
 
 def _real_path_of_own(path: str) -> str:

@@ -26,8 +26,8 @@ from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
 from ..confinement.id_mapping import NOBODY
 from ..containerizer import Containerizer
+from ..host_paths.rights import MEMORY_DIRECTORY
 from ..inside import closed_after, open_inside, remove_all
-from ..pipeline.fetch import MEMORY_DIRECTORY
 from ..pipeline.paths import directory_name
 from ..pipeline.records import ExecContexts
 from .probe import hiding_error

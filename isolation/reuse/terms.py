@@ -102,7 +102,7 @@ def _is_supported(program: Program) -> bool:
     if not program.sets_only(REUSE_FIELDS) or (program.shortcut and has_pid_namespace(program)):
         return False
     if not confine:  # the others start faster without a runner
-        return (needs_fork(program) or bool(program.user)) and not has_zygote(program)
+        return needs_fork(program) and not has_zygote(program)
 
     supported = _IN_IMAGE if "overlay" in confine else _ON_HOST
     if any(confine[name] for name in confine.keys() - supported):

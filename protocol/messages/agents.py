@@ -103,6 +103,21 @@ class RecalledTasks(Message, frozen=True):
     """With `unasked`: the sequence number of this report since the agent registered, from 1."""
 
 
+MAX_SLOW_STARTS = 100
+"""The causes that one agent reports."""
+
+
+class SlowStart(Value, frozen=True):
+    """Tasks of one framework whose starts hang on an agent for the same cause."""
+
+    framework_id: Id[FrameworkId]
+    task_ids: Few[Id[TaskId]]
+    text: Text
+    """What they wait for. It names a path, so it is shown only to those who see the framework."""
+    since_us: int
+    """Microseconds since 1970 on the agent's clock."""
+
+
 class Pong(Message, frozen=True):
     """The agent is alive. Answer to a Ping; also sent unsolicited when `conditions` change."""
 
@@ -126,6 +141,8 @@ class Pong(Message, frozen=True):
     """Removed frameworks whose tasks are still stopping. A Pong is also sent when the last of one has stopped."""
     has_unsaved_results: bool = False
     """Whether it has the only copy of declared output files. A Pong is also sent when this changes."""
+    slow_starts: Few[SlowStart] = ()
+    """The starts that hang. A Pong is also sent when they change."""
 
 
 class Vacated(Message, frozen=True):

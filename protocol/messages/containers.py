@@ -170,6 +170,22 @@ class ContainerStarted(Message, frozen=True):
     pid: int
 
 
+class SlowContainer(Value, frozen=True):
+    """A container whose start hangs."""
+
+    container_id: ContainerId
+    text: str
+    """What the start waits for, with the path."""
+    since_us: int
+
+
+class ReportSlowStarts(Message, frozen=True):
+    """All starts that hang in the containerizer `source`. Sent when they change, and replaces its last report."""
+
+    source: str
+    containers: tuple[SlowContainer, ...]
+
+
 class ContainerFailed(Message, frozen=True):
     """The command never ran. `reason`: `fetch` (a URI), `sandbox` (directory, file), `spawn` (exec failed, or a limit
     cannot be enforced), `full` (disk full), `fetch-full` (disk full while fetching), `processors` (too few left to pin,

@@ -28,7 +28,7 @@ CALLERS = {
     "disk/isolator.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
     "disk/usage.py": {"open_inside"},  # looking at a sandbox's size
     "pipeline/fetch_target.py": {"Tree"},  # files and archives of URIs
-    "pipeline/fetch.py": {"open_through"},  # files of the host that a private launch names
+    "host_paths/rights.py": {"open_through"},  # files of the host that a private launch names
     "images/rootfs.py": {"Tree"},  # files and directories of an image, and copies of layers
     "images/directory.py": {"open_inside"},  # each step of a Tree
     "images/unpack.py": {"Tree"},  # layers
@@ -103,8 +103,8 @@ JOINS = {
     "docker/container_thread._image": "an image's reference, no path",
     "docker/container_thread._copy_from_start": "stdout or stderr, without following a link",
     "inside._opened_up": "a number in /proc",
-    "pipeline/fetch._real_path": "a number in /proc",
-    "pipeline/fetch.read_if_regular": "a number in /proc",
+    "host_paths/rights._real_path": "a number in /proc",
+    "host_paths/rights.read_if_regular": "a number in /proc",
     "pipeline/fetch._reopened": "a number in /proc",
     "images/store.of": "a digest of the team's name",
     "docker/private_images.__init__": "digests that we made",
@@ -142,6 +142,11 @@ JOINS = {
     "privacy/plan._real_path_of_own": "the last name of a path that the agent has made",
     "reuse/keeper._open_message_queues": "a number in /proc",
     "reuse/terms.forbid_reuse": "a number in /proc",
+    "host_paths/account_waits._look_at_home": "a number, in the agent's own directory",
+    "host_paths/slow_starts.paths_of_program": "only to learn whether it answers, with the ids of the task's user",
+    "launcher/local_disks._absolute": "only to look where it leads",
+    "launcher/local_disks._is_local": "only to look where it leads",
+    "launcher/local_disks._is_program_local": "only to look where it leads",
     "launcher/spawn.spawn": "stdout and stderr in the sandbox, opened without following a link",
     "launcher/spawn.resolve": "looking for a program in PATH, as the task's user, in its own root",
 }

@@ -11,7 +11,15 @@ from itertools import islice
 from msgspec.structs import replace
 
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId
-from ....protocol.messages.agents import KillTask, Ping, Pong, ReconcileTasks, ShutdownAgent, ShutdownFramework
+from ....protocol.messages.agents import (
+    MAX_SLOW_STARTS,
+    KillTask,
+    Ping,
+    Pong,
+    ReconcileTasks,
+    ShutdownAgent,
+    ShutdownFramework,
+)
 from ....protocol.messages.clients import MarkAgentGone
 from ....protocol.messages.registry import AgentRecord, Committed, MarkGone, MarkUnreachable, ProposalRefused, SetCordon
 from ....protocol.messages.scheduler import AgentLost, OperationResult, Update
@@ -230,6 +238,7 @@ class AgentFailures(TermPart):
             entry.access_digest = message.access_digest
             entry.keys_digest = message.keys_digest
             entry.has_unsaved_results = message.has_unsaved_results
+            entry.slow_starts = message.slow_starts[:MAX_SLOW_STARTS]
             entry.send_access(ctx, self.term.number, self.cluster.access)
             entry.send_keys(ctx, self.term.number, self.cluster.keys)
         if entry.ledger is not None:

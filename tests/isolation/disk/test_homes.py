@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import os
-import pwd
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from mesos_actor.isolation.disk.homes import Homes
-from mesos_actor.isolation.pipeline.command import Owner
+from mesos_actor.isolation.host_paths.accounts import Owner
 from mesos_actor.isolation.pipeline.isolator import IsolatorError, Limitation
 from mesos_actor.isolation.pipeline.records import ExecContext, ExecContexts
 from mesos_actor.protocol.container_settings import ContainerSettings
@@ -36,9 +35,9 @@ class Host:
         self.homes = Homes(self.work_dir, ContainerSettings(home_max_bytes=LIMIT_BYTES), lambda: self.running)
         self.homes.start(self, self.schedule)
 
-    def launch(self, principal: str, listed_home: str = "/nonexistent") -> str:
+    def launch(self, principal: str) -> str:
         name = ContainerId(principal)
-        owner = Owner(pwd.struct_passwd(("ads", "x", os.getuid(), os.getgid(), "", listed_home, "")))
+        owner = Owner("ads", os.getuid(), os.getgid(), (), "/nonexistent")
         launch = LaunchContainer(name, FrameworkId("f"), Command(("true",)), Resources(), principal=name, private=True)
         home = self.homes.provide(launch, owner)
         ExecContexts(self.work_dir).write(name, ExecContext({"HOME": home}))
@@ -55,10 +54,6 @@ class Host:
 
     def log(self, event: str, level: str = "info", **fields: Any) -> None:
         assert event == "home_full"
-
-
-def test_a_unix_user_keeps_a_home_that_exists(tmp_path: Path) -> None:
-    assert Host(tmp_path).launch("alice", str(tmp_path)) == ""
 
 
 def test_growth_beyond_the_limit_ends_the_users_tasks_also_after_a_restart(tmp_path: Path) -> None:

@@ -18,12 +18,12 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from urllib3.exceptions import SSLError
 
+from mesos_actor.isolation.host_paths.rights import Reader, ReadRules
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.logins import Login
 from mesos_actor.isolation.images.manifest import decoded
 from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, look_up_digest
 from mesos_actor.isolation.images.store import ImageStore, StoredImage, provide
-from mesos_actor.isolation.pipeline.fetch import Reader
 from mesos_actor.protocol.messages.values import ContainerSpec
 from mesos_actor.protocol.validation.image_reference import ImageReference, parse_image_reference
 from tests.isolation.images.image_files import archive, blobs_of, docker_archive, member, sha
@@ -407,7 +407,7 @@ def test_image_on_disk_is_looked_at_each_time(store: ImageStore, tmp_path: Path)
     path.chmod(0o600)
 
     with pytest.raises(ImageError, match="the task's user may not read it"):
-        provide(store, spec, reader=Reader(54_321, ()))
+        provide(store, spec, rules=ReadRules(Reader(54_321, ())))
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])

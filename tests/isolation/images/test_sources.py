@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 import zstandard
 
+from mesos_actor.isolation.host_paths.rights import Reader, ReadRules
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.manifest import FULL_NAME, REF_NAME, Platform
 from mesos_actor.isolation.images.source import ArchiveFiles, DirectoryFiles, LayoutSource, disk_source
-from mesos_actor.isolation.pipeline.fetch import Reader
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
 from tests.isolation.images.image_files import (
     archive,
@@ -114,7 +114,7 @@ def test_file_that_the_user_may_not_read_is_not_read(tmp_path: Path) -> None:
     path.chmod(0o600)
 
     with pytest.raises(ImageError, match="the task's user may not read it"):
-        disk_source(parse_image_reference(f"docker-archive:{path}"), Reader(54_321, ()))
+        disk_source(parse_image_reference(f"docker-archive:{path}"), ReadRules(Reader(54_321, ())))
 
 
 @pytest.mark.parametrize("transport", ["oci:layout", "oci-archive:image.tar"])
@@ -158,7 +158,7 @@ def test_index_chooses_this_platform(tmp_path: Path) -> None:
     (layout / "index.json").write_bytes(index_json(all=nested))
 
     def source(architecture: str) -> LayoutSource:
-        return LayoutSource(DirectoryFiles(str(layout), None), "x", "all", Platform(architecture, "linux"))
+        return LayoutSource(DirectoryFiles(str(layout), ReadRules()), "x", "all", Platform(architecture, "linux"))
 
     assert source("arm64").resolve().config.env == ("arm64",)
     with pytest.raises(ImageError, match="no image for linux/amd64; it has linux/arm64, linux/s390x"):
@@ -218,7 +218,7 @@ def test_tarball_with_too_many_files(tmp_path: Path, monkeypatch: pytest.MonkeyP
     (tmp_path / "x.tar").write_bytes(archive(*(member(str(number), b"") for number in range(4))))
 
     with pytest.raises(ImageError, match="more than 3 files, the bound for one image"):
-        ArchiveFiles(str(tmp_path / "x.tar"), None)
+        ArchiveFiles(str(tmp_path / "x.tar"), ReadRules())
 
 
 def test_other_schemas_are_refused_with_a_fix(layout: Path) -> None:

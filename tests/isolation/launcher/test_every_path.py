@@ -235,8 +235,6 @@ def test_a_task_sees_every_field_by_every_path(bench: Bench, path: str) -> None:
         assert seen == usual | sample.changes, f"the field {name!r}, started by {paths}"
 
         is_supported = name in DECLARED[path]
-        if (path, name) == ("posix_spawn", "user"):
-            is_supported = OTHER_USER == OWN_USER
         if path != "fork":
             assert (path in paths) == is_supported, f"the field {name!r} was started by {paths}"
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from mesos_actor.isolation.confinement import namespaces
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.disk.homes import Homes
+from mesos_actor.isolation.host_paths.home_states import HomeState
 from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolation, IsolatorError
@@ -120,4 +121,4 @@ def test_downloads_and_pulls_connect_from_the_outlet(elsewhere: Elsewhere, tmp_p
     preparation = Preparation(tmp_path, isolation, None, DEFAULT_SOURCES, Homes(tmp_path, ContainerSettings(), tuple))
     launch = replace(of_team(A, "ads"), command=command)
     with pytest.raises(IsolatorError, match="418"):
-        preparation.fetch_and_prepare(launch, preparation.make_sandbox(launch), threading.Event())
+        preparation.fetch_and_prepare(launch, preparation.make_sandbox(launch, HomeState.PRESENT), threading.Event())

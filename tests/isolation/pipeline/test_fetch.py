@@ -27,11 +27,12 @@ import pytest
 from mesos_actor.features.gateway.shell.origins import Origin, origin_of
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.features.mesos_api.conversion.translation import uri_of
+from mesos_actor.isolation.host_paths.rights import Reader, ReadRules
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.source import open_regular
 from mesos_actor.isolation.pipeline import download_process, fetch_target
 from mesos_actor.isolation.pipeline import helper_process as apart
-from mesos_actor.isolation.pipeline.fetch import Downloads, Reader, Sources, fetch
+from mesos_actor.isolation.pipeline.fetch import Downloads, Sources, fetch
 from mesos_actor.isolation.pipeline.helper_process import FetchError
 from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.protocol.container_settings import ContainerSettings
@@ -488,4 +489,4 @@ def test_a_special_file_is_refused_without_being_opened(sandbox: Path) -> None:
 
 def test_an_image_without_a_name_on_the_host_is_not_read_for_another_user() -> None:
     with os.fdopen(memfd_create("image"), "rb") as file, pytest.raises(ImageError, match="may not read"):
-        open_regular(f"/proc/self/fd/{file.fileno()}", Reader(65_534, ()))
+        open_regular(f"/proc/self/fd/{file.fileno()}", ReadRules(Reader(65_534, ())))

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from mesos_actor.isolation.confinement.isolator import RootIsolator
-from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
+from mesos_actor.isolation.host_paths.rights import Hidden
+from mesos_actor.isolation.pipeline.fetch import Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.privacy.secret_files import PrivacyCleanup
 from mesos_actor.protocol.ids import ContainerId, FrameworkId

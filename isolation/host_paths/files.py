@@ -1,0 +1,64 @@
+"""Reads files of the host through a helper. The agent never holds their descriptors: even closing one can hang."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import stat
+from typing import Any
+
+from .helper import Helper, helper_of
+from .rights import ReadRules
+
+MAX_READ_BYTES = 1 << 20
+_BUFFER_BYTES = 64 << 10
+
+
+class _RawFile(io.RawIOBase):
+    """A file that a helper has opened. It has no `fileno`."""
+
+    def __init__(self, path: str, rules: ReadRules) -> None:
+        self._undo = contextlib.ExitStack()
+        self._offset_bytes = 0
+        with contextlib.ExitStack() as undo:
+            self._helper: Helper = undo.enter_context(helper_of(rules.reader))
+            self._handle, self._size_bytes, mode = self._helper.call("open", path, rules.hidden, rules.shared_roots)
+            self.permissions = stat.S_IMODE(mode)
+            undo.callback(self._close_handle)
+            self._undo = undo.pop_all()
+
+    def _close_handle(self) -> None:
+        with contextlib.suppress(OSError):  # nothing was written, and a helper that does not answer is killed
+            self._helper.call("close", self._handle, limit_s=1)
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET, /) -> int:
+        origins: dict[int, int] = {os.SEEK_SET: 0, os.SEEK_CUR: self._offset_bytes, os.SEEK_END: self._size_bytes}
+        self._offset_bytes = origins[whence] + offset
+        return self._offset_bytes
+
+    def readinto(self, buffer: Any, /) -> int:
+        _, data = self._helper.exchange("read", self._handle, self._offset_bytes, min(len(buffer), MAX_READ_BYTES))
+        buffer[: len(data)] = data
+        self._offset_bytes += len(data)
+        return len(data)
+
+    def close(self) -> None:
+        self._undo.close()
+        super().close()
+
+
+class HostFile(io.BufferedReader):
+    """The regular file at the host's absolute `path`, as far as `rules` let a launch read it. Opening and reading
+    block until they are cancelled (`helper.cancelled_by`), and raise OSError."""
+
+    def __init__(self, path: str, rules: ReadRules) -> None:
+        raw = _RawFile(path, rules)
+        super().__init__(raw, _BUFFER_BYTES)
+        self.permissions = raw.permissions

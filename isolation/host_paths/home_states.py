@@ -1,0 +1,92 @@
+"""Tells a home that is not mounted from a user who has none. Runs in a helper. Standard library only.
+
+The first rule that applies decides:
+
+    PRESENT    the home is a directory of the user's, and not an empty one that is still to be covered by a mount
+    NONE       the account names /nonexistent, or has always named a directory with somebody else's files, such as /
+    UNMOUNTED  the home was present on this host before, its file system returns errors, or it lies below an
+               automount or below a directory of /etc/fstab that is not mounted
+    MISSING    the account is a person's, or its home lies below an empty directory other than /home
+    NONE       any other system account, such as one of `useradd --system`
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import os
+from pathlib import Path
+
+from ..mount_table import read_mounts, unescape
+from .rights import NOBODY
+
+NO_HOME = "/nonexistent"
+"""Debian Policy 9.2.3: the home of a user that has none."""
+FIRST_PERSON_ID = 1_000
+"""UID_MIN of login.defs(5)."""
+_DEFAULT_PARENT = Path("/home")
+
+
+class HomeState(enum.StrEnum):
+    PRESENT = "present"
+    NONE = "none"
+    """The user has no home, so the agent provides one."""
+    UNMOUNTED = "unmounted"
+    MISSING = "missing"
+    """There should be a home, but nothing shows that it will be mounted."""
+
+
+def find_home_state(home: str, user_id: int, was_present: bool, fstab: str = "/etc/fstab") -> HomeState:
+    """Look at a user's home. Blocks for as long as its file system does."""
+    path = Path(home)
+    if not path.is_absolute() or path.is_relative_to(NO_HOME):
+        return HomeState.NONE
+
+    is_person = user_id >= FIRST_PERSON_ID and user_id != NOBODY
+    try:
+        # The slash triggers an automount. A file server may show another owner, and still let the user write.
+        if os.stat(f"{home}/").st_uid == user_id or (is_person and os.access(home, os.W_OK)):  # noqa: PTH116
+            is_mount_point = _is_empty(path) and _awaits_mount(path, fstab)
+            return HomeState.UNMOUNTED if is_mount_point else HomeState.PRESENT
+        if not (was_present or _is_empty(path)):
+            return HomeState.NONE
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        pass  # the rules below tell why
+    except OSError:
+        return HomeState.UNMOUNTED
+
+    if was_present or _awaits_mount(path, fstab):
+        return HomeState.UNMOUNTED
+
+    nearest = next(parent for parent in path.parents if os.access(parent, os.F_OK))
+    if is_person or (nearest != _DEFAULT_PARENT and _is_empty(nearest)):
+        return HomeState.MISSING
+    return HomeState.NONE
+
+
+def _is_empty(directory: Path) -> bool:
+    with contextlib.suppress(OSError), os.scandir(directory) as entries:
+        return not any(entries)
+    return False
+
+
+def _awaits_mount(home: Path, fstab: str) -> bool:
+    kinds = {mount.point: mount.kind for mount in read_mounts()}  # the last one covers the others
+    listed = _listed_mount_points(fstab)
+    real = Path(os.path.realpath(home))
+    for directory in map(str, (real, *real.parents)):
+        if directory in kinds:
+            return kinds[directory] == "autofs"
+        if directory in listed:
+            return True
+    return False
+
+
+def _listed_mount_points(fstab: str) -> set[str]:
+    try:
+        lines = Path(fstab).read_text(errors="replace").splitlines()
+    except OSError:
+        return set()  # a host need not have the file
+
+    entries = (line.split() for line in lines if not line.lstrip().startswith("#"))
+    return {unescape(entry[1]).rstrip("/") for entry in entries if len(entry) > 3 and "noauto" not in entry[3]}

@@ -1,0 +1,31 @@
+"""Reads the host's mounts, which touches none of them. Standard library only: the launcher imports this."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+MOUNTINFO = "/proc/self/mountinfo"
+_ESCAPES = (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\"))
+
+
+class Mount(NamedTuple):
+    point: str
+    kind: str
+    """The type of its file system, such as `ext4`."""
+
+
+def unescape(path: str) -> str:
+    """Decode a path of fstab(5) or proc_pid_mountinfo(5)."""
+    for escape, character in _ESCAPES:
+        path = path.replace(escape, character)
+    return path
+
+
+def read_mounts() -> list[Mount]:
+    """Return the mounts of this process, in the kernel's order. Raises OSError."""
+    mounts = []
+    with open(MOUNTINFO, encoding="utf-8", errors="surrogateescape", newline="\n") as lines:
+        for line in lines:
+            of_mount, _, of_file_system = line.partition(" - ")
+            mounts.append(Mount(unescape(of_mount.split(" ")[4]), of_file_system.partition(" ")[0]))
+    return mounts

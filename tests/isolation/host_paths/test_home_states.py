@@ -1,0 +1,39 @@
+"""A home that is not mounted is told from a user who has none."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.isolation.host_paths.home_states import HomeState, find_home_state
+
+SYSTEM = 870
+PERSON = 1_500_001
+
+
+@pytest.mark.parametrize(
+    ("home", "user_id", "was_present", "expected"),
+    [
+        ("/nonexistent", PERSON, True, HomeState.NONE),
+        ("/", SYSTEM, False, HomeState.NONE),
+        ("/home/no-such-user", SYSTEM, False, HomeState.NONE),
+        ("{top}/full/ads", SYSTEM, False, HomeState.NONE),
+        ("{top}/full", os.geteuid(), False, HomeState.PRESENT),
+        ("{top}/empty", os.geteuid(), False, HomeState.PRESENT),
+        ("{top}/empty/ads", SYSTEM, False, HomeState.MISSING),
+        ("{top}/full/alice", PERSON, False, HomeState.MISSING),
+        ("{top}/full/ads", SYSTEM, True, HomeState.UNMOUNTED),
+        ("{top}/full", SYSTEM, True, HomeState.UNMOUNTED),
+        ("{top}/in fstab/ads", SYSTEM, False, HomeState.UNMOUNTED),
+        ("{top}/in fstab", os.geteuid(), False, HomeState.UNMOUNTED),
+    ],
+)
+def test_the_state_of_a_home(tmp_path: Path, home: str, user_id: int, was_present: bool, expected: HomeState) -> None:
+    for name in ("empty", "full/other", "in fstab"):
+        (tmp_path / name).mkdir(parents=True)
+    fstab = tmp_path / "fstab"
+    fstab.write_text(f"nas:/a {tmp_path}/in\\040fstab nfs defaults 0 0\nnas:/b {tmp_path}/full nfs noauto 0 0\n")
+
+    assert find_home_state(home.format(top=tmp_path), user_id, was_present, str(fstab)) is expected

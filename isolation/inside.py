@@ -46,8 +46,9 @@ def closed_after(descriptor: int) -> Iterator[int]:
 
 
 def open_inside(root: int, path: str, flags: int, links: int = NO_LINKS, known_as: str = "") -> int:
-    """Open `path` within the directory descriptor `root`. `links` is NO_LINKS, INNER_LINKS or ROOT_LINKS. With
-    INNER_LINKS, an absolute link may name `root` by its real path, or by the path `known_as`."""
+    """Open `path` within the directory descriptor `root`. `links` is NO_LINKS, INNER_LINKS or ROOT_LINKS.
+    With `known_as`, no name outside `root` is looked up, because its file system may hang: an absolute link must then
+    name `root` by its real path, or by the path `known_as`."""
     if links != ROOT_LINKS and "/" not in path and path not in ("", ".", "..") and not flags & os.O_PATH:
         # Most paths are a plain file name, which needs only one call that every Linux supports.
         try:
@@ -69,14 +70,14 @@ def _within(root: int, path: str, known_as: str) -> str:
     top = os.readlink(f"/proc/self/fd/{root}").rstrip("/")  # noqa: PTH115
 
     def read_link(link: str) -> str:
-        if not link.startswith(f"{top}/"):  # a task's link may lead to a file system that does not answer
+        if not link.startswith(f"{top}/"):
             raise OSError(errno.EXDEV, "it is not looked up", link)
         target = os.readlink(link)  # noqa: PTH115
-        if known_as and f"{target}/".startswith(f"{known_as}/"):
+        if f"{target}/".startswith(f"{known_as}/"):
             return top + target.removeprefix(known_as)
         return target
 
-    real = real_path(f"{top}/{path}", read_link)
+    real = real_path(f"{top}/{path}", read_link if known_as else os.readlink)
     if not real.startswith(f"{top}/"):
         raise OSError(errno.EXDEV, "it leads out", path)
     return real[len(top) + 1 :]

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from ...protocol.errors import InvalidInput
 from ...runtime.store import sync_directory
-from ..host_paths.helper import helper_of
+from ..host_paths.processes import helper_of
 
 FIRST_ID = 1 << 31
 RANGE_SIZE = 1 << 16

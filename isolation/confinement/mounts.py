@@ -265,7 +265,7 @@ def _source(volume: dict[str, Any]) -> int:
         above = _open_operators_path(within, _DIRECTORY, user)
     try:
         with _acting_as(user):
-            return _open_mounted(lambda flags: open_inside(above, path, flags, INNER_LINKS, within))
+            return _open_mounted(lambda flags: open_inside(above, path, flags, INNER_LINKS))
     except OSError as error:
         why = f"it leads out of {within!r}" if error.errno == errno.EXDEV else error.strerror
         raise SpawnError("spawn", f"cannot open the volume {path!r} in {within!r}: {why}") from None

@@ -26,7 +26,7 @@ from ...protocol.validation.container import sandbox_source
 from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
 from ..disk.block_device import NoDisk, disk_for
 from ..host_paths.accounts import refresh_account
-from ..host_paths.helper import cancelled_by, helper_of
+from ..host_paths.processes import cancelled_by, helper_of
 from ..host_paths.rights import Reader, ReadRules
 from ..images.errors import FULL_ERRNOS, ImageError, image_failure_text
 from ..images.logins import login_of

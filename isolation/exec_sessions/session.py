@@ -250,6 +250,7 @@ MAX_THREADS = 1_280
 """Limit on the threads of sessions. A thread outlasts its session while the user database does not answer."""
 THREAD_NAME = "exec-session"
 EXIT_WAIT_MS = 200
+MAX_EXIT_WAITS = 50
 """How often the supervisor of a closed session is made to continue, and its command is killed."""
 
 
@@ -305,15 +306,21 @@ def _run_supervisor(spawn: SpawnExec, targets: Targets, streams: tuple[int, int,
 
 def _await_exit(pid: int, exited: int, control: int) -> None:
     """Wait until the pidfd `exited` is readable. The supervisor misses the end of the session if it is stopped, or
-    waits for a command that the task has stopped before its exec. So the command is killed here if the exit is late."""
+    waits for a command that the task has stopped before its exec. So the command is killed here if the exit is late.
+
+    A command on a file system that hangs may be unable to die. Its supervisor is then killed too, or a check that runs
+    every few seconds would use up the threads of all sessions."""
     poll = select.poll()
     poll.register(exited, select.POLLIN)
     poll.register(control, select.POLLHUP)
     poll.poll()
     poll.unregister(control)
-    while not poll.poll(EXIT_WAIT_MS):
+    for _ in range(MAX_EXIT_WAITS):
+        if poll.poll(EXIT_WAIT_MS):
+            return
         kill_descendants(pid)
         os.kill(pid, signal.SIGCONT)
+    os.kill(pid, signal.SIGKILL)
 
 
 class SessionProcess(Streams):

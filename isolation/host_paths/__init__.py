@@ -4,7 +4,7 @@ A network file system or a name service can stop answering for any time, and NFS
 agent's loop and the launcher never touch either. A **helper** does: a small process with the ids of the task's user,
 which may hang alone and is killed when its task is cancelled.
 
-    helper.py          starts helpers and calls them, from threads
+    processes.py       starts helpers and calls them, from threads
     helper_main.py     the helper's own program
     rights.py          which files of the host a launch may read
     files.py           reads such files through a helper

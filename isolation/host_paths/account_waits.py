@@ -20,13 +20,14 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.ports import Outlet
 from ..pipeline.isolator import IsolatorError
 from ..pipeline.threads import Threads
 from . import accounts
-from .helper import cancelled_by, helper_of
 from .home_states import HomeState
+from .processes import cancelled_by, helper_of
 
 MAX_MISSING_S = 30.0
 MAX_UNMOUNTED_S = 300.0
@@ -51,7 +52,8 @@ class _Lookup:
     """What is known about one question, and who waits for it."""
 
     def __init__(self) -> None:
-        self.waiters: list[_Waiter] = []
+        #: The oldest first.
+        self.waiters: dict[ContainerId, _Waiter] = {}
         #: Cancels the lookup that runs; None if none does.
         self.running: threading.Event | None = None
         #: The home that is being looked at or waited for; empty while the name service is asked. Set by the thread.
@@ -113,15 +115,16 @@ class AccountWaits:
         question = _question_of(launch)
         assert question is not None
         lookup = self._lookups.setdefault(question, _Lookup())
-        lookup.waiters.append(_Waiter(cancelled, then, self._now_s()))
+        lookup.waiters[launch.container_id] = _Waiter(cancelled, then, self._now_s())
         if len(lookup.waiters) == 1:
             self._begin(question, lookup)
         self._set_timer()
 
     def explain(self, launch: LaunchContainer) -> str:
-        """Say what the launch waits for; empty if its user has no waiting launches."""
+        """Say what the launch waits for; empty if it does not wait here."""
         question = _question_of(launch)
-        if question is None or (lookup := self._lookups.get(question)) is None or not lookup.waiters:
+        lookup = None if question is None else self._lookups.get(question)
+        if question is None or lookup is None or launch.container_id not in lookup.waiters:
             return ""
 
         is_hanging = lookup.running is not None and self._now_s() - lookup.answered_s > 3 * LOOK_AGAIN_S
@@ -150,7 +153,7 @@ class AccountWaits:
             return
 
         for question, lookup in self._lookups.items():
-            lookup.waiters = [waiter for waiter in lookup.waiters if not waiter.cancelled.is_set()]
+            lookup.waiters = {name: waiter for name, waiter in lookup.waiters.items() if not waiter.cancelled.is_set()}
             if lookup.waiters:
                 self._begin(question, lookup)
                 self._set_timer()
@@ -212,15 +215,14 @@ class AccountWaits:
         if self._lets_through(lookup):
             self._release(lookup, len(lookup.waiters), outcome)
         else:
-            overdue = sum(now_s - waiter.since_s >= MAX_UNMOUNTED_S for waiter in lookup.waiters)
+            overdue = sum(now_s - waiter.since_s >= MAX_UNMOUNTED_S for waiter in lookup.waiters.values())
             text = f"the home directory {lookup.home} is not mounted on this host"
             self._release(lookup, overdue, IsolatorError("host", text))
 
     @staticmethod
     def _release(lookup: _Lookup, count: int, outcome: Outcome) -> None:
         """End the wait of the `count` oldest waiters."""
-        released = lookup.waiters[:count]
-        del lookup.waiters[:count]
+        released = [lookup.waiters.pop(name) for name in list(lookup.waiters)[:count]]
         for waiter in released:
             if not waiter.cancelled.is_set():
                 waiter.then(outcome)

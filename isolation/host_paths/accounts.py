@@ -12,7 +12,7 @@ import time
 from typing import NamedTuple
 
 from ...protocol.errors import MesosActorError
-from .helper import helper_of
+from .processes import helper_of
 from .rights import Reader
 
 MAX_AGE_S = 10.0

@@ -8,7 +8,7 @@ import os
 import stat
 from typing import Any
 
-from .helper import Helper, helper_of
+from .processes import Helper, helper_of
 from .rights import ReadRules
 
 MAX_READ_BYTES = 1 << 20
@@ -56,7 +56,7 @@ class _RawFile(io.RawIOBase):
 
 class HostFile(io.BufferedReader):
     """The regular file at the host's absolute `path`, as far as `rules` let a launch read it. Opening and reading
-    block until they are cancelled (`helper.cancelled_by`), and raise OSError."""
+    block until they are cancelled (`processes.cancelled_by`), and raise OSError."""
 
     def __init__(self, path: str, rules: ReadRules) -> None:
         raw = _RawFile(path, rules)

@@ -23,7 +23,7 @@ from ..launcher.program import Program
 from ..pipeline.fetch import source_of
 from ..pipeline.helper_process import FetchError
 from . import accounts
-from .helper import cancelled_by, helper_of
+from .processes import cancelled_by, helper_of
 
 SLOW_S = 3.0
 SILENT_S = 2.0

@@ -29,7 +29,7 @@ from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Uri
 from ...protocol.validation.uris import public_name
 from ..host_paths.files import HostFile
-from ..host_paths.helper import cancelled_by
+from ..host_paths.processes import cancelled_by
 from ..host_paths.rights import Hidden, Reader, ReadRules
 from ..images.errors import FULL_ERRNOS
 from ..outlet import Outlet

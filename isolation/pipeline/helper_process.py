@@ -28,7 +28,7 @@ from ..images.errors import FULL_ERRNOS
 from ..images.tar import Source
 
 MAX_SECONDS = 1_800
-"""The CPU time limit. Also the wall-clock limit if the input is a local file."""
+"""The CPU time limit. Also the wall-clock limit, apart from the time in which a stream is still being piped in."""
 NICENESS = 15
 _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 18
@@ -66,7 +66,7 @@ def run_in_helper(
         try:
             if not is_file:
                 _pass_on(source, process, cancelled)
-            out, err = _end_of(process, cancelled, MAX_SECONDS if is_file else None)
+            out, err = _end_of(process, cancelled, MAX_SECONDS)
         except BaseException:
             process.kill()
             raise
@@ -81,15 +81,29 @@ def run_in_helper(
 
 def _pass_on(source: Source, process: subprocess.Popen[bytes], cancelled: threading.Event) -> None:
     assert process.stdin is not None
+    os.set_blocking(process.stdin.fileno(), False)
     with contextlib.suppress(BrokenPipeError):  # the helper has exited and reports the reason
         while not cancelled.is_set() and (data := source.read(_CHUNK_BYTES)):
-            process.stdin.write(data)
+            _write_all(process.stdin.fileno(), data, cancelled)
     with contextlib.suppress(BrokenPipeError):
         process.stdin.close()
     process.stdin = None
 
 
-def _end_of(process: subprocess.Popen[bytes], cancelled: threading.Event, limit_s: float | None) -> tuple[bytes, bytes]:
+def _write_all(pipe: int, data: bytes, cancelled: threading.Event) -> None:
+    """Write to a non-blocking pipe. The user whose ids the helper has can stop it, so the wait must be able to end."""
+    room = select.poll()
+    room.register(pipe, select.POLLOUT)
+    began_s = time.monotonic()
+    unsent = memoryview(data)
+    while unsent and not cancelled.is_set():
+        if room.poll(_POLL_S * 1_000):
+            unsent = unsent[os.write(pipe, unsent) :]
+        elif time.monotonic() - began_s > MAX_SECONDS:
+            raise FetchError(f"it takes more than {MAX_SECONDS} s")
+
+
+def _end_of(process: subprocess.Popen[bytes], cancelled: threading.Event, limit_s: float) -> tuple[bytes, bytes]:
     began_s = time.monotonic()
     while True:
         if cancelled.is_set():
@@ -97,7 +111,7 @@ def _end_of(process: subprocess.Popen[bytes], cancelled: threading.Event, limit_
         try:
             return process.communicate(timeout=_POLL_S)
         except subprocess.TimeoutExpired:
-            if limit_s is not None and time.monotonic() - began_s > limit_s:
+            if time.monotonic() - began_s > limit_s:
                 raise FetchError(f"it takes more than {limit_s} s") from None
 
 

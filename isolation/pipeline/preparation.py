@@ -25,8 +25,8 @@ from ...protocol.messages.values import Command, ContainerSpec
 from ...protocol.validation.network import BRIDGE
 from ..disk.homes import Homes
 from ..host_paths.accounts import Owner
-from ..host_paths.helper import cancelled_by
 from ..host_paths.home_states import NO_HOME, HomeState
+from ..host_paths.processes import cancelled_by
 from ..host_paths.slow_starts import paths_of_launch
 from ..images.errors import FULL_ERRNOS
 from ..launcher.program import Program

@@ -22,7 +22,7 @@ from ...protocol import environment
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.validation import capabilities
 from ..cgroups.tree import tree_of
-from ..host_paths.helper import helper_of
+from ..host_paths.processes import helper_of
 from ..host_paths.rights import MEMORY_DIRECTORY, Hidden, Reader
 from ..inside import real_path
 from ..pipeline import volumes

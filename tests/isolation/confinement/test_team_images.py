@@ -18,7 +18,9 @@ from msgspec.structs import replace
 from mesos_actor.isolation.confinement import image_identity, isolator
 from mesos_actor.isolation.confinement.id_ranges import FIRST_ID
 from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.host_paths.accounts import Owner
 from mesos_actor.isolation.images.unpack import unpack_here
+from mesos_actor.isolation.pipeline.command import owner_of
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.ids import ContainerId
@@ -122,7 +124,12 @@ def test_an_entry_point_prepares_its_files_and_drops_to_its_own_user(
 def test_its_root_has_the_teams_rights_on_the_host_and_no_more(
     team: TeamBench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(os, "getgrouplist", lambda _, primary: [primary, 4_242])
+    def with_group(user: str) -> Owner:
+        account = owner_of(user)
+        assert account is not None
+        return account._replace(groups=(*account.groups, 4_242))
+
+    monkeypatch.setattr(image_identity, "owner_of", with_group)
     for name, owner, group in (("roots", 0, 0), ("others", 472, 472), ("groups", 0, 4_242)):
         (team.shared / name).write_text(f"{name}\n")
         (team.shared / name).chmod(0o640)

@@ -6,6 +6,8 @@ import os
 import socket
 import subprocess
 
+import pytest
+
 from mesos_actor.isolation.exec_sessions.session import _await_exit
 from mesos_actor.isolation.portable_calls import pidfd_open
 
@@ -19,3 +21,15 @@ def test_the_command_that_a_closed_sessions_supervisor_waits_for_is_killed() -> 
         os.close(exited)
 
     assert supervisor.returncode == 128 + 9
+
+
+def test_a_supervisor_whose_command_cannot_die_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.exec_sessions.session.EXIT_WAIT_MS", 1)
+    session, control = socket.socketpair()
+    session.close()
+    with control, subprocess.Popen(["sleep", "1000"]) as supervisor:
+        exited = pidfd_open(supervisor.pid)
+        _await_exit(supervisor.pid, exited, control.fileno())
+        os.close(exited)
+
+    assert supervisor.returncode == -9

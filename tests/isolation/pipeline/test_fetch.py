@@ -217,7 +217,7 @@ def test_bad_urls(url: str, text: str) -> None:
 
 def test_a_confined_task_gets_nothing_of_the_agents_process(tmp_path: Path) -> None:
     with os.fdopen(memfd_create("secret")) as memory:
-        for path in ("/proc/self/maps", f"/proc/self/fd/{memory.fileno()}"):
+        for path in ("/proc/self/maps", f"/proc/{os.getpid()}/fd/{memory.fileno()}"):
             with pytest.raises(FetchError, match="through /proc"):
                 fetch([parse_uri(path)], str(tmp_path), NEVER, sources=Sources(shared_roots=()))
 
@@ -386,7 +386,8 @@ def test_an_archive_is_unpacked_by_a_process_of_its_own_with_the_rights_of_the_t
 
     def start(*args: Any, **kwargs: Any) -> Any:
         process = popen(*args, **kwargs)
-        started.append(process.pid)
+        if fetch_target._PROGRAM in args[0][-1]:  # another process reads the host's files
+            started.append(process.pid)
         return process
 
     monkeypatch.setattr(subprocess, "Popen", start)
@@ -482,11 +483,11 @@ def test_a_special_file_is_refused_without_being_opened(sandbox: Path) -> None:
             fetch([Uri(str(fifo))], str(sandbox), threading.Event())
         for path in (str(fifo), "fifo"):
             with pytest.raises(ImageError, match="not a regular file"):
-                open_regular(path, None, str(sandbox))
+                open_regular(path, ReadRules(), str(sandbox))
 
         assert not select.select([events], [], [], 0)[0]
 
 
 def test_an_image_without_a_name_on_the_host_is_not_read_for_another_user() -> None:
     with os.fdopen(memfd_create("image"), "rb") as file, pytest.raises(ImageError, match="may not read"):
-        open_regular(f"/proc/self/fd/{file.fileno()}", ReadRules(Reader(65_534, ())))
+        open_regular(f"/proc/{os.getpid()}/fd/{file.fileno()}", ReadRules(Reader(65_534, ())))

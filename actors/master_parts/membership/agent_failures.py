@@ -14,7 +14,15 @@ from mesos_actor._version import __version__
 
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId
 from ....protocol.keys import GONE_TEXT
-from ....protocol.messages.agents import KillTask, Ping, Pong, ReconcileTasks, ShutdownAgent, ShutdownFramework
+from ....protocol.messages.agents import (
+    MAX_SLOW_STARTS,
+    KillTask,
+    Ping,
+    Pong,
+    ReconcileTasks,
+    ShutdownAgent,
+    ShutdownFramework,
+)
 from ....protocol.messages.clients import MarkAgentGone
 from ....protocol.messages.registry import (
     AgentRecord,
@@ -295,6 +303,7 @@ class AgentFailures(TermPart):
             entry.access_digest = message.access_digest
             entry.keys_digest = message.keys_digest
             entry.has_unsaved_results = message.has_unsaved_results
+            entry.slow_starts = message.slow_starts[:MAX_SLOW_STARTS]
             entry.send_access(ctx, self.term.number, self.cluster.access)
             entry.send_keys(ctx, self.term.number, self.cluster.keys)
         if entry.ledger is not None:

@@ -16,7 +16,7 @@ import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 import msgspec
 
@@ -30,9 +30,10 @@ from ....features.jobs.batch.output_names import (
     pattern_error,
     split_pattern,
 )
-from ....features.jobs.batch.scheduler import Batch
+from ....features.jobs.batch.scheduler import Batch, with_changes
+from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
-from ....features.jobs.specs.jobs import BatchSpec
+from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....features.jobs.specs.placeholders import PLACEHOLDER
 from ....features.jobs.summary import instance_of, is_over
 from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
@@ -57,6 +58,7 @@ BATCH_FILE = "batch"
 """The file in a marker that holds the batch's id and, in a second line, the items that are too many for a label. Tasks
 copy its mode, which is that of the submitter's new files."""
 MAX_LABEL_ITEMS_BYTES = 4_096
+FORGOTTEN = "its task has finished, but the cluster no longer has that task or its files, as after a restore"
 
 Items = dict[str, tuple[str, ...]]
 
@@ -228,7 +230,7 @@ class _Fetcher:
 
             path = directory / last.name
             with self._collecting_problem(path):
-                is_newer = _is_newer(path, last.task, marker)
+                is_newer = _is_newer(path, _ended_s(last.task), marker)
                 if not is_newer or (path.is_dir() and not await _is_lost(self._client, last)):
                     await _fetch_attempts(self._client, attempts, receipts, path, directory, self._silent_agents)
                 with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
@@ -237,7 +239,7 @@ class _Fetcher:
     async def fetch_into(self, output_dir: Path, directory: Path, parts: list[Part]) -> None:
         """Copy the files that were meant for `directory` below `output_dir`, and replace none."""
         receipts = _receipts(directory / self._plan.marker, self._framework_id)
-        target = output_dir / directory.relative_to(os.path.commonpath(self._plan.directories()))
+        target = _directory_below(output_dir, self._plan, directory)
         for attempts in _by_file(parts, receipts or set()):
             path = target / attempts[-1].name
             if not os.path.lexists(path):
@@ -271,11 +273,21 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -
             )
         return output_dir is None
 
-    parts, unknown = _parts_of(plan, items, batch, await _tasks_of(client, batch))
+    tasks = await _tasks_of(client, batch)
+    parts, unknown = _parts_of(plan, items, batch, tasks)
     fetcher = _Fetcher(client, plan, framework_id, has_ended)
     problems = fetcher.problems
-    if unknown and batch.get("outcome") == "finished":
-        problems.append(f"the cluster remembers no task of {unknown} instances; were they cancelled?")
+    if unknown and has_ended:
+        forgotten = await _forgotten_parts(client, plan, items, batch, tasks)
+        for part in _not_here(plan, batch, forgotten, output_dir):
+            path = Path(part.directory, part.name)
+            is_made_again = _is_newer(path, batch.get("since_us", 0) / 1e6, Path(part.directory, plan.marker))
+            if output_dir is not None or not is_made_again:
+                problems.append(f"{path}: {FORGOTTEN}")
+                fetcher.has_lost_results = True
+        never_run = unknown - len({part.task["task_id"] for part in forgotten})
+        if never_run > 0 and batch.get("outcome") == "finished":
+            problems.append(f"the cluster remembers no task of {never_run} instances; were they cancelled?")
 
     for directory in plan.directories():
         own = [part for part in parts if Path(part.directory) == directory]
@@ -303,16 +315,66 @@ async def lost_instances(client: Client, batch: JobRow) -> set[tuple[str, int]]:
     if items is None:
         return set()
 
+    tasks = await _tasks_of(client, batch)
+    parts, unknown = _parts_of(plan, items, batch, tasks)
+    finished = [part for part in parts if part.task["state"] == "FINISHED"]
+    lost = [part for part in _not_here(plan, batch, finished) if await _is_lost(client, part)]
+    if unknown and is_over(batch):
+        lost += _not_here(plan, batch, await _forgotten_parts(client, plan, items, batch, tasks))
+
+    names = (instance_of(part.task["task_id"]).rpartition(".") for part in lost)
+    return {(group, int(index)) for group, _, index in names}
+
+
+def _not_here(plan: Plan, batch: JobRow, parts: list[Part], output_dir: Path | None = None) -> list[Part]:
+    """Return the parts that were neither written in place nor fetched; with `output_dir`, not fetched to there."""
     receipts = {path: _receipts(path / plan.marker, batch["framework_id"]) for path in plan.directories()}
-    parts, _ = _parts_of(plan, items, batch, await _tasks_of(client, batch))
-    lost = set()
+    missing = []
     for part in parts:
-        known = receipts[Path(part.directory)]
-        is_here = os.path.lexists(Path(part.directory, part.name)) if known is None else part.receipt in known
-        if part.task["state"] == "FINISHED" and not is_here and await _is_lost(client, part):
-            group, _, index = instance_of(part.task["task_id"]).rpartition(".")
-            lost.add((group, int(index)))
-    return lost
+        directory = Path(part.directory)
+        known = receipts[directory]
+        if output_dir is not None:
+            is_here = os.path.lexists(_directory_below(output_dir, plan, directory) / part.name)
+        elif known is None:
+            is_here = os.path.lexists(directory / part.name)
+        else:
+            is_here = part.receipt in known
+        if not is_here:
+            missing.append(part)
+    return missing
+
+
+def _directory_below(output_dir: Path, plan: Plan, directory: Path) -> Path:
+    return output_dir / directory.relative_to(os.path.commonpath(plan.directories()))
+
+
+async def _forgotten_parts(client: Client, plan: Plan, items: Items, batch: JobRow, tasks: list[TaskRow]) -> list[Part]:
+    """Return the parts of the instances that have finished by the batch's own records, and of which the cluster knows
+    no task. A backup has those records, but neither the tasks nor their saved files."""
+    try:
+        submission, kept = await jobs.read_log(client, batch["framework_id"])
+    except InvalidInput:  # not everybody who may fetch a batch's files may read its records
+        return []
+
+    state = BatchState(batch_spec(with_changes(submission.spec, kept)), kept)
+    known = {instance_of(task["task_id"]) for task in tasks}
+
+    parts: list[Part] = []
+    for name in plan.groups.keys() & state.groups.keys():
+        group = state.groups[name]
+        for index in group.spec.chosen():
+            record = state.instances.get((name, index))
+            if record is None or record.state != "done" or f"{name}.{index}" in known:
+                continue
+            task_id = group.task_id(index, record.attempt)
+            task = cast("LocatedTask", {"task_id": task_id, "state": TaskState.FINISHED})  # all that names its files
+            parts += _task_parts(plan, task, _name_values(items, batch, name, index, task_id))
+    return sorted(parts, key=lambda part: (part.directory, part.name))
+
+
+def _name_values(items: Items, batch: JobRow, group: str, index: int, task_id: str) -> Mapping[str, str]:
+    item = next(iter(items.get(group, ())[index : index + 1]), None)
+    return name_values(group, index, batch["framework_id"], task_id, item)
 
 
 async def _is_lost(client: Client, part: Part) -> bool:
@@ -374,8 +436,7 @@ def _parts_of(plan: Plan, items: Items, batch: JobRow, tasks: list[TaskRow]) -> 
                 seen[group].add(numbers[0])
                 index = int(numbers[0])
                 attempt = int(numbers[1]) if len(numbers) > 1 else 0
-                item = next(iter(items.get(group, ())[index : index + 1]), None)
-                parts = _task_parts(plan, task, name_values(group, index, batch["framework_id"], task["task_id"], item))
+                parts = _task_parts(plan, task, _name_values(items, batch, group, index, task["task_id"]))
                 found += ((attempt, part) for part in parts if part.source or not attempt or is_over(batch))
                 break
     unknown = sum(max(0, plan.groups[group][2] - len(indexes)) for group, indexes in seen.items())
@@ -415,14 +476,14 @@ def _ended_s(task: LocatedTask) -> float:
     return int(task["updated_us"]) / 1e6
 
 
-def _is_newer(path: Path, task: LocatedTask, marker: Path) -> bool:
+def _is_newer(path: Path, ended_s: float, marker: Path) -> bool:
     """Whether a later batch has written `path`. The marker's time guards against clocks that differ."""
     try:
         written_s = path.lstat().st_mtime
         submitted_s = (marker / BATCH_FILE).stat().st_mtime
     except OSError:
         return False
-    return written_s > max(_ended_s(task) + 0.001, submitted_s)
+    return written_s > max(ended_s + 0.001, submitted_s)
 
 
 async def _fetch_attempts(

@@ -164,7 +164,8 @@ async def describe(client: Client, target: Target) -> Description:
     addresses = [endpoint.address("") for endpoint in ready if endpoint.task_id in ids and endpoint.ports]
     description: Description = {"job": job, "tasks": tasks, "addresses": list(filter(None, addresses))}
 
-    if not target.part and OUTPUT_LABEL in job["labels"] and not all(task["agent_address"] for task in tasks):
+    may_have_lost_files = job["state"] == "removed" or not all(task["agent_address"] for task in tasks)
+    if not target.part and OUTPUT_LABEL in job["labels"] and may_have_lost_files:
         from ..submission.output_files import lost_instances
 
         with contextlib.suppress(InvalidInput):  # not everybody who sees a job may read its files

@@ -47,6 +47,9 @@ class Cluster:
             return self.frameworks
         return self.tasks if what == "tasks" else [{"agent_id": "a", "address": "tcp://a:1/agent", "state": "active"}]
 
+    async def order(self, order: object) -> None:
+        raise InvalidInput("you may not read the records of this job")
+
     async def page(self, query: object) -> tuple[list[JsonObject], str]:
         held = {"cpus_milli": 0, "mem_bytes": 0, "gpus_milli": 0}
         return [row | held | {"run_id": "c", "seen_us": row["updated_us"]} for row in self.forgotten], ""

@@ -22,6 +22,7 @@ from ..protocol.ids import Address, Node, Principal
 from ..protocol.messages.base import Message, Record
 from ..protocol.ownership import LOCAL
 from ..protocol.senders import Sender
+from .wall_clock import WallClock
 
 SECOND_US = 1_000_000
 """Microseconds in a second: every time inside an actor is a whole number of microseconds."""
@@ -112,6 +113,8 @@ class Context:
     branch must be valid behaviour, such as a rare race, a duplicate or a delay."""
     origin_of: Callable[[Node], str] = lambda _node: ""
     """The IP address from which a node is connected, for records that people read; empty if unknown."""
+    wall_clock: Callable[[], WallClock] = WallClock
+    """Converts `now_us` and earlier times for people, in case the host's clock was set since this process began."""
     principal: Principal = LOCAL
     cause: str = ""
     effects: list[Effect] = field(default_factory=list)

@@ -47,13 +47,14 @@ from .agent_parts.arrays import delete_ended
 from .agent_parts.checks import Checks
 from .agent_parts.client_requests import SANDBOX, ClientRequests
 from .agent_parts.configuration import Configuration
-from .agent_parts.departure import Departure
 from .agent_parts.disk_pressure import DiskPressure
 from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
 from .agent_parts.image_lookups import ImageLookups
 from .agent_parts.launches import CONTAINERIZER
+from .agent_parts.leaving.departure import Departure
+from .agent_parts.leaving.shutdown import Shutdown
 from .agent_parts.recovery import RECOVER_TIMER, Recovery
 from .agent_parts.registration import IDENTITY_KEY, Registration
 from .agent_parts.samples import Samples
@@ -87,6 +88,7 @@ PARTS = (
     TaskQueues,
     ClientRequests,
     Departure,
+    Shutdown,
     DiskPressure,
     ExecSessions,
     ExecAudit,
@@ -128,6 +130,9 @@ class Agent(Actor):
         self.requests = ClientRequests(self.workload)
         self.image_lookups = ImageLookups(self.workload)
         self.departure = Departure(settings, self.registration, self.workload)
+        self.shutdown = Shutdown(
+            self.registration, self.workload, self.conditions, self.recovery, kills, self.executors, self.queues
+        )
         self.disk = DiskPressure(self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
 
@@ -184,6 +189,7 @@ class Agent(Actor):
         """Load the identity from the records. With earlier state, recover the containers first. Otherwise register at
         once, and terminate any containers that a previous agent left behind."""
         self.extensions.emit("agent_started", ctx)
+        self.streams.clock_origin_us = ctx.wall_clock().origin_us
         records = ctx.recovered
         identity = records.get(IDENTITY_KEY)
         if not isinstance(identity, AgentIdentityRecord):
@@ -227,6 +233,8 @@ class Agent(Actor):
     def on_containers_recovered(self, ctx: Context, _sender: Address, message: ContainersRecovered) -> None:
         """All task states are recovered: register, without waiting for executors."""
         has_left_out = self.recovery.is_late and any(map(self.recovery.may_be_queued, self.workload.runs()))
+        if self.recovery.running:
+            self.shutdown.resume(ctx, message)
         if self.recovery.on_recovered(ctx, message):
             if has_left_out:  # first, so that the leader offers nothing before it has the whole report
                 self.registration.find_leader(ctx, at_once=False)
@@ -248,7 +256,7 @@ class Agent(Actor):
 
     def _register_message(self, ctx: Context, registration: Registration) -> RegisterAgent:
         """Build the registration message: the agent's identity and its whole workload."""
-        self.queues.drop_all(ctx)
+        self.queues.drop_all(ctx, "the agent has lost its master")
         self.reports.send_batch(ctx)
         settings = self.settings
         mailbox = address(ctx.node, ctx.name)

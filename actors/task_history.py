@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ..protocol.ids import UpdateId
-from ..protocol.ownership import DRAIN, PREEMPTION
+from ..protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN
 from ..protocol.task_state import TaskState
 
 Change = tuple[int, str, str, str]
@@ -28,6 +28,7 @@ MAX_TEXT = 500
 """Characters of a message kept in histories."""
 EVICTIONS: dict[str, str] = {
     DRAIN: "killed because its agent is draining",
+    SHUTDOWN: "killed because its host was stopped",
     PREEMPTION: "preempted (CONTAINER_PREEMPTED): other tasks have a stronger claim to its resources",
 }
 

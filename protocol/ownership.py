@@ -27,7 +27,9 @@ DRAIN = Principal("/drain")
 """`Status.killed_by` of a task that a drain evicted. No key file can have this name."""
 PREEMPTION = Principal("/preemption")
 """`Status.killed_by` of a task that was preempted."""
-EVICTORS = (DRAIN, PREEMPTION)
+SHUTDOWN = Principal("/shutdown")
+"""`Status.killed_by` of a task whose host was stopped in order, as for a reboot."""
+EVICTORS = (DRAIN, PREEMPTION, SHUTDOWN)
 """A task that one of these has killed was not at fault, and nobody wanted it to stay stopped."""
 KEY_BYTES = 32
 TOKEN_BYTES = 5

@@ -65,6 +65,8 @@ class Reason(enum.StrEnum):
     """The agent was not connected to the leader at the launch."""
     AGENT_FULL = "AGENT_FULL"
     """The agent takes no further task, or a port that the task needs is in use."""
+    AGENT_LIFETIME_REACHED = "AGENT_LIFETIME_REACHED"
+    """Its host has reached the `lifetime` of its pool, of which the task has had only a part."""
     AGENT_REMOVED = "AGENT_REMOVED"
     """The master has given the agent up."""
     AGENT_REMOVED_BY_OPERATOR = "AGENT_REMOVED_BY_OPERATOR"

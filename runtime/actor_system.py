@@ -35,6 +35,7 @@ from ..actors.actor import (
     Stop,
     WatchLink,
 )
+from ..actors.wall_clock import WallClock
 from ..protocol.errors import ConfigError, InternalError, LocalError, MesosActorError, StorageError
 from ..protocol.ids import Address, Node, local
 from ..protocol.messages.base import Message, Record
@@ -110,6 +111,10 @@ class ActorSystem(ABC):
 
     @abstractmethod
     def _node(self) -> Node: ...
+
+    def wall_clock(self) -> WallClock:
+        """See Context.wall_clock."""
+        return WallClock()
 
     def _origin_of(self, node: Node) -> str:
         """See Context.origin_of."""
@@ -252,6 +257,7 @@ class ActorSystem(ABC):
         rng = self._rng(spec.name, cell.incarnation)
         cell.ctx = Context(spec.name, self._node(), self._now_us(), rng, recovered, self._sometimes(spec.name))
         cell.ctx.origin_of = self._origin_of
+        cell.ctx.wall_clock = self.wall_clock
         try:
             cell.actor = spec.factory()
         except Exception as error:  # noqa: BLE001 as in _call

@@ -19,6 +19,7 @@ import msgspec
 from msgspec import Struct
 
 from ..actors.actor import Send
+from ..actors.wall_clock import WallClock
 from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
 from ..protocol.ids import Address, Node, Principal, actor_of, address, local, node_of
 from ..protocol.messages.base import Message
@@ -27,6 +28,7 @@ from ..protocol.ownership import LOCAL, TRUSTED
 from ..protocol.ports import Batching, LinkListener, Port, Urgent
 from ..transport.transport import Regulated, Transport
 from .actor_system import ActorSystem, Cell
+from .clock_watch import ClockWatch
 from .logs import Log
 from .supervisor import Supervisor
 
@@ -162,8 +164,9 @@ class MessageLoop(ActorSystem):
         self._regulated: Regulated | None = None
         #: a handler that takes longer is logged
         self._long_ns = settings.slow_handler_ms * 1_000_000
+        self._clock_watch = ClockWatch(self._log_clock_jump)
         #: added to the monotonic clock, it gives a wall clock that never goes back
-        self._offset_us = (time.time_ns() - time.monotonic_ns()) // 1_000
+        self._offset_us = self._clock_watch.origin_us
         self._seeds = random.SystemRandom()
         self._timers = Timers()
         #: (recipient, sender, principal, cause, message); plain tuples, because one is made for every message
@@ -416,6 +419,13 @@ class MessageLoop(ActorSystem):
 
     def _now_us(self) -> int:
         return time.monotonic_ns() // 1_000 + self._offset_us
+
+    def wall_clock(self) -> WallClock:
+        return self._clock_watch.look()
+
+    def _log_clock_jump(self, by_us: int) -> None:
+        text = "the host's clock was set, or the host has slept; timeouts and time limits are not affected"
+        self.log.event("warning", "clock_jumped", {"by_s": round(by_us / 1_000_000), "text": text})
 
     def _rng(self, name: str, incarnation: int) -> random.Random:
         return random.Random(self._seeds.getrandbits(64))

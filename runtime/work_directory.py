@@ -8,6 +8,7 @@ import hashlib
 import os
 import pwd
 import shutil
+import signal
 import stat
 from pathlib import Path
 
@@ -19,6 +20,8 @@ from ..protocol.messages.records import AgentIdentityRecord, Location
 from .file_names import LOCK_NAME
 from .store import is_unused
 
+STOP_SIGNAL = signal.SIGUSR1
+"""Tells the process in a work directory to end with its tasks. SIGTERM leaves them running."""
 STORE_FILE = "state.sqlite3"
 REGISTRY_DIRECTORY = "registry"
 LAUNCHER_DIRECTORY = "launcher"

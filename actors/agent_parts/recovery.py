@@ -175,6 +175,10 @@ class Recovery:
         self.running = False
         ctx.cancel_timer(RECOVER_TIMER)
         found = {container.container_id: container for container in message.containers}
+        for run in self._workload.runs():
+            # Only a container that still runs is certainly of this boot, whose monotonic clock began at the origin.
+            if run.container_id in found and found[run.container_id].running and not run.stream.terminal:
+                self._reports.streams.follow_clock(run.stream)
         for container_id, entry in list(self._workload.containers.items()):
             recovered = found.get(container_id)
             self._workload.set_pid(entry, 0 if recovered is None else recovered.pid)

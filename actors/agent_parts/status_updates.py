@@ -17,10 +17,11 @@ from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskI
 from ...protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
 from ...protocol.messages.bounds import MAX_REASON_CHARS
 from ...protocol.messages.containers import ForgetContainer, StopChecks
+from ...protocol.messages.hosts import HANDLES_DRAINS
 from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, ExecutorLost, Update
 from ...protocol.messages.values import InstanceEnd, Status, TaskReport
-from ...protocol.ownership import DRAIN
+from ...protocol.ownership import DRAIN, SHUTDOWN
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation.task_queue import indexes_error
@@ -33,7 +34,7 @@ from .check_results import is_healthy, with_checks
 from .launches import CONTAINERIZER, TaskOutcome
 from .registration import Registration
 from .update_streams import Stream, TaskKey, UpdateStreams
-from .workload import HostedFramework, TaskRun, Workload
+from .workload import HostedFramework, PoolLifetime, TaskRun, Workload
 
 CHECKS = local("checks")
 UPDATES_TIMER = "updates"
@@ -174,9 +175,8 @@ class StatusUpdates:
 
     def record(self, ctx: Context, stream: Stream, status: Status, name: str = "", run: TaskRun | None = None) -> None:
         """Persist a new status of a stream, then forward it in order. `run` is the task, if this agent has it."""
-        if status.state is TaskState.FAILED and run and ctx.now_us < run.evicted_until_us and not run.overdue:
-            run.killed_by = DRAIN
-            status = replace(status, state=TaskState.KILLED)
+        if run is not None:
+            status = self._with_hosts_part(ctx, run, status)
 
         self.counts[status.state] += 1
         if run is not None and run.killed_by and status.state is TaskState.KILLED:
@@ -200,6 +200,33 @@ class StatusUpdates:
             self._send_waiting(ctx)
             ctx.send(self._registration.master, update)
             self._set_retry_timer(ctx)
+
+    def _with_hosts_part(self, ctx: Context, run: TaskRun, status: Status) -> Status:
+        """Return the status to report for a task that may have ended because its host stops or is drained."""
+        has_failed = status.state is TaskState.FAILED and not run.overdue
+        if has_failed and run.killed_by == SHUTDOWN:
+            # An unknown exit status would count as the loss of a host.
+            return replace(status, state=TaskState.KILLED, reason=Reason.NONE)
+        if has_failed and ctx.now_us < run.evicted_until_us:
+            run.killed_by = DRAIN
+            status = replace(status, state=TaskState.KILLED)
+
+        lifetime = self._workload.lifetime
+        is_drained = status.state is TaskState.KILLED and run.killed_by == DRAIN
+        if not is_drained or lifetime is None or ctx.now_us < lifetime.drain_us or self._workload.is_host_ending:
+            return status
+        if not self._needs_whole_lifetime(run, lifetime):
+            return replace(status, reason=Reason.AGENT_LIFETIME_REACHED)
+
+        text = f"{status.message} at its time limit, which is the `lifetime` of the hosts of the pool {lifetime.pool}"
+        return replace(status, state=TaskState.FAILED, reason=Reason.MAX_COMPLETION_TIME_REACHED, message=text)
+
+    def _needs_whole_lifetime(self, run: TaskRun, lifetime: PoolLifetime) -> bool:
+        """Whether the task was meant to end, and has run for as long as any host of this pool would let it."""
+        # Services and the workers of calls and actors run until they are stopped.
+        handles_drains = HANDLES_DRAINS in self._workload.frameworks[run.framework_id].info.labels
+        is_endless = handles_drains or run.task.sidecar or run.task.executor is not None
+        return not is_endless and run.stream.launched_us <= lifetime.fresh_until_us
 
     def _add_to_batch(self, ctx: Context, stream: Stream, update: Update) -> None:
         """An end is persisted now, together with its usage. RUNNING is persisted only with the end or the batch."""

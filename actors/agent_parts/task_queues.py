@@ -217,10 +217,10 @@ class TaskQueues:
             running = next(iter(queue.running))
             self._drop(ctx, queue, f"it has waited for {QUEUE_TIMEOUT_US / 1e6:g} s, and {running} still runs")
 
-    def drop_all(self, ctx: Context) -> None:
-        """Drop every queued task, because the agent registers again."""
+    def drop_all(self, ctx: Context, why: str) -> None:
+        """Drop every queued task."""
         for queue in list(self._named.values()):
-            self._drop(ctx, queue, "the agent has lost its master")
+            self._drop(ctx, queue, why)
 
     def forget_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Discard the queues of a removed framework, which gets no updates."""

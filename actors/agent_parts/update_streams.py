@@ -37,6 +37,7 @@ from ...protocol.messages.scheduler import Update
 from ...protocol.messages.values import Status, TaskReport
 from ...protocol.task_state import TERMINAL, TRANSITIONS, TaskState
 from ..task_history import Change, note
+from ..wall_clock import MIN_STEP_US
 
 WINDOW = 16
 """Updates of one stream that may be in flight; more wait for an acknowledgement."""
@@ -102,6 +103,8 @@ class Stream(msgspec.Struct, eq=False):
     """Set when a command task with checks has started."""
     kill_grace_ms: int | None = None
     sidecar_failure: str = ""
+    clock_origin_us: int = 0
+    """As in StreamRecord."""
 
     def __post_init__(self) -> None:
         self.key = (self.framework_id, self.task_id)
@@ -138,6 +141,8 @@ class UpdateStreams:
         self._due: list[tuple[int, int, Stream]] = []
         self._ties = itertools.count()
         self._pending_bytes = 0
+        self.clock_origin_us = 0
+        """`WallClock.origin_us` of this agent."""
         self.connected = False
         self.task_number = 0
         """For `Update.task_number`."""
@@ -156,6 +161,7 @@ class UpdateStreams:
     def open(self, framework_id: FrameworkId, task_id: TaskId, run_id: ContainerId, launched_us: int = 0) -> Stream:
         """Create a stream in STAGING. It need not be persisted before its first update."""
         stream = Stream(framework_id, task_id, run_id, Backoff(self._retry_us, self._retry_max_us))
+        stream.clock_origin_us = self.clock_origin_us
         if launched_us:
             stream.history.append((launched_us, TaskState.STAGING, "", ""))
         self.streams[stream.key] = stream
@@ -179,7 +185,20 @@ class UpdateStreams:
         stream.checks = record.checks
         stream.kill_grace_ms = record.kill_grace_ms
         stream.sidecar_failure = record.sidecar_failure
+        stream.clock_origin_us = record.clock_origin_us
         return stream
+
+    def follow_clock(self, stream: Stream) -> None:
+        """Move the times of a task that has survived its agent, if the host's clock was set since that agent began.
+        Otherwise a step of eight hours would use up eight hours of the task's time limit."""
+        step_us = self.clock_origin_us - stream.clock_origin_us
+        if stream.clock_origin_us and abs(step_us) >= MIN_STEP_US:
+            if stream.running_since_us:
+                stream.running_since_us += step_us
+            stream.history = [
+                (time_us + step_us, state, reason, text) for time_us, state, reason, text in stream.history
+            ]
+        stream.clock_origin_us = self.clock_origin_us
 
     def verdict(self, stream: Stream, state: TaskState, name: str) -> UpdateVerdict:
         """Whether an executor's update may be added. `name` is the executor's id for the update."""
@@ -248,6 +267,7 @@ class UpdateStreams:
             stream.checks,
             stream.kill_grace_ms,
             stream.sidecar_failure,
+            0 if stream.terminal else stream.clock_origin_us,
         )
 
     def acknowledge(self, stream: Stream, update_id: UpdateId, now_us: int) -> list[Update] | None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -212,6 +213,16 @@ MAX_FORMER_FRAMEWORKS = 50
 
 MAX_LISTED_CONTAINERS = 10
 """Limit on containers listed in the agent's exit message."""
+
+
+class PoolLifetime(NamedTuple):
+    """The life of a host whose pool has a `lifetime`."""
+
+    pool: str
+    fresh_until_us: int
+    """A task that is launched by then has the host's whole life."""
+    drain_us: int
+    """When the host begins to leave."""
 
 
 class TaskRun(msgspec.Struct, eq=False):
@@ -422,6 +433,7 @@ class Workload:
         #: Whether an ephemeral agent has got a notice.
         self.is_host_ending = False
         self.has_got_sigterm = False
+        self.lifetime: PoolLifetime | None = None
         self.run_count = 0
         self.executor_count = 0
         self._executor_pids: dict[ContainerId, int] | None = None

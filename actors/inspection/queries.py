@@ -36,8 +36,10 @@ from ..tables.event_journal import EventJournal
 from ..tables.losses import at_stake
 from ..tables.offer_table import OfferTable
 from ..task_summary import TaskSummary
+from ..wall_clock import WallClock
 from . import endpoints
 from .supply import HostSupply, HostWait, PossibleHosts
+from .wall_times import row_by_wall_clock
 
 if TYPE_CHECKING:
     from ...protocol.rows import Amounts, JsonObject
@@ -86,6 +88,7 @@ class View(msgspec.Struct, frozen=True):
     """The masters' conditions."""
     elected_us: int = 0
     supply: HostSupply | None = None
+    wall_clock: WallClock = WallClock()
 
     def possible_hosts(self) -> list[PossibleHosts]:
         return [] if self.supply is None else self.supply.possible_hosts()
@@ -120,6 +123,8 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
         return f"Query.match: {error}"
     limit = min(query.limit, MAX_PAGE)
     fields = {} if query.what in _READ_THEIR_MATCH or "/" in query.what else query.match
+    # A gateway, which names a viewer, computes ages by its own process's time.
+    is_converted = bool(view.wall_clock.ahead_us) and "viewer" not in query.match
     rows: list[str] = []
     last = ""
     scanned = 0
@@ -131,7 +136,7 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
         scanned += work
         row = view.viewer.visible(build()) if build is not None else None
         if row is not None and all(_text(row.get(key)) == value for key, value in fields.items()):
-            rows.append(_encoded(row))
+            rows.append(_encoded(row_by_wall_clock(row, query.what, view.wall_clock) if is_converted else row))
             size += len(rows[-1])
     return QueryResult(query.operation_id, tuple(rows))
 

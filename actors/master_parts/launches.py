@@ -698,4 +698,5 @@ def _launch_origin(ctx: Context, framework: FrameworkEntry, offer_id: str, offer
     submitted_us = 0
     if claimed_properties(framework.info.labels).runs_to_completion:
         submitted_us = framework.admitted_us
-    return LaunchOrigin(ctx.now_us, offered_us, submitted_us, ctx.cause)
+    to_wall_us = ctx.wall_clock().to_wall_us
+    return LaunchOrigin(to_wall_us(ctx.now_us), to_wall_us(offered_us), to_wall_us(submitted_us), ctx.cause)

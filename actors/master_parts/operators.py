@@ -189,6 +189,7 @@ class Operators(TermPart):
             self.conditions.all,
             elected_us=self.term.since_us,
             supply=self.supply,
+            wall_clock=ctx.wall_clock(),
         )
 
     @handles(Query, sender=Sender.ANYBODY)

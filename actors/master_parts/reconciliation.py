@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ...protocol.access import Access
 from ...protocol.ids import Address, AgentId, FrameworkId, Principal, TaskId, UpdateId
+from ...protocol.messages.hosts import HOST_STOPS
 from ...protocol.messages.registry import AgentRecord
 from ...protocol.messages.scheduler import Reconcile, Update
 from ...protocol.messages.values import Status
@@ -142,9 +143,10 @@ def explicit(
 
 
 def announcer_of_loss(agent: AgentEntry | AgentRecord | None) -> Principal:
-    """`Status.killed_by` of the tasks that are lost with this agent: DRAIN if it was being drained."""
-    is_announced = agent is not None and agent.cordon is not None and agent.cordon.drain is not None
-    return DRAIN if is_announced else Principal("")
+    """`Status.killed_by` of the tasks that are lost with this agent: DRAIN if it was being drained or stopped."""
+    is_draining = agent is not None and agent.cordon is not None and agent.cordon.drain is not None
+    is_stopping = isinstance(agent, AgentEntry) and any(condition.kind == HOST_STOPS for condition in agent.conditions)
+    return DRAIN if is_draining or is_stopping else Principal("")
 
 
 class Backlog:

@@ -25,6 +25,7 @@ from ..inspection.queries import Candidate, Sources, View, may_see_losses, numbe
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.losses import at_stake
 from ..tables.suspects import Suspect
+from ..wall_clock import MIN_STEP_US
 from .addresses import of_addresses
 from .drivers import of_drivers
 from .members import of_lost_role, of_root_users
@@ -123,7 +124,9 @@ def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool)
 
 
 def of_masters(view: View) -> Iterator[Problem]:
-    """Yield a problem for each condition that the leader's registry reports."""
+    """Yield a problem for each condition that the leader's registry reports, and for a jump of its clock."""
+    if abs(view.wall_clock.ahead_us) >= MIN_STEP_US:
+        yield _of_clock_jump(view)
     for condition in view.conditions:
         what, _, name = condition.kind.partition(" of ")
         if what == DISK_CONDITION:
@@ -139,6 +142,19 @@ def of_masters(view: View) -> Iterator[Problem]:
             command=command("masters"),
             since_us=condition.since_us,
         )
+
+
+def _of_clock_jump(view: View) -> Problem:
+    ahead_s = round(view.wall_clock.ahead_us / 1_000_000)
+    direction = "forward" if ahead_s > 0 else "back"
+    return Problem(
+        kind="master-clock",
+        severity="warning",
+        title=f"The clock of the leading master has jumped {abs(ahead_s)} s {direction}",
+        text="No timeout is affected. The web page and maintenance windows still go by the former clock.",
+        remedy="If the new time is right, restart that master. Its tasks keep running.",
+        command=command("masters"),
+    )
 
 
 def _of_disk(name: str, condition: Condition, leads: bool) -> Problem:

@@ -1,4 +1,7 @@
-"""Ends what `start` has begun in a work directory: the master or agent, then the tasks and their launcher.
+"""Ends what `start` has begun in a work directory: the master or agent, the tasks and their launcher.
+
+A running agent stops its tasks itself, and tells the leader (actors/agent_parts/leaving/shutdown.py). `end_tasks`
+is for the tasks that are left without an agent.
 
 No pid is believed because a file names it. A daemon is recognised by the lock that it holds. Tasks are ended by their
 containerizers, which identify them as they do for a restarted agent.
@@ -12,15 +15,18 @@ import signal
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
+
+from msgspec.structs import replace
 
 from ...actors.agent_parts.arrays import with_stand_ins
 from ...actors.agent_parts.registration import IDENTITY_KEY
+from ...actors.agent_parts.workload import TaskRun
 from ...isolation.composing import find
 from ...isolation.containerizer import ContainerizerConfig
-from ...isolation.launcher.process_tree import signal_if_same, stat_of
+from ...isolation.launcher.process_tree import Stat, signal_if_same, stat_of
 from ...isolation.launcher.wire import LOCK_NAME
-from ...protocol.errors import ConfigError, MesosActorError
+from ...protocol.errors import ConfigError, DiskFull, MesosActorError, Unavailable
 from ...protocol.ids import Address, AgentId, ContainerId, Principal, local
 from ...protocol.location import copied
 from ...protocol.messages.base import Message
@@ -31,30 +37,94 @@ from ...protocol.messages.containers import (
     KillContainer,
     RecoverContainers,
 )
+from ...protocol.messages.hosts import StopHost
 from ...protocol.messages.records import AgentIdentityRecord, ExecutorRecord, TaskRecord
 from ...protocol.ports import Outlet
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime
-from ...runtime.work_directory import LAUNCHER_DIRECTORY, STORE_FILE, daemon_in, location_of, lock_holder
-from .agent_assembly import CONTAINERIZERS_FILE, open_agents_store
+from ...runtime.standard_streams import say
+from ...runtime.store import SqliteStore
+from ...runtime.work_directory import LAUNCHER_DIRECTORY, STOP_SIGNAL, STORE_FILE, daemon_in, location_of, lock_holder
+from .agent_assembly import CONTAINERIZERS_FILE, AgentAssembly, open_agents_store
 
 PATIENCE_S = 20.0
 """How long a process may take to exit or to answer, beyond the grace periods of tasks."""
 LOOK_AGAIN_S = 0.02
+PROGRESS_FILE = "stopping"
+"""In the state directory: the tasks that the agent is stopping. The daemon writes the file again and again, so that
+`stop` can tell a long grace period from a process that hangs."""
+PROGRESS_S = 2.0
 M = TypeVar("M", bound=Message)
 
 
-def end_daemon(directory: Path) -> int:
-    """End the process of `start` that uses this state directory: with SIGTERM, or else SIGKILL. Returns its pid, or 0
-    if none runs. Raises MesosActorError if it stays."""
+class Stopped(NamedTuple):
+    """What `end_daemon` has ended."""
+
+    pid: int
+    """0 if no process ran."""
+    tasks: list[str]
+    """The names of the tasks and executors that its agent has stopped."""
+
+
+def end_daemon(directory: Path) -> Stopped:
+    """End the process of `start` that uses this state directory. Its agent stops its tasks first, which takes as long
+    as their grace periods. A process that does not react gets SIGKILL. Raises MesosActorError if it stays."""
     pid = daemon_in(directory)
     stat = stat_of(pid)
     if stat is None or daemon_in(directory) != pid:
+        return Stopped(0, [])
+
+    progress = directory / PROGRESS_FILE
+    progress.unlink(missing_ok=True)  # an interrupted `stop` has left it
+    if signal_if_same(pid, stat, STOP_SIGNAL):
+        touched_ns = 0
+        while not has_exited(pid):
+            before_ns = touched_ns
+            touched_ns = _touched_ns(progress)
+            if touched_ns == before_ns:
+                _kill(pid, stat, directory)
+                break
+
+    try:
+        tasks = progress.read_text().split()
+    except FileNotFoundError:  # it was a master
+        return Stopped(pid, [])
+    progress.unlink(missing_ok=True)
+    return Stopped(pid, tasks)
+
+
+def _touched_ns(path: Path) -> int:
+    try:
+        return path.stat().st_mtime_ns
+    except FileNotFoundError:
         return 0
-    for number in (signal.SIGTERM, signal.SIGKILL):
-        if not signal_if_same(pid, stat, number) or has_exited(pid):
-            return pid
-    raise MesosActorError(f"process {pid} does not end even by SIGKILL; check the disk of {directory}")
+
+
+def _kill(pid: int, stat: Stat, directory: Path) -> None:
+    if signal_if_same(pid, stat, signal.SIGKILL) and not has_exited(pid):
+        raise MesosActorError(f"process {pid} does not end even by SIGKILL; check the disk of {directory}")
+
+
+async def stop_host(runtime: Runtime, assembly: AgentAssembly, directory: Path, log: Log) -> None:
+    """The daemon's side of `end_daemon`: have the agent stop its tasks, and then end the process."""
+    try:
+        containers = assembly.actor.workload.containers.values() if assembly.actor else ()
+        names = (entry.task.task_id if isinstance(entry, TaskRun) else entry.info.executor_id for entry in containers)
+        text = "\n".join(sorted(names))
+        while "agent" in runtime.alive():
+            # Repeated, because the inbox may be full, or the agent may have been restarted after a crash.
+            with contextlib.suppress(Unavailable):
+                runtime.post("agent", StopHost())
+            try:
+                (directory / PROGRESS_FILE).write_text(text)
+            except OSError as error:
+                log.event("warning", "stop_not_shown", {"text": str(error)})
+
+            until_s = time.monotonic() + PROGRESS_S
+            while "agent" in runtime.alive() and time.monotonic() < until_s:
+                await asyncio.sleep(LOOK_AGAIN_S)
+    finally:
+        runtime.request_stop()
 
 
 def has_exited(pid: int) -> bool:
@@ -72,8 +142,8 @@ def end_tasks(directory: Path) -> list[str]:
     """End the tasks and the launcher of an agent that does not run. Returns the names of the tasks and executors that
     ran. Raises MesosActorError.
 
-    Their exits are dropped, as a reboot drops them. So the next agent reports them as lost and not as failed, and they
-    run again without using a retry. The exit status of a task that had ended by itself is kept.
+    Their exits are dropped, and the records say that the host was stopped in order. So the next agent reports them as
+    stopped with their host, which costs their jobs nothing. The exit status of a task that had ended by itself is kept.
     """
     # The store's lock keeps an agent from starting meanwhile.
     with contextlib.closing(open_agents_store(directory / STORE_FILE, directory / LAUNCHER_DIRECTORY)) as store:
@@ -87,12 +157,22 @@ def end_tasks(directory: Path) -> list[str]:
                 known[record.container_id] = record.executor.executor_id, record.executor.shutdown_grace_ms
             elif isinstance(record, TaskRecord) and record.task.executor is None:
                 known[record.container_id] = record.task.task_id, record.task.kill_grace_ms
+        if known and isinstance(identity, AgentIdentityRecord) and not identity.was_stopped:
+            _mark_as_stopped(store, identity)
         listed = directory / CONTAINERIZERS_FILE
         kinds = ("process", *(listed.read_text().split() if listed.exists() else ()))
         ended = [name for kind in kinds for name in asyncio.run(_end_containers(kind, directory, known))]
         if (pid := lock_holder(directory / LAUNCHER_DIRECTORY / LOCK_NAME)) and not has_exited(pid):
             raise MesosActorError(f"the launcher (process {pid}) does not end; see its log in {directory}/launcher")
     return ended
+
+
+def _mark_as_stopped(store: SqliteStore, identity: AgentIdentityRecord) -> None:
+    try:
+        store.apply([("agent", IDENTITY_KEY, replace(identity, was_stopped=True))])
+        store.commit()
+    except DiskFull as error:  # ending the tasks may be how the operator gets the space back
+        say(f"mesos-actor: the tasks will count as lost with this host, because the stop cannot be recorded: {error}")
 
 
 class _Agent:

@@ -34,7 +34,7 @@ from ...protocol.messages.history import (
 from ...protocol.messages.records import UserRecord
 from ...protocol.messages.values import Status
 from ...protocol.senders import Sender
-from .usage import MAX_DAYS, UsageCounters, UsageKey, instance_row, task_row
+from .usage import MAX_DAYS, UsageCounters, UsageKey, by_wall_clock, instance_row, task_row
 
 KEY = "accounting"
 TASK_PREFIX = "accounting/task/"
@@ -234,6 +234,9 @@ class Accountant:
             del self._unreported_runs[run]
             if not run.stream.terminal:  # otherwise its end is not on disk yet
                 tasks.append(self._row(ctx, run))
+        clock = ctx.wall_clock()
+        if clock.ahead_us:
+            tasks = [by_wall_clock(task, clock) for task in tasks]
         rows = HistoryRows(tuple(tasks), tuple(self.usage.rows[key] for key in usage))
         return _Sent(ReportHistory(ctx.rng.getrandbits(62), rows), ended, usage)
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections import deque
 
+from msgspec.structs import replace
+
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import on_event, timer
 from ...actors.leader_term import LeaderTerm
@@ -93,7 +95,11 @@ class Recorder:
     @timer(TIMER)
     def write_frameworks(self, ctx: Context, _rest: str) -> None:
         if self._sent is None:
-            rows = tuple(framework_row(self._waiting.popleft()) for _ in range(min(MAX_ROWS, len(self._waiting))))
+            clock = ctx.wall_clock()
+            records = [self._waiting.popleft() for _ in range(min(MAX_ROWS, len(self._waiting)))]
+            rows = tuple(
+                framework_row(replace(record, since_us=clock.to_wall_us(record.since_us))) for record in records
+            )
             self._sent = StoreHistory(AgentId(""), ctx.now_us, HistoryRows(frameworks=rows))
         ctx.send(HISTORY, self._sent)
         self._timers.arm(ctx, TIMER, RETRY_US)
@@ -128,7 +134,8 @@ class Recorder:
         roles = None if access.sees_all(ctx.principal) else own
         command_roles = roles if access.has(ctx.principal, "exec") else own
         agents = tuple(self._cluster.agents) if message.table != "usage" else ()
-        ctx.send(HISTORY, ReadHistory(sender, message, ctx.principal, roles, agents, command_roles))
+        ahead_us = ctx.wall_clock().ahead_us
+        ctx.send(HISTORY, ReadHistory(sender, message, ctx.principal, roles, agents, command_roles, ahead_us))
 
     @handles(HistoryRead, sender=Sender.PORT)
     def on_read(self, ctx: Context, _sender: Address, message: HistoryRead) -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
+from typing import Any
 
 from msgspec.structs import replace
 
 from ...actors.agent_parts.launches import TaskOutcome
 from ...actors.agent_parts.workload import TaskRun
+from ...actors.wall_clock import WallClock
 from ...protocol.environment import GANG_SIZE
 from ...protocol.messages.history import DAY_US, REQUEUED, LaunchOrigin, TaskHistory, UsageHistory
 from ...protocol.messages.values import Command, FrameworkInfo, Status
@@ -106,6 +108,13 @@ def instance_row(other: TaskHistory, run: TaskRun, status: Status) -> TaskHistor
 def _line(command: Command) -> str:
     words = (word[:MAX_MESSAGE_CHARS] for word in command.argv[:MAX_MESSAGE_CHARS])
     return " ".join(words) if command.shell else shlex.join(words)
+
+
+def by_wall_clock(task: TaskHistory, clock: WallClock) -> TaskHistory:
+    """Return the row with the agent's times as its wall clock has them now. The leader has converted its own."""
+    fields = ("launched_us", "started_us", "killing_us", "ended_us", "seen_us")
+    times: dict[str, Any] = {name: clock.to_wall_us(getattr(task, name)) for name in fields}
+    return replace(task, **times)
 
 
 def days_of(from_us: int, to_us: int) -> Iterator[tuple[int, int]]:

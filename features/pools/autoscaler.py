@@ -44,7 +44,7 @@ from . import reports
 from .lifecycle import MAX_CALLS, PROBE_AFTER_FAILURES, Lifecycle
 from .names import RANDOM_BITS, make_name, slot_of
 from .needs import Launch, Needs
-from .survey import count_work, describe_host, find_ephemeral_agents
+from .survey import count_work, describe_host, find_cordons, find_ephemeral_agents
 
 PROVIDERS = local("providers")
 TIMER = "host-pools"
@@ -152,7 +152,8 @@ class Autoscaler:
     def run_pass(self, ctx: Context, _rest: str) -> None:
         self._cluster.flush()
         agents = find_ephemeral_agents(self._cluster)
-        states = {life: life.advance(agents, ctx.now_us) for life in self.pools.values()}
+        cordons = find_cordons(self._cluster)
+        states = {life: life.advance(agents, cordons, ctx.now_us) for life in self.pools.values()}
         self._track_idle_hosts(agents, ctx.now_us)
         self._needs.update(self._term.operators.view(ctx, LOCAL), states, self._idle_since_us)
 
@@ -180,6 +181,7 @@ class Autoscaler:
         times_us = [life.record.state.retry_us, max(life.next_list_us(), now_us + PASS_US)]
         times_us += (since_us + pool.idle_ms * 1_000 for since_us in self._idle_since_us.values())
         times_us += (since_us + pool.start_after_ms * 1_000 for since_us in self._needs.waiting_since_us.values())
+        times_us += (life.probation_end_us(host) for host in life.hosts if host.joined_us)
         return min(time_us for time_us in times_us if time_us > now_us) - now_us
 
     def _write(self, ctx: Context, life: Lifecycle, state: PoolState) -> None:

@@ -10,6 +10,7 @@ These rules keep money safe:
 5. A stopping host is terminated again and again, and forgotten when a later list lacks it.
 6. A listed host without a record, as after a restore, is recorded. One whose name this cluster did not make is ignored.
 7. Nothing is started while listing fails, or during the back-off after a failure.
+8. A host that has joined is on probation for a minute. If it leaves unasked in that time, its launch has failed.
 
 What the provider has answered is kept only in memory. A new leader asks again.
 """
@@ -26,7 +27,7 @@ from ...actors.problems.obstacles import AnyAgent
 from ...actors.tables.entries import AgentEntry
 from ...protocol.backoff import Backoff
 from ...protocol.durations import exact_text
-from ...protocol.messages.hosts import CallProvider, Pool, PoolHost, PoolState, ProviderAction, ProviderAnswer
+from ...protocol.messages.hosts import CallProvider, Cordon, Pool, PoolHost, PoolState, ProviderAction, ProviderAnswer
 from ...protocol.messages.registry import PoolRecord
 from ...protocol.validation.hosts import MAX_POOL_HOSTS
 from .names import is_own
@@ -43,6 +44,8 @@ MAX_CALLS = 32
 """Unanswered launches of one pool, apart from a gang's; and unanswered terminations."""
 PROBE_AFTER_FAILURES = 2
 """From then on, only one host or gang is tried at a time."""
+PROBATION_US = 60 * SECOND_US
+"""For at most half of the pool's `lifetime`."""
 LISTING: tuple[ProviderAction, str] = ("list", "")
 """The key of the one call that is about no single host."""
 
@@ -164,12 +167,13 @@ class Lifecycle:
         """How many hosts may be added to `state` now."""
         if self.record.is_removed or not self._listed_us or self.error_of("list") or now_us < state.retry_us:
             return 0
-        if state.failures >= PROBE_AFTER_FAILURES and any(host.phase == "starting" for host in state.hosts):
+        if state.failures >= PROBE_AFTER_FAILURES and any(_is_being_tried(state, host) for host in state.hosts):
             return 0
         return max(0, self.pool.max_hosts - len(state.hosts))
 
-    def advance(self, agents: Mapping[str, AnyAgent], now_us: int) -> PoolState:
-        """Return the state after what has happened. `agents` are those that are not gone, by their hosts' names."""
+    def advance(self, agents: Mapping[str, AnyAgent], cordons: Mapping[str, Cordon], now_us: int) -> PoolState:
+        """Return the state after what has happened. `agents` are those that are not gone, by their hosts' names.
+        `cordons` are by those names too, and include the last ones of gone agents."""
         away = (host.name for host in self.hosts if host.name in agents and not _is_connected(agents[host.name]))
         self._away_since_us = {name: self._away_since_us.get(name, now_us) for name in away}
 
@@ -179,9 +183,15 @@ class Lifecycle:
         for recorded in self.hosts:
             host = self._with_launch(recorded)
             agent = agents.get(host.name)
+            if host.phase == "starting" and agent is None and host.name in cordons:
+                host = replace(host, phase="running", is_refused=False, joined_us=now_us)  # and left between two passes
+            if host.joined_us:
+                host, state = self._judge_probation(host, state, agent, cordons.get(host.name), now_us)
+
             if host.phase == "starting" and agent is not None:
-                host = replace(host, phase="running", is_refused=False)
-                state = _after_success(state, host)
+                host = replace(host, phase="running", is_refused=False, joined_us=now_us)
+                if not state.has_early_exits:
+                    state = _after_success(state, host)
             elif host.phase == "starting" and (error := self._find_failure(host, now_us)):
                 host = replace(host, phase="stopping", stopped_us=now_us)
                 state = _after_failure(state, host, error, now_us)
@@ -198,6 +208,36 @@ class Lifecycle:
             if host.phase == "starting" and is_useless:
                 hosts[place] = replace(host, phase="stopping", stopped_us=now_us)
         return replace(state, hosts=(*hosts, *self.find_strays(agents, now_us)))
+
+    def probation_end_us(self, host: PoolHost) -> int:
+        """When a host that is on probation will have passed it."""
+        half_life_us = self.pool.lifetime_ms * 1_000 // 2
+        return host.joined_us + min(PROBATION_US, half_life_us or PROBATION_US)
+
+    def _judge_probation(
+        self, host: PoolHost, state: PoolState, agent: AnyAgent | None, cordon: Cordon | None, now_us: int
+    ) -> tuple[PoolHost, PoolState]:
+        """End the host's probation, if it has passed or failed."""
+        end_us = self.probation_end_us(host)
+        if cordon is not None and cordon.drain is not None and cordon.drain.mark_gone:
+            # An agent that has a notice limits its tasks' grace periods. The pool and its operator have time.
+            has_left = cordon.drain.max_grace_ms >= 0 and cordon.since_us < end_us
+            why = f": {cordon.reason}"
+        elif self._is_lost(host, agent, now_us):
+            has_left = True
+            why = ": its agent has stopped answering"
+        elif agent is not None and _is_connected(agent) and now_us >= end_us:
+            has_left = False
+            why = ""
+        else:
+            return host, state
+
+        if has_left:
+            error = f"{host.name} left right after it had joined{why}"
+            state = replace(_after_failure(state, host, error, now_us), has_early_exits=True)
+        elif state.has_early_exits:
+            state = _after_success(state, host)
+        return replace(host, joined_us=0), state
 
     def _with_launch(self, host: PoolHost) -> PoolHost:
         """An answered launch need not be given its whole timeout."""
@@ -259,10 +299,15 @@ def _is_connected(agent: AnyAgent) -> bool:
     return isinstance(agent, AgentEntry) and agent.connected
 
 
+def _is_being_tried(state: PoolState, host: PoolHost) -> bool:
+    """Whether the host has yet to show that launches work again."""
+    return host.phase == "starting" or (state.has_early_exits and host.joined_us > 0)
+
+
 def _after_success(state: PoolState, host: PoolHost) -> PoolState:
     if host.since_us <= state.failed_us:  # it says nothing about how launches go now
         return state
-    return replace(state, failures=0, error="", retry_us=0)
+    return replace(state, failures=0, error="", retry_us=0, has_early_exits=False)
 
 
 def _after_failure(state: PoolState, host: PoolHost, error: str, now_us: int) -> PoolState:

@@ -13,7 +13,7 @@ from ...actors.scheduling import Peers, Request
 from ...actors.tables.cluster_state import ClusterState
 from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address
-from ...protocol.messages.hosts import POOL_ATTRIBUTE, Pool
+from ...protocol.messages.hosts import POOL_ATTRIBUTE, Cordon, Pool
 from ...protocol.messages.values import AgentInfo, Demand
 from ...protocol.resources.bundle import Attributes, Resources
 from .planning import PlannedHost
@@ -38,6 +38,12 @@ def find_ephemeral_agents(cluster: ClusterState) -> dict[str, AnyAgent]:
     unreachable = [record for record in cluster.inactive_agents.values() if record.state == "unreachable"]
     agents: list[AnyAgent] = [*unreachable, *cluster.agents.values()]
     return {agent.info.hostname: agent for agent in agents if agent.info.ephemeral}
+
+
+def find_cordons(cluster: ClusterState) -> dict[str, Cordon]:
+    """Return the cordons of ephemeral agents, also of those that are gone, by their hosts' names."""
+    agents: list[AnyAgent] = [*cluster.inactive_agents.values(), *cluster.ephemeral.values()]
+    return {agent.info.hostname: agent.cordon for agent in agents if agent.info.ephemeral and agent.cordon is not None}
 
 
 def count_work(cluster: ClusterState, agent: AgentEntry) -> int:

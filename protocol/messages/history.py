@@ -208,6 +208,8 @@ class ReadHistory(Message, frozen=True):
     """The agents that the leader expects to report. Unended tasks of other agents are LOST."""
     command_roles: Many[str] | None = ()
     """Like `roles`, for the tasks' commands."""
+    ahead_us: int = 0
+    """`WallClock.ahead_us` of the master, since the rows' times are those of the wall clock."""
 
 
 class HistoryRead(Message, frozen=True):

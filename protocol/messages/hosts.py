@@ -12,6 +12,8 @@ HANDLES_DRAINS = "mesos-actor/handles-drains"
 """A framework with this label ends its own tasks on a draining agent. Only a forced drain kills them."""
 EVERY_HOST = "mesos-actor/every-host"
 """The label of a service with `every_host`, which a drain stops last."""
+HOST_STOPS = "shutdown"
+"""The kind of the condition by which an agent announces that its host is being stopped in order."""
 RESULTS = "results"
 ALL_VOLUMES = "all-volumes"
 """What an order to remove a host can give up, besides single volumes by their ids."""
@@ -98,6 +100,10 @@ class HostEnding(Message, frozen=True):
     """Slurm and systemd send that to the tasks too."""
 
 
+class StopHost(Message, frozen=True):
+    """Its own process to a lasting agent: stop all tasks in order, and exit."""
+
+
 class DrainSelf(Message, frozen=True):
     """Ephemeral agent: drain the sender by force, and remove it. It is repeated until ShutdownAgent arrives."""
 
@@ -180,6 +186,8 @@ class PoolHost(Value, frozen=True):
     is_refused: bool = False
     """Whether its launch has failed."""
     stopped_us: int = 0
+    joined_us: int = 0
+    """While it is on probation: when it joined. 0 before and after."""
 
     def used_us(self, now_us: int) -> int:
         """What it adds to the pool's host-hours."""
@@ -198,6 +206,8 @@ class PoolState(Value, frozen=True):
     error: str = ""
     retry_us: int = 0
     """The end of the back-off."""
+    has_early_exits: bool = False
+    """Whether a host has left during its probation, and none has passed its own since."""
 
 
 class ApplyPool(Message, frozen=True):

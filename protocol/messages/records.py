@@ -66,6 +66,8 @@ class AgentIdentityRecord(Record, frozen=True):
     term: Term = Term(0)
     location: Location = Location()
     """Where the work directory was when it was used last: a copy of it elsewhere is another agent."""
+    was_stopped: bool = False
+    """The host was stopped in order, and no agent has recovered its tasks since."""
 
 
 class AgentFrameworkRecord(Record, frozen=True):
@@ -184,3 +186,5 @@ class StreamRecord(Record, frozen=True):
     """The grace period of the kill that led to KILLING."""
     sidecar_failure: str = ""
     """Why the task, which is being killed, will end as FAILED."""
+    clock_origin_us: int = 0
+    """Until the task's end: `WallClock.origin_us` of the agent by whose clock these times are; 0 if unknown."""

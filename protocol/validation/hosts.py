@@ -20,6 +20,9 @@ MAX_DRAIN_MS = 365 * 24 * 3_600 * 1_000
 NOT_CORDONED = "Agent is not deactivated"
 MAX_TIME_NS = 2**63 - 1
 MAX_POOLS = 50
+MAX_CUT_OFFS = 10
+"""Work that so many hosts of pools in a row have not lasted for has reached a time limit, although it has had
+only a part of each host's life. Hosts that end in turns could otherwise pass it to and fro for ever."""
 MAX_POOL_HOSTS = 1_000
 
 

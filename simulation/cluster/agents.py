@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+import msgspec
 from msgspec.structs import replace
 
 from ...actors.agent import Agent
@@ -18,6 +19,7 @@ from ...isolation.disk.fullness import Space
 from ...protocol import environment
 from ...protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, TaskId
 from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.hosts import StopHost
 from ...protocol.messages.operations import VolumeDirectory
 from ...protocol.messages.records import Location
 from ...protocol.messages.values import Task
@@ -33,6 +35,9 @@ DISK_BYTES = 100 << 30
 """Disk size of a simulated machine."""
 DISK_INODES = DISK_BYTES >> 14
 """One for each 16 KiB, as in ext4."""
+MAX_STOP_US = 90_000_000
+"""A machine that reboots waits this long for its agent."""
+STOP_POLL_US = 100_000
 Runs = Callable[[LaunchContainer], Run]
 
 
@@ -94,6 +99,14 @@ def look_at_disk(host: Host) -> None:
         port.look()
 
 
+class HostStop(msgspec.Struct):
+    """An orderly stop of a machine, in true times."""
+
+    start_us: int
+    power_off_us: int
+    """When the power went or, until then, the latest time for that."""
+
+
 class SimAgent:
     """A machine with an agent. `host` runs the agent process; containers and files outlive that process."""
 
@@ -105,6 +118,8 @@ class SimAgent:
         self.survivors = Survivors(lambda: world.schedule.now_us)
         """The state that survives an agent crash: running containers and sandboxes."""
         self.runs = runs
+        self.stops: list[HostStop] = []
+        """The orderly stops of the machine so far."""
         self._containerizer: FakeContainerizer | None = None
         self._executors = executors
         self._executors_begun = 0
@@ -205,6 +220,36 @@ class SimAgent:
     def stop(self) -> None:
         """SIGTERM to the agent."""
         self.host.stop()
+
+    def reboot(self, down_s: float) -> None:
+        """Reboot the machine as systemd does: the agent stops its tasks in order, and then the power goes. Does nothing
+        while the agent is down.
+
+        Args:
+            down_s: For how many seconds the machine is off.
+        """
+        if not self.up:
+            return
+
+        schedule = self.host.kernel.schedule
+        process = self.host.process
+        stop = HostStop(schedule.now_us, schedule.now_us + MAX_STOP_US)
+        self.stops.append(stop)
+
+        def power_on() -> None:
+            if not self.host.gone:
+                self.start()
+
+        def power_off_when_stopped() -> None:
+            if self.host.process is process and schedule.now_us < stop.power_off_us:
+                schedule.after(STOP_POLL_US, power_off_when_stopped)
+                return
+            stop.power_off_us = schedule.now_us
+            self.crash(machine=True)
+            schedule.after(round(down_s * 1_000_000), power_on)
+
+        self.host.post("agent", StopHost())
+        power_off_when_stopped()
 
     def _disk(self) -> FakeDisk:
         return FakeDisk(

@@ -38,6 +38,10 @@ class Hosts:
                 self._add(step)
             case workload.DrainAgent():
                 self._drain(step)
+            case workload.RebootHost():
+                agent = self._agent(step.agent)
+                if agent is not None and not agent.settings.ephemeral:
+                    agent.reboot(step.down_us / 1_000_000)
             case workload.MarkGone():
                 self._write_off(step.agent)
             case workload.PlanMaintenance():

@@ -238,6 +238,19 @@ class DrainAgent(Step, frozen=True):
     force: bool = False
 
 
+class RebootHost(Step, frozen=True):
+    """An operator reboots a lasting host in order: its agent stops the tasks, and then the power goes.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        agent: The agent's index.
+        down_us: For how many microseconds the host is off.
+    """
+
+    agent: int
+    down_us: int
+
+
 class DoChores(Step, frozen=True):
     """A framework that uses everything: custom executors, messages, kills, reconciliation, files, demand.
 
@@ -379,7 +392,7 @@ class Intrude(Step, frozen=True):
 
 OfUsers = RunJob | OrderJob | CancelJob | CrashTask | SetLoad
 OfPools = ApplyPool | RemovePool | SetWeather | EndHost
-OfHosts = AddAgent | DrainAgent | MarkGone | PlanMaintenance | ReserveResources | FailProbes | OfPools
+OfHosts = AddAgent | DrainAgent | RebootHost | MarkGone | PlanMaintenance | ReserveResources | FailProbes | OfPools
 OfOperators = KillTask | Weigh | SetQuota | SetTimeLimit | Transfer | AskStatus
 OfPrograms = DoChores | Reserve | RunCommands | UseActors | UseRegistry | Intrude
 AnyStep = OfUsers | OfHosts | OfOperators | OfPrograms

@@ -31,6 +31,7 @@ SHIFT_S = 360
 STATUS_S = (180, 260, 350)
 """When in a shift the operator looks at `status`."""
 FAILOVER_SHARE = 0.25
+REBOOT_SHARE = 0.12
 RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
 """A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
 PORTABLE_FEATURES = {"time limits", "priorities", "preemptible", "order", "failures", "indexes", "services", "checks"}
@@ -48,6 +49,9 @@ def draw_day(seed: int) -> Trial:
         batches = list(_draw_batches(dice, BUSY_S, start_us))
         steps = [*batches, *_draw_orders(dice, [*endless, *batches], start_us), *_draw_operations(dice, shape)]
         faults += _later(_draw_faults(dice, shape, steps), start_us)
+        reboots, masters_down = _draw_reboots(Dice(random.Random(f"reboots {seed} {start_us}")), shape)
+        steps += reboots
+        faults += _later(masters_down, start_us)
         work += _later([*steps, *(workload.AskStatus(time_s * SECOND_US) for time_s in STATUS_S)], start_us)
 
     faults.sort(key=lambda fault: fault.at_us)
@@ -82,6 +86,24 @@ def _draw_failovers(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[
     times_us = [step.at_us for step in steps if step.at_us]
     yield from masters_restart(dice, shape, dice.one_of(*times_us) + _time_us(dice, 2, 12))
     yield from masters_restart(dice, shape, max(times_us) + 20 * SECOND_US)
+
+
+def _draw_reboots(dice: Dice, shape: Shape) -> tuple[list[AnyStep], list[Timed]]:
+    """Draw an orderly reboot of the lasting hosts: one after another, or all at once and perhaps with the masters."""
+    if dice.rng.random() >= REBOOT_SHARE:
+        return [], []
+
+    at_us = _time_us(dice, *MISHAPS_S)
+    down_us = dice.one_of(8, 40) * SECOND_US
+    apart_us = dice.one_of(0, 0, 10) * SECOND_US
+    agents = range(len(shape.machines))
+    reboots: list[AnyStep] = [workload.RebootHost(at_us + agent * apart_us, agent, down_us) for agent in agents]
+    if apart_us or dice.rng.random() < 0.4:
+        return reboots, []
+
+    # The masters go first, and so hear of the stops only afterwards. They may be back before the hosts, or after them.
+    masters_down_us = dice.one_of(5, 20) * SECOND_US
+    return reboots, [Stop(master, at_us - SECOND_US, masters_down_us) for master in shape.hosts()[: shape.masters]]
 
 
 def _time_us(dice: Dice, from_s: float, to_s: float) -> int:

@@ -12,7 +12,8 @@ from .promises import Breach, Exemption, KnownFault, Promise
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
 
 MAX_LIVES = 3
-"""A task that so many hosts have not lasted for will not finish on the next one."""
+"""A task that so many hosts have not lasted for will not finish on the next one. Its user may ask for more tries,
+with `retries` and `requeues`."""
 QUEUE_S = 2
 """Short tasks that are queued at a host may start this long after an order to stop starting."""
 
@@ -121,9 +122,9 @@ def _check_restarts(facts: Facts, instance: Instance, group: Group, attempts: li
         for answer in (facts.record.answers if lives else ())
         for problem in answer.problems
     )
-    if len(lives) >= MAX_LIVES and not is_told:
+    if len(lives) >= MAX_LIVES + group.retries + group.requeues and not is_told:
         text = f"{instance} has outlived {len(lives)} hosts of a pool, and was started on yet another"
-        yield Breach(Promise.RESTARTS_ARE_BOUNDED, attempts[-1].start_s, text, KnownFault.TASK_OUTLIVES_EVERY_HOST)
+        yield Breach(Promise.RESTARTS_ARE_BOUNDED, attempts[-1].start_s, text)
 
 
 def _has_outlived_host(facts: Facts, process: Process) -> bool:

@@ -68,15 +68,22 @@ def may_have_failed(facts: Facts, job: Job, time_s: float) -> bool:
         ended = (attempt for attempt in attempts if attempt.works_until_s <= time_s and facts.has_failed(attempt))
         failures = sum(not (group.gang and _has_lost_a_peer(attempt, attempts)) for attempt in ended)
         failures += sum(facts.has_failed_helper(attempt, time_s) for attempt in attempts)
-        losses = sum(facts.may_be_given_up(attempt, min(time_s, attempt.end_s + 1)) for attempt in attempts)
+        unannounced = (attempt for attempt in attempts if not _is_stopped_in_order(facts, attempt))
+        losses = sum(facts.may_be_given_up(attempt, min(time_s, attempt.end_s + 1)) for attempt in unannounced)
         if failures > group.retries or 0 < group.max_agent_losses <= losses:
             return True
     return facts.has_spoilt_launches(job.submitted_s, time_s)
 
 
+def _is_stopped_in_order(facts: Facts, process: Process) -> bool:
+    """Whether its host has stopped it in order, and had not been given up before."""
+    return process.ended_by is EndedBy.SHUTDOWN and not facts.may_be_given_up(process, process.signalled_s - 0.5)
+
+
 def _has_lost_a_peer(rank: Process, peers: list[Process]) -> bool:
     """Whether another rank had been taken away when this one ended. Its failure then costs no retry."""
-    taken = (peer for peer in peers if peer.ended_by in (EndedBy.PREEMPTION, EndedBy.DRAIN, EndedBy.OPERATOR))
+    takers = (EndedBy.PREEMPTION, EndedBy.DRAIN, EndedBy.OPERATOR, EndedBy.SHUTDOWN)
+    taken = (peer for peer in peers if peer.ended_by in takers)
     return any(rank.start_s < peer.signalled_s < rank.works_until_s for peer in taken)
 
 

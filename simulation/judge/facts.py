@@ -40,6 +40,9 @@ MIN_FAILOVER_S = 600
 """The least time for which the cluster waits for a scheduler that is away."""
 REQUEUE_STATUS = 75
 """The exit status with which a task asks to run again, by docs/work/batches.md."""
+FRESH_S = 30
+NOTICE_S = 60
+"""The beginning and the end of a rented host's life, by docs/operate/pools.md. Each is at most a fifth of that life."""
 OF_HOST = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.LAUNCH)
 
 
@@ -135,7 +138,17 @@ class Facts:
         """Whether an attempt has ended in a way that may cost a retry."""
         if process.ended_by is EndedBy.ITSELF:
             return process.exit_status != 0
-        return process.ended_by in (EndedBy.CRASH, EndedBy.AGENT)
+        return process.ended_by in (EndedBy.CRASH, EndedBy.AGENT) or self.has_had_whole_lifetime(process)
+
+    def has_had_whole_lifetime(self, process: Process) -> bool:
+        """Whether a batch's task has run on a pool's host from that host's start until the end of its `lifetime`."""
+        host = self.hosts[process.host]
+        if "pool" not in host.attributes or host.ends_s == NEVER or not isinstance(self.shape_of(process), Group):
+            return False
+        fifth_s = (host.ends_s - host.since_s) / 5
+        is_from_start = process.start_s <= host.since_s + min(FRESH_S, fifth_s) + IN_FLIGHT_S
+        is_to_end = host.ends_s - min(NOTICE_S, fifth_s) - IN_FLIGHT_S <= process.works_until_s < NEVER
+        return is_from_start and is_to_end and not process.has_succeeded
 
     def has_failed_helper(self, process: Process, time_s: float) -> bool:
         """Whether a sidecar or init step of the process has ended badly, or was killed, before the process was."""

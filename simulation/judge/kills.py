@@ -83,6 +83,9 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     host = facts.hosts[process.host]
     shape = facts.shape_of(process)
     assert shape is not None
+    if process.ended_by is EndedBy.SHUTDOWN:
+        return Exemption.HOST_IS_STOPPED
+
     warning_s = seconds(shape.warn_before) if isinstance(shape, Group) else NEVER  # a service moves at once
     later = [other for other in facts.attempts[facts.instance_of[process]] if other.start_s > process.start_s]
     is_replaced = any(other.start_s < process.end_s for other in later)

@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from ...protocol.messages.hosts import Pool
 from .facts import CLOCK_TOLERANCE, PATIENCE_S, Facts
-from .promises import Breach, Exemption, KnownFault, Promise
+from .promises import Breach, Exemption, Promise
 from .record import NEVER, Rental, in_force
 from .room import LEAVING_S
 
@@ -102,8 +102,7 @@ def _check_pauses(facts: Facts, name: str, rentals: list[Rental]) -> Iterator[Br
         is_told = any(problem.kind.startswith("pool-") for answer in answers for problem in answer.problems)
         if deaths >= MAX_YOUNG_DEATHS and later.start_s - earlier.end_s < MIN_PAUSE_S and not is_told:
             text = f"{deaths} hosts of pool {name} in a row died young, and the next was rented without a pause"
-            known = KnownFault.POOL_REPLACES_DYING_HOSTS if earlier.host else None
-            yield Breach(Promise.RENT_IS_BOUNDED, later.start_s, text, known)
+            yield Breach(Promise.RENT_IS_BOUNDED, later.start_s, text)
             return
 
 

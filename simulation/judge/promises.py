@@ -15,6 +15,7 @@ class Promise(enum.StrEnum):
     SUCCESS_COUNTS_ONCE = "success-counts-once"
     OUTCOMES_ARE_TRUE = "outcomes-are-true"
     KILLS_HAVE_CAUSES = "kills-have-causes"
+    STOPS_ARE_ORDERLY = "stops-are-orderly"
     PREEMPTION_PAYS = "preemption-pays"
     SERVICES_STAY_UP = "services-stay-up"
     UPDATES_ARRIVE = "updates-arrive"
@@ -62,6 +63,7 @@ class Exemption(enum.Enum):
     HELPERS_FATE = "work/services.md", "the main task is stopped and has FAILED"
     PARENT_HAS_ENDED = "work/elastic.md", "Any job can also be cancelled at another's end"
     DRAIN = "operate/maintenance.md", "A **drain** also moves the running ones away."
+    HOST_IS_STOPPED = "operate/maintenance.md", "Each task gets its own `stop_signal` and `kill_grace`"
     HOST_LEAVES = "operate/ephemeral.md", "tasks get their warning signals and are stopped"
     LAUNCH_HAS_FAILED = "operate/pools.md", "One that fails or does not join is terminated."
     HOST_STAYED_AWAY = "operate/pools.md", "is terminated, with its tasks, after it has been away for `boot_timeout`"
@@ -100,8 +102,6 @@ class KnownFault(enum.StrEnum):
     OUTAGE_RESTARTS_WORK = "outage-restarts-work"
     HOST_LOST_WITH_LEADER = "host-lost-with-leader"
     TWO_COPIES_ON_EPHEMERAL_HOST = "two-copies-on-ephemeral-host"
-    TASK_OUTLIVES_EVERY_HOST = "task-outlives-every-host"
-    POOL_REPLACES_DYING_HOSTS = "pool-replaces-dying-hosts"
 
 
 class Breach(msgspec.Struct, frozen=True):

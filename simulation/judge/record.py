@@ -33,6 +33,7 @@ class EndedBy(enum.StrEnum):
     PREEMPTION = "a preemption"
     DRAIN = "a drain"
     OPERATOR = "an operator"
+    SHUTDOWN = "the orderly stop of its host"
 
 
 class Process(msgspec.Struct, kw_only=True, eq=False):
@@ -82,6 +83,14 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
         return self.start_s <= to_s and self.end_s > from_s
 
 
+class Stop(msgspec.Struct, frozen=True):
+    """An orderly stop of a host, as for a reboot."""
+
+    start_s: float
+    power_off_s: float
+    """When the agent had exited, or the host gave up waiting for that."""
+
+
 class Host(msgspec.Struct, kw_only=True, eq=False):
     """A machine with an agent."""
 
@@ -96,6 +105,7 @@ class Host(msgspec.Struct, kw_only=True, eq=False):
     """The end that an ephemeral host was told of."""
     gone_s: float = NEVER
     """When it was switched off for good."""
+    stops: tuple[Stop, ...] = ()
 
 
 class TroubleKind(enum.StrEnum):

@@ -10,6 +10,7 @@ from .pools import check_pools
 from .promises import Breach
 from .record import Record
 from .services import check_services
+from .stops import check_stops
 from .turns import check_turns
 from .waiting import check_status, check_waiting
 
@@ -17,6 +18,7 @@ CHECKS = (
     check_batches,
     check_services,
     check_kills,
+    check_stops,
     check_bounds,
     check_waiting,
     check_turns,

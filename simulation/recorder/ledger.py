@@ -55,21 +55,21 @@ class Ledger:
     def read(self) -> list[Process]:
         """Return the processes up to now, in the order of their starts."""
         processes = [
-            self._process_of(agent.name, container)
+            self._process_of(agent, container)
             for agent in self._sim.agents
             for container in agent.survivors.history or ()
             if not container.launch.executor
         ]
         return sorted(processes, key=lambda process: process.start_s)
 
-    def _process_of(self, host: str, container: FakeContainer) -> Process:
+    def _process_of(self, agent: SimAgent, container: FakeContainer) -> Process:
         launch = container.launch
         task_id = launch.env.get(environment.TASK_ID, "")
         process = Process(
             job_id=launch.framework_id,
             task_id=task_id,
             index=_index_of(launch),
-            host=host,
+            host=agent.name,
             command=launch.command.argv,
             amounts=(launch.resources - launch.resources.revocable()).scalars(),
             ports=tuple(ports_of(launch.resources)),
@@ -88,8 +88,12 @@ class Ledger:
             process.end_s = seconds_of(container.ends_us)
             process.exit_status = container.exited.exit_status
 
-        if container.signalled_us is not None:
-            process.ended_by = kill.by if kill and kill.time_us <= container.signalled_us else EndedBy.AGENT
+        signalled_us = container.signalled_us
+        if signalled_us is not None and kill and kill.time_us <= signalled_us:
+            process.ended_by = kill.by
+        elif signalled_us is not None:
+            is_stopping = any(stop.start_us <= signalled_us <= stop.power_off_us for stop in agent.stops)
+            process.ended_by = EndedBy.SHUTDOWN if is_stopping else EndedBy.AGENT
         elif is_cut_short:
             process.ended_by = EndedBy.POWER_CUT
         elif has_ended:

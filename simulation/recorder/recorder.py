@@ -11,7 +11,7 @@ from ..checks.base import ClusterInvariant
 from ..cluster.agents import SimAgent
 from ..cluster.cloud import Instance
 from ..cluster.cluster import SimCluster
-from ..judge.record import NEVER, Host, Record, Rental
+from ..judge.record import NEVER, Host, Record, Rental, Stop
 from ..world.schedule import START_US
 from ..world.trace import Event
 from .ledger import Ledger, ports_of, seconds_of
@@ -71,6 +71,7 @@ class Recorder:
             since_s=self._since_s[agent.name],
             ends_s=min(seconds_of(settings.ends_us or None), self._notices_s.get(agent.name, NEVER)),
             gone_s=self.troubles.gone_s.get(agent.name, NEVER),
+            stops=tuple(Stop(seconds_of(stop.start_us), seconds_of(stop.power_off_us)) for stop in agent.stops),
         )
 
 

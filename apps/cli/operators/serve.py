@@ -162,11 +162,15 @@ declare(start, [parameter(option, *how) for option, how in START_OPTIONS.items()
 def stop(
     work_dir: Annotated[str | None, Option(metavar="DIR", help="The work directory that start was given.")] = None,
     config: Annotated[str | None, Option(metavar="FILE.toml", help="The file that start was given.")] = None,
+    role_as: Annotated[
+        str | None, Option("--as", metavar="master|agent", help="End only this one, if both use the work directory.")
+    ] = None,
 ) -> None:
     """End this host's cluster, master or agent with all its tasks, also those that an ended `start` has left.
 
-    Tasks get SIGTERM, and SIGKILL after their grace period. Nothing is deleted: at the next `start`, services, cron
-    jobs and unfinished batches go on. Other hosts are not touched; to move a host's tasks away first, use `drain`.
+    Tasks get their stop signal, and SIGKILL after their grace period. That costs their jobs no retry, and other hosts
+    take them over at once. Nothing is deleted: at the next `start`, services, cron jobs and unfinished batches go on.
+    To have a service's copies replaced before they stop, use `drain` first.
     """
     from ....actors.problems.problem import counted, named
     from ....runtime.work_directory import STORE_FILE, check_owner
@@ -174,19 +178,24 @@ def stop(
     from ...daemon.start_config import KINDS
     from ...daemon.stopping import end_daemon, end_tasks
 
+    if role_as not in (None, "master", "agent"):
+        raise BadParameter(f"--as: {role_as!r} is neither master nor agent")
+
     settings = load_config({"work_dir": work_dir, "config": config})
     has_ended = False
-    for role in ("both", "agent", "master"):
+    for role in (role_as,) if role_as else ("both", "agent", "master"):
         directory = settings.directory(role)
-        ended = []
         try:
             if not directory.exists():
                 continue
             check_owner(directory)  # whoever can write there chooses the processes that get a signal
             with activity(f"waiting for {KINDS[role]} and its tasks to end"):
-                if pid := end_daemon(directory):
+                pid, ended = end_daemon(directory)
+                if pid:
                     print(f"stopped {KINDS[role]} (process {pid})", flush=True)
-                if (directory / STORE_FILE).exists() and (ended := end_tasks(directory)):
+                if (directory / STORE_FILE).exists():
+                    ended = sorted({*ended, *end_tasks(directory)})
+                if ended:
                     print(f"ended {counted(len(ended), 'task')}: {named(ended)}")
         except OSError as error:
             fail(f"{directory}: {error.strerror}; run this as the user who ran start")
@@ -199,7 +208,7 @@ def stop(
 
 AFTER_STOP = {
     "both": "at the next start, its services, cron jobs and unfinished batches go on",
-    "agent": "other hosts keep running, and take over its jobs once the masters mark this one unreachable",
+    "agent": "other hosts keep running, and take over its jobs",
     "master": "other hosts keep running; new tasks start only while a majority of the masters runs",
 }
 

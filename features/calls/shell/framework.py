@@ -27,7 +27,8 @@ from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
 from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import TERMINAL, TaskState
+from ....protocol.task_state import TERMINAL, Reason, TaskState
+from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ..environment import BUILDING, image_hint
 from ..lane import MAX_WINDOW_CALLS, Reply
 from ..waits import host_sizes, size_error
@@ -519,6 +520,8 @@ class CallableFramework(Framework):
     def lose(self, call: Call, status: Status) -> None:
         """Handle a lost call that may have started. Retry it if the submitter allows that; evictions do not count."""
         evicted = status.killed_by in EVICTORS and self.retries > 0
+        if status.reason is Reason.AGENT_LIFETIME_REACHED and call.evictions >= MAX_CUT_OFFS:
+            evicted = False  # it may need longer than any host of the pool lasts
         if call.number in self.unwanted:
             self.settle(call.number, (), f"{TERMINATED}; {why_lost(status)}")
         elif evicted or call.lost - call.evictions < self.retries:

@@ -425,7 +425,8 @@ class HistoryPort:
                 self._answer(HistoryRead(*key, reason="unavailable", text=f"The history may be incomplete: {why}"))
         if ready and self._running is None:
             self._running = query = ready[0]
-            self._database.run(reading=True, work=partial(self._read, query.request, now_us), then=self._on_answer)
+            wall_us = now_us + query.request.ahead_us
+            self._database.run(reading=True, work=partial(self._read, query.request, wall_us), then=self._on_answer)
 
     def _on_answer(self, result: HistoryRead) -> None:
         self._running = None

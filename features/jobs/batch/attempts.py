@@ -17,6 +17,7 @@ from ....protocol.ids import AgentId
 from ....protocol.messages.values import Status
 from ....protocol.ownership import DRAIN, EVICTORS
 from ....protocol.task_state import Reason, TaskState
+from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ....protocol.validation.network import taken_port
 from .requeues import is_unfinished
 
@@ -37,7 +38,9 @@ class End(enum.StrEnum):
 
     INVALID = "invalid"
     EVICTED = "evicted"
-    """By a preemption, a drain or an operator."""
+    """By a preemption, a drain, an operator or the orderly stop of its host."""
+    CUT_OFF = "cut-off"
+    """Its host has reached the `lifetime` of its pool, of which the attempt has had only a part."""
     HOST_LOST = "host-lost"
     LOST = "lost"
     DROPPED = "dropped"
@@ -74,6 +77,8 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     """Describes that end, if the rank was the first to end so."""
     is_chained: bool = False
     """Whether this attempt was queued behind its dependency, which is not known to have finished."""
+    cut_offs: int = 0
+    """Attempts that have ended as CUT_OFF since the last one that counted."""
 
 
 def counts_as_loss(status: Status) -> bool:
@@ -95,6 +100,8 @@ def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> End:
         return End.HOST_LOST
     if state in LOST:
         return End.LOST
+    if status.reason is Reason.AGENT_LIFETIME_REACHED:
+        return End.CUT_OFF
     if state is TaskState.KILLED and (status.killed_by in EVICTORS or not status.is_killed_as_unhealthy):
         return End.WITH_GANG if spec.gang and not status.killed_by else End.EVICTED
     if is_unfinished(status.reason, status.exit_status):
@@ -115,6 +122,10 @@ def after_end(record: InstanceRecord, end: End, spec: TaskSpec) -> InstanceRecor
         record = replace(record, restarts=record.restarts + 1)
     if end is End.HOST_LOST:
         record = replace(record, agent_losses=record.agent_losses + 1)
+    if end is End.CUT_OFF:
+        record = replace(record, cut_offs=record.cut_offs + 1)
+        if record.cut_offs >= MAX_CUT_OFFS:
+            end = End.UNFINISHED
 
     runs_again = True  # an eviction or a drop costs nothing
     if end is End.UNFINISHED and record.requeues < spec.requeues:
@@ -125,6 +136,9 @@ def after_end(record: InstanceRecord, end: End, spec: TaskSpec) -> InstanceRecor
     elif end in (End.HOST_LOST, End.LOST, End.WITH_GANG):
         record = replace(record, losses=record.losses + 1)
         runs_again = record.losses <= MAX_LOSSES and not has_lost_too_many_agents(record, spec)
+
+    if runs_again and end in (End.UNFINISHED, End.FAILED):
+        record = replace(record, cut_offs=0)
 
     state = "launched" if runs_again else "failed"
     return replace(record, state=state, awaits_retry=runs_again, end=None, why="", is_chained=False)
@@ -139,6 +153,11 @@ def failure_text(name: str, record: InstanceRecord, why: str) -> str:
     """Explain a failed instance. `why` describes the end of its last attempt."""
     if record.losses > MAX_LOSSES:
         return f"{name} was lost {record.losses} times in a row; last {why}"
+    if record.cut_offs >= MAX_CUT_OFFS:
+        return (
+            f"{name} is not launched again: {record.cut_offs} hosts in a row have reached their pool's lifetime while "
+            "they ran it; give it a time_limit, so that it starts only on a host that lasts that long"
+        )
     if record.agent_losses:
         return agents_lost(name, record.agent_losses, record.agent_id)
     if why.startswith("FAILED: "):  # the outcome begins with that word

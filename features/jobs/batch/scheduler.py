@@ -162,7 +162,8 @@ class Batch(Engine):
     # -- waiting for a time, a release or other batches -------------------------------------------------------------
 
     def _update_pause(self) -> None:
-        left_s = self.spec.start_at - self.now_s
+        ahead_s = self._acting().ctx.wall_clock().ahead_us / 1_000_000
+        left_s = self.spec.start_at - (self.now_s + ahead_s)
         self.state.is_paused = self.spec.hold or left_s > 0 or not all(self._homes.values())
         if left_s > 0:
             self.set_timer(START, min(left_s + 0.001, MAX_START_TIMER_S))  # rounding must not make it early

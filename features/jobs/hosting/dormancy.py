@@ -94,7 +94,7 @@ class DormantJobs:
 
     def _is_unmet(self, ctx: Context, framework: FrameworkEntry, wait: JobWait) -> bool:
         """Whether its time is still to come, and all that it awaits still exists for its owner."""
-        if 0 < wait.until_us <= ctx.now_us:
+        if 0 < wait.until_us <= ctx.now_us + ctx.wall_clock().ahead_us:
             return False
 
         owner = framework.info.principal
@@ -112,7 +112,8 @@ class DormantJobs:
         for other_id in wait.awaited:
             self._dependents.setdefault(other_id, {})[framework] = None
         if wait.until_us:
-            self._timers.reset(ctx, f"wake:{framework.framework_id}", min(wait.until_us - ctx.now_us, MAX_TIMER_US))
+            left_us = wait.until_us - ctx.now_us - ctx.wall_clock().ahead_us
+            self._timers.reset(ctx, f"wake:{framework.framework_id}", min(left_us, MAX_TIMER_US))
 
     # -- waking -------------------------------------------------------------------------------------------------------
 

@@ -40,7 +40,7 @@ from ....protocol.messages.values import (
     Unavailability,
     Uri,
 )
-from ....protocol.ownership import DRAIN
+from ....protocol.ownership import DRAIN, SHUTDOWN
 from ....protocol.resources.bundle import MILLI, Attributes, Resources
 from ....protocol.resources.details_json import is_refined
 from ....protocol.resources.entry import json_of
@@ -66,6 +66,7 @@ LOST_STATES = frozenset(
 """States reported as TASK_LOST to frameworks that are not PARTITION_AWARE."""
 REASONS = {
     Reason.AGENT_FULL: "CONTAINER_LAUNCH_FAILED",
+    Reason.AGENT_LIFETIME_REACHED: "AGENT_DRAINING",
     Reason.AGENT_RESTARTED: "EXECUTOR_TERMINATED",
     Reason.AGENT_STALE_TERM: "AGENT_DISCONNECTED",
     Reason.COMMAND_FAILED: "",
@@ -377,7 +378,7 @@ def status_json(status: Status, has: Capabilities) -> Json:
         found["check_status"] = check_status_json(status.check_status)
     found["source"] = f"SOURCE_{status.source}"
     reason = CHECK_REASONS.get(status.changed_check) or REASONS.get(status.reason, status.reason)
-    if status.killed_by == DRAIN:
+    if status.killed_by in (DRAIN, SHUTDOWN):
         reason = "AGENT_DRAINING"
     elif status.is_preempted:
         reason = "CONTAINER_PREEMPTED"

@@ -1,7 +1,7 @@
 """What is reported about a task: its status, its use of resources, and the cause of its end."""
 
 from ...ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
-from ...ownership import PREEMPTION
+from ...ownership import PREEMPTION, SHUTDOWN
 from ...resources.bundle import Resources
 from ...task_state import TERMINAL, Reason, Source, TaskState
 from ..base import Value
@@ -106,7 +106,7 @@ class Status(Value, frozen=True):
     @property
     def is_killed_as_unhealthy(self) -> bool:
         """Whether the task was killed because it failed its health check."""
-        return self.state is TaskState.KILLED and self.healthy is False
+        return self.state is TaskState.KILLED and self.healthy is False and self.killed_by != SHUTDOWN
 
 
 class EndCause(Value, frozen=True):

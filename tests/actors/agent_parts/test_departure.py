@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from mesos_actor import Resources, create_volume, reserve
-from mesos_actor.actors.agent_parts.departure import Departure
+from mesos_actor.actors.agent_parts.leaving.departure import Departure
 from mesos_actor.actors.master_parts import launches
 from mesos_actor.features.jobs.batch.group import Group
 from mesos_actor.protocol.messages.hosts import DrainSelf, HostEnding

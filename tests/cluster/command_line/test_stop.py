@@ -30,7 +30,7 @@ def test_stop_ends_the_tasks_after_any_end_of_start_and_the_next_start_runs_them
         return said
 
     both = start()
-    bare.batch("long", shell="exec sleep 86411")  # without retries
+    bare.batch("long", shell="exec sleep 86411", max_agent_losses=1)  # without retries
     until_running("t.0")
     both.signal(signal.SIGINT)
     assert "1 task keeps running" in both.ended().out and both.out().endswith(f"mesos-actor stop --work-dir {work}\n")
@@ -50,12 +50,28 @@ def test_stop_ends_the_tasks_after_any_end_of_start_and_the_next_start_runs_them
     assert stop().startswith("nothing runs in ")
 
 
+def test_a_task_gets_its_own_signal_and_grace_and_the_leader_is_told(cluster: Cluster) -> None:
+    notes = cluster.directory / "notes"
+    script = f"trap 'sleep 0.5; echo saved >>{notes}; exit 1' USR2; echo started >>{notes}; sleep 86412 & wait"
+    program = f"exec sh {cluster.write_file('train.sh', script)}"
+    job = cluster.batch("train", shell=program, stop_signal="USR2", kill_grace="1m", max_agent_losses=1)
+    until(notes.exists, "the task runs")
+
+    assert "ended 1 task: t.0\n" in cluster.ok("stop", "--work-dir", str(cluster.directory / "h1"), "--as", "agent")
+
+    assert notes.read_text().split() == ["started", "saved"]
+    until(lambda: cluster.rows("tasks", task_id="t.0", state="KILLED"), "the leader knows of the end")
+    assert "its host was stopped" in cluster.ok("events")
+    assert not cluster.framework(job).get("outcome")
+
+
 def test_stop_on_one_host_leaves_the_others(cluster: Cluster) -> None:
     said = cluster.ok("stop", "--work-dir", str(cluster.directory / "h1"))
     assert said.startswith(f"stopped an agent (process {cluster.agent.pid})\nother hosts keep running")
     assert cluster.master.is_alive()
 
     config = cluster.write_file("master.toml", f'work_dir = "{cluster.directory / "master"}"')
+    assert cluster.ok("stop", "--config", config, "--as", "agent").startswith("nothing runs in ")
     assert cluster.ok("stop", "--config", config).startswith(f"stopped a master (process {cluster.master.pid})")
 
 

@@ -15,7 +15,7 @@ from mesos_actor.actors.scheduling import SchedulerCore
 from mesos_actor.simulation.judge.promises import KnownFault
 from mesos_actor.simulation.runs.story import tell_story
 from mesos_actor.testing import SECOND_US, BrokenPromise, SimCluster, workload
-from tests.simulation.judge.scenes import POOL, batch, hosts, service
+from tests.simulation.judge.scenes import batch, hosts, service
 from tests.structure.sources import ROOT
 
 
@@ -79,20 +79,6 @@ def exclusive_beside_every_host() -> SimCluster:
     return sim
 
 
-def task_outlives_every_host() -> SimCluster:
-    """A task without a time limit needs longer than a pool's hosts last."""
-    sim = hosts()
-    sim.play([workload.ApplyPool(0, POOL | {"lifetime": "60s"}), batch(1, "long", 1_000)])
-    return sim
-
-
-def pool_replaces_dying_hosts() -> SimCluster:
-    """Each host of a pool dies soon after it has joined."""
-    sim = hosts()
-    sim.play([workload.SetWeather(0, life_s=5), workload.ApplyPool(0, POOL | {"min": 1})])
-    return sim
-
-
 def preemption_in_vain() -> SimCluster:
     """A service wants two copies in different racks, and there is one rack."""
     sim = hosts("cpus:1", "cpus:1")
@@ -138,8 +124,6 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
         update_starves,
         waits_beside_elastic_work,
         exclusive_beside_every_host,
-        task_outlives_every_host,
-        pool_replaces_dying_hosts,
         preemption_in_vain,
         needless_victim,
         no_plan_for_a_port,

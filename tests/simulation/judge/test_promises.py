@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.simulation.judge.promises import Exemption, KnownFault, Promise
-from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record, Trouble, TroubleKind
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record, Stop, Trouble, TroubleKind
 from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.testing import SECOND_US, workload
 from tests.simulation.judge.scenes import POOL, batch, hosts, service
@@ -162,6 +162,13 @@ def waiting_long_after_a_lost_host() -> Record:
 
 
 KILLED = {"signalled_s": 100, "end_s": 100, "ended_by": EndedBy.SCHEDULER}
+
+
+def cut_off_in_an_orderly_stop() -> Record:
+    record = changed(good_day(), "db", 0, end_s=101, ended_by=EndedBy.POWER_CUT)
+    return replace(record, hosts=[replace(host, stops=(Stop(100, 101),)) for host in record.hosts])
+
+
 LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.WORK_STARTS, lambda: never_started(good_day(), "gang")),
     (Promise.WORK_STARTS, idle_beside_a_planned_start),
@@ -179,6 +186,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.OUTCOMES_ARE_TRUE, lambda: unended(good_day(), "steps")),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(good_day(), "db", 0, **KILLED)),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(good_day(), "db", 0, **KILLED | {"ended_by": EndedBy.PREEMPTION})),
+    (Promise.STOPS_ARE_ORDERLY, cut_off_in_an_orderly_stop),
     (Promise.PREEMPTION_PAYS, lambda: never_started(full_day(), "urgent")),
     (Promise.SERVICES_STAY_UP, lambda: changed(good_day(), "db", 0, end_s=100, ended_by=EndedBy.CRASH)),
     (Promise.UPDATES_ARRIVE, never_updated),

@@ -364,6 +364,22 @@ SIGHTED = (
         old="    if peers is not None:\n",
         new="    if False:\n",
     ),
+    Bug(
+        "reboot-signals-no-task",
+        "recovery",
+        "At an orderly reboot, tasks get neither their signal nor their grace period before the power goes.",
+        "actors.agent_parts.leaving.shutdown",
+        old="if run.executor is None and not _serves_another(framework, run):",
+        new="if run.executor is None and _serves_another(framework, run):",
+    ),
+    Bug(
+        "reboot-fails-tasks",
+        "recovery",
+        "A task that an orderly reboot has stopped counts as failed, and so fails its batch.",
+        "actors.agent_parts.leaving.shutdown",
+        old="            run.killed_by = SHUTDOWN\n            # A sidecar",
+        new="            run.overdue = True\n            # A sidecar",
+    ),
 )
 """Written by people who knew the search."""
 

@@ -9,21 +9,23 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ...protocol.ids import Address
-from ...protocol.messages.hosts import EVERY_HOST, DrainSelf, HostEnding
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.senders import Sender
-from ..actor import SECOND_US, Context, handles
-from ..composition import timer
-from ..settings import AgentSettings
-from .registration import Registration
-from .workload import Workload
+from ....protocol.ids import Address
+from ....protocol.messages.hosts import EVERY_HOST, POOL_ATTRIBUTE, DrainSelf, HostEnding
+from ....protocol.messages.values import FrameworkInfo
+from ....protocol.senders import Sender
+from ...actor import SECOND_US, Context, handles
+from ...composition import timer
+from ...settings import AgentSettings
+from ..registration import Registration
+from ..workload import PoolLifetime, Workload
 
 TIMER = "departure"
 MAX_NOTICE_US = 60 * SECOND_US
 """The drain begins this long before the end time, but takes at most a fifth of the agent's life."""
 MAX_CLOSING_US = 30 * SECOND_US
 """Tasks are stopped this long before the end. Half of it is their grace period, and half is for saving results."""
+MAX_FRESH_US = 30 * SECOND_US
+"""A task has its host's whole life if it is launched this soon, and within the first fifth of that life."""
 IDLE_DEADLINE_MS = 3_600_000
 """How long a task may run that was launched just as the idle agent asked to leave."""
 
@@ -72,7 +74,15 @@ class Departure:
             ending = Ending("its end time is near", exit_us - notice_us, exit_us)
             self._endings[ending.reason] = ending
             self.ends_us = ending.eviction_us
+            self._note_lifetime(ctx, ending)
         ctx.set_timer(TIMER, SECOND_US)
+
+    def _note_lifetime(self, ctx: Context, ending: Ending) -> None:
+        """All hosts of a pool last equally long. Of other hosts, the next one may last longer."""
+        for attribute in self._settings.attributes:
+            if attribute.name == POOL_ATTRIBUTE:
+                fresh_us = min(MAX_FRESH_US, (ending.exit_us - ctx.now_us) // 5)
+                self._workload.lifetime = PoolLifetime(attribute.value, ctx.now_us + fresh_us, ending.drain_us)
 
     def note_work(self, ctx: Context, framework: FrameworkInfo) -> None:
         """Start the idle time again, unless the framework runs on every host anyway."""

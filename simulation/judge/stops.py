@@ -1,0 +1,31 @@
+"""An orderly stop of a host signals every task before the power goes. That it fails no batch is in batches.py."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from .facts import IN_FLIGHT_S, Facts
+from .promises import Breach, Promise
+from .record import NEVER, Host, Stop
+
+EXIT_S = 0.5
+"""The power goes within this time after the agent's exit, with which the host's absence begins."""
+
+
+def check_stops(facts: Facts) -> Iterator[Breach]:
+    """Yield a breach for each stop that has cut a process off."""
+    for host in facts.record.hosts:
+        for stop in host.stops:
+            yield from _check_signals(facts, host, stop)
+
+
+def _check_signals(facts: Facts, host: Host, stop: Stop) -> Iterator[Breach]:
+    troubles = facts.troubles(host.name, stop.start_s - IN_FLIGHT_S, stop.power_off_s - EXIT_S)
+    if any(not trouble.is_power_cut for trouble in troubles) or stop.power_off_s > facts.record.end_s:
+        return
+
+    for process in facts.on_host[host.name]:
+        if process.end_s == stop.power_off_s and process.signalled_s == NEVER:
+            text = f"{host.name} was stopped in order, and {process.task_id} lost its power without any signal"
+            yield Breach(Promise.STOPS_ARE_ORDERLY, stop.power_off_s, text)
+            return

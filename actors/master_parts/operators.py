@@ -190,6 +190,7 @@ class Operators(TermPart):
             elected_us=self.term.since_us,
             supply=self.supply,
             outage_until_us=self.failures.outage_until_us,
+            wall_clock=ctx.wall_clock(),
         )
 
     @handles(Query, sender=Sender.ANYBODY)

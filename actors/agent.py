@@ -10,6 +10,7 @@ The handlers follow the order of a task's life cycle. The logic is in agent_part
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 
 from ..protocol.ids import Address, ContainerId, Node, address
 from ..protocol.location import copied
@@ -52,6 +53,7 @@ from .agent_parts.disk_pressure import DiskPressure
 from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
+from .agent_parts.health import Health
 from .agent_parts.image_lookups import ImageLookups
 from .agent_parts.launches import CONTAINERIZER
 from .agent_parts.recovery import RECOVER_TIMER, Recovery
@@ -88,6 +90,7 @@ PARTS = (
     ClientRequests,
     Departure,
     DiskPressure,
+    Health,
     ExecSessions,
     ExecAudit,
     Checks,
@@ -129,10 +132,12 @@ class Agent(Actor):
         self.image_lookups = ImageLookups(self.workload)
         self.departure = Departure(settings, self.registration, self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
+        self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
 
         # Earlier parts reach later ones through callbacks.
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
+        self.tasks.health = self.health
         self.tasks.warn = self.sessions.warn
         self.reports.on_framework_left = self.send_pong
 
@@ -200,6 +205,7 @@ class Agent(Actor):
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
         self.oversubscription.begin(ctx)
         self.departure.begin(ctx)
+        self.health.begin(ctx)
         if records:
             self.resources.load(ctx, records.get(RESOURCES_KEY))
             self.recovery.load(ctx, records, self.registration.agent_id)
@@ -258,7 +264,7 @@ class Agent(Actor):
             AgentInfo(
                 settings.hostname,
                 mailbox,
-                settings.resources,
+                self.resources.declared,
                 settings.attributes,
                 settings.version,
                 settings.isolation,
@@ -267,6 +273,7 @@ class Agent(Actor):
                 unenforced=settings.unenforced,
                 ephemeral=settings.ephemeral,
                 ends_us=self.departure.ends_us,
+                work_dir=settings.location.path,
             ),
             identity.registration,
             identity.agent_id,
@@ -426,7 +433,10 @@ class Agent(Actor):
         """The command never ran. Report a full disk before the task's end, which may trigger a relaunch."""
         if message.reason in ("full", "fetch-full"):
             self.disk.on_refused(ctx, message.text)
-        self.tasks.on_launch_failed(ctx, message)
+        if message.reason == "host":
+            self.health.after_count(ctx, message.container_id, partial(self.tasks.on_launch_failed, message=message))
+        else:
+            self.tasks.on_launch_failed(ctx, message)
 
     # -- sandboxes -------------------------------------------------------------------------------------------------
 

@@ -9,6 +9,8 @@ import msgspec
 
 from ..protocol.container_settings import ContainerSettings
 from ..protocol.ids import Address
+from ..protocol.messages.containers import ReportCondition
+from ..protocol.messages.health import GpusCounted
 from ..protocol.messages.records import Location
 from ..protocol.resources.bundle import Attributes, Resources
 
@@ -138,6 +140,12 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """The host's boot id, which the daemon fills in."""
     visible_gpus: tuple[str, ...] = ()
     """The GPUs that the agent's own environment names, which the daemon fills in; empty: those from 0 on."""
+    assigns_gpus: bool = False
+    """Whether its containerizer gives tasks the devices of their GPUs, so that a GPU without a device is of no use."""
+    findings: tuple[ReportCondition | GpusCounted, ...] = ()
+    """What the port `health` knows when the agent starts, which the daemon fills in."""
+    env: dict[str, str] = {}
+    """The variables that every task gets, unless it sets them itself."""
     image_types: tuple[str, ...] = ()
     """The built-in containerizers that it has for images, which the daemon fills in."""
     ephemeral: bool = False
@@ -179,6 +187,10 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """Minimum free space on the work directory's file system (on a small one, a twentieth of its size). Below it, an
     agent accepts no tasks, removes old sandboxes, and then terminates the container that has written the most. The
     condition clears at twice this value."""
+    health_check_interval_ms: int = 60_000
+    """The pause between two runs of the program `health_check`."""
+    health_check_timeout_ms: int = 60_000
+    """A run of that program is killed after this time, and has failed (Slurm: 60 s)."""
     oversubscription_permille: int = 0
     """The share of its cpus and mem up to which the agent lends unused resources to revocable tasks, such as 800. Above
     this real usage it preempts them. 0: nothing is lent."""

@@ -29,7 +29,7 @@ Mesos: src/slave/containerizer/containerizer.hpp.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -40,6 +40,7 @@ from ..protocol.ids import ContainerId
 from ..protocol.messages.values import Command
 from ..protocol.ports import Batching, Port
 from ..protocol.validation.network import DEFAULT_SUBNET
+from .devices.discovery import Gpu, discover
 from .launcher.program import Shortcut
 from .pipeline.fetch import DEFAULT_SOURCES, Sources
 
@@ -82,6 +83,8 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """HOST or HOST:PORT of registries that may answer without TLS."""
     allowed_devices: tuple[str, ...] = ()
     """Devices, or directories of them, that every task may use."""
+    find_gpus: Callable[[], Sequence[Gpu]] = discover
+    """Returns the GPUs that tasks may be given, and that are there now. Blocks."""
     find_shortcut: FindShortcut | None = None
     """Returns a cheaper way to run a command with these variables. A containerizer is free to ignore it."""
     rank_wrapper: tuple[str, ...] = ()

@@ -119,10 +119,12 @@ def measure(work_dir: Path, *, is_ephemeral: bool = False) -> Measured:
     )
 
 
-def visible_gpus(declared: Resources, environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the GPUs to which `environ` restricts the agent; empty if it does not. Raises ConfigError if they are
-    fewer than `declared`."""
-    variable = next((name for name in ("ROCR_VISIBLE_DEVICES", *VISIBLE_GPUS) if name in environ), None)
+def visible_gpus(declared: Resources, environ: Mapping[str, str], setting: Sequence[str] = ()) -> tuple[str, ...]:
+    """Return the GPUs to which the `setting` of this name, or else `environ`, restricts the agent; empty if neither
+    does. Raises ConfigError if they are fewer than `declared`."""
+    if setting:
+        environ = {"visible_gpus": ",".join(setting)}
+    variable = next((name for name in ("visible_gpus", "ROCR_VISIBLE_DEVICES", *VISIBLE_GPUS) if name in environ), None)
     if variable is None:
         return ()
     names = tuple(dict.fromkeys(name for name in environ[variable].replace(",", " ").split() if name != "-1"))

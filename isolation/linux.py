@@ -17,7 +17,7 @@ from .cgroups.isolator import CgroupIsolator, TeamWeightsIsolator
 from .cgroups.tree import TREE, make_tree
 from .confinement.isolator import RootIsolator
 from .containerizer import ContainerizerConfig
-from .devices.discovery import allowed_nodes, discover
+from .devices.discovery import allowed_nodes
 from .devices.isolator import DevicesIsolator
 from .disk.isolator import DiskIsolator
 from .images.registry import RegistryOptions
@@ -37,6 +37,11 @@ def tree_name(work_dir: Path) -> str:
     """The name of an agent's tree below its own cgroup."""
     digest = hashlib.sha256(str(work_dir.absolute()).encode(errors="surrogateescape")).hexdigest()
     return f"{TREE}-{digest[:_DIGEST_CHARACTERS]}"
+
+
+def network_key(work_dir: Path) -> str:
+    """What tells an agent's links and its nftables table from those of other agents on its host."""
+    return tree_name(work_dir)[-_DIGEST_CHARACTERS:]
 
 
 class LinuxContainerizer(ProcessContainerizer):
@@ -83,11 +88,11 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
                 lambda container_id: tree.of(container_id).directory,
                 work_dir / "gpus",
                 allowed_nodes(config.allowed_devices),
-                discover,
+                config.find_gpus,
             )
         )
         isolators.append(PortsIsolator(lambda container_id: tree.of(container_id).directory))
-        network = NetworkIsolator(work_dir, name[-_DIGEST_CHARACTERS:], config.container_subnet)
+        network = NetworkIsolator(work_dir, network_key(work_dir), config.container_subnet)
         isolators += (
             network,
             PeriodicIsolator(network.restore_rules, "network_not_restored"),

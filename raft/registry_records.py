@@ -13,6 +13,7 @@ from ..protocol.access import Access
 from ..protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
 from ..protocol.keys import principal_of
 from ..protocol.messages.base import Record
+from ..protocol.messages.hosts import Cordon
 from ..protocol.messages.registry import (
     RECORD_KINDS,
     AccessRecord,
@@ -89,6 +90,8 @@ class RegistryState:
         """The encoded size of all agents, frameworks and weights."""
         #: registration -> the agent that has it
         self.by_registration: dict[str, AgentId] = {}
+        #: host name -> its agents that have a cordon
+        self.cordoned: dict[str, set[AgentId]] = {}
         #: (principal, admitting operation) -> framework
         self.by_operation: dict[tuple[Principal, OperationId], FrameworkId] = {}
 
@@ -143,10 +146,24 @@ class RegistryState:
             self.size_bytes += _size(record) - _size(before)
         self._enter(record)
 
+    def cordon_of_host(self, hostname: str) -> Cordon | None:
+        """Return the cordon that a new agent with this host name inherits. A removal, and an ephemeral agent's drain
+        of itself, are about one agent and not about its host."""
+        for name in sorted(self.cordoned.get(hostname, ())):
+            agent = self.agents[name]
+            cordon = agent.cordon
+            assert cordon is not None
+            is_removal = agent.state == "gone" or (cordon.drain is not None and cordon.drain.mark_gone)
+            if not (is_removal or agent.info.ephemeral):
+                return Cordon(cordon.since_us, cordon.reason)
+        return None
+
     def _enter(self, record: AnyClusterRecord) -> None:
         name = name_in_key(record)
         if isinstance(record, AgentRecord):
             self.by_registration[record.registration] = record.agent_id
+            if record.cordon is not None:
+                self.cordoned.setdefault(record.info.hostname, set()).add(record.agent_id)
         elif isinstance(record, AccessRecord):
             self.access.load(record.table)
         elif isinstance(record, SecretRecord):
@@ -176,8 +193,12 @@ class RegistryState:
         if isinstance(record, FrameworkRecord):
             self.live_frameworks -= not record.removed
             self.by_operation.pop(self.operation(record.info, record.operation_id), None)
-        elif isinstance(record, AgentRecord) and self.by_registration.get(record.registration) == record.agent_id:
-            del self.by_registration[record.registration]
+        elif isinstance(record, AgentRecord):
+            if self.by_registration.get(record.registration) == record.agent_id:
+                del self.by_registration[record.registration]
+            namesakes = self.cordoned.pop(record.info.hostname, set()) - {record.agent_id}
+            if namesakes:
+                self.cordoned[record.info.hostname] = namesakes
         elif isinstance(record, SecretRecord):
             self.passed_bytes[record.principal] -= passed_bytes(record)
         elif isinstance(record, KeyRecord | InvitationRecord):

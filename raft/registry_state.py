@@ -209,6 +209,8 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
     )
     if state.version >= 7:
         new = replace(new, key_id=command.key_id)
+    if command.inherits_cordon:
+        new = replace(new, cordon=state.cordon_of_host(info.hostname))
     if state.version > 1 and (problem := state.room_error(new)):
         return NotApplied("full", problem)
     removed: tuple[str, ...] = ()

@@ -240,13 +240,19 @@ class AgentResources:
         sizes: VolumeSizes,
     ) -> None:
         self.sizes = sizes
-        self._settings = settings
         self._registration = registration
         self._workload = workload
         self._conditions = conditions
         self.record = ResourcesRecord()
+        self.declared = settings.resources
+        """Those of the settings, without the GPUs that have gone."""
         self.total = settings.resources
         self.volumes: dict[Key, Resource] = {}
+
+    def declare(self, ctx: Context, declared: Resources) -> None:
+        """Change the declared resources. The leader learns of them when the agent registers."""
+        self.declared = declared
+        self._adopt(ctx, self.record)
 
     def load(self, ctx: Context, record: object) -> None:
         """Continue from the checkpoint, if `record` is one."""
@@ -266,7 +272,7 @@ class AgentResources:
     def _adopt(self, ctx: Context, record: ResourcesRecord) -> None:
         """Compute the total. An agent that was restarted with too few resources keeps all its volumes, and launches
         nothing until that is corrected."""
-        declared = self._settings.resources
+        declared = self.declared
         needed = as_declared(record.checkpointed)
         self.record = record
         self.total = declared.without(needed) + record.checkpointed
@@ -274,7 +280,7 @@ class AgentResources:
         if declared.contains(needed):
             self._conditions.clear(ctx, "reservations")
         else:
-            text = f"reservations and volumes need {needed.without(declared).brief()} more than --resources declares"
+            text = f"reservations and volumes need {needed.without(declared).brief()} more than the agent has now"
             self._conditions.report(ctx, "reservations", f"{text}; declare them again", blocks_launches=True)
 
     def _keep(self, ctx: Context, record: ResourcesRecord) -> None:

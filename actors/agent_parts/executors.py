@@ -173,7 +173,7 @@ class Executors:
             executor = Executor.new(framework.framework_id, role, info, name)
             executor.has_published_ports = self._workload.access.is_kept_off_host_network(framework.info.principal)
             share = info.resources + first_task
-            executor.gpus = choose_gpus(share, self._workload, self._settings)
+            executor.gpus = choose_gpus(share, self._workload, self._settings, self._resources.declared)
             self._workload.add_executor(framework, executor)
             ctx.persist(executor.record_key, executor.record(self._settings.boot_id))
             mailbox = address(ctx.node, ctx.name)

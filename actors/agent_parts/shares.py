@@ -15,21 +15,23 @@ from .registration import Registration
 from .workload import Executor, TaskRun, Workload
 
 
-def choose_gpus(wanted: Resources, workload: Workload, settings: AgentSettings) -> tuple[str, ...]:
-    """Return the names of the GPUs for a new container. They are shared only if too few are free."""
+def choose_gpus(wanted: Resources, workload: Workload, settings: AgentSettings, offered: Resources) -> tuple[str, ...]:
+    """Return the names of the GPUs for a new container, on an agent that has `offered`. They are shared only if too
+    few are free. A driver numbers the cards that are left anew, so the last names go when cards do."""
     if not (count := -(-wanted.scalar("gpus") // 1_000)):
         return ()
-    declared = -(-settings.resources.scalar("gpus") // 1_000)
+    declared = -(-offered.scalar("gpus") // 1_000)
     names = settings.visible_gpus[:declared] or tuple(map(str, range(declared)))
     # An executor can outlive the task that brought its GPUs.
     holders = (
-        container for container in workload.containers.values() if container.gpus and _held_by(container).scalar("gpus")
+        container for container in workload.containers.values() if container.gpus and held_by(container).scalar("gpus")
     )
     users = Counter(name for holder in holders for name in holder.gpus)
     return tuple(sorted(names, key=users.__getitem__)[:count])
 
 
-def _held_by(entry: TaskRun | Executor) -> Resources:
+def held_by(entry: TaskRun | Executor) -> Resources:
+    """Return what a container holds: its task's resources, or its executor's with those of all its tasks."""
     if isinstance(entry, TaskRun):
         return entry.task.resources
     return sum((run.task.resources for run in entry.runs.values()), entry.info.resources)
@@ -43,7 +45,7 @@ def with_share(
     resources: Resources | None = None,
 ) -> LaunchContainer:
     """Return the launch with the variables for `resources`, by default all that `entry` holds."""
-    cpus_milli = (_held_by(entry) if resources is None else resources).scalar("cpus")
+    cpus_milli = (held_by(entry) if resources is None else resources).scalar("cpus")
     defaults = {
         environment.THREADS: str(max(1, cpus_milli // 1_000)),
         environment.HOST_IP: host_of(address(registration.node, "agent")),
@@ -54,4 +56,4 @@ def with_share(
         defaults |= visible
         if entry.gpus and isinstance(entry, TaskRun):  # the submitter's own value would name another task's GPUs
             launch = replace(launch, env=launch.env | visible)
-    return replace(launch, default_env=defaults)
+    return replace(launch, default_env=defaults | settings.env)

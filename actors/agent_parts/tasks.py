@@ -6,6 +6,7 @@ Source: Mesos src/slave/slave.cpp `runTask`; src/launcher/executor.cpp.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -36,6 +37,7 @@ from ..settings import AgentSettings
 from ..task_ports import unchecked_port
 from .agent_resources import AgentResources
 from .executors import Executors
+from .health import Health
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -90,6 +92,7 @@ class Tasks:
     """The tasks of this agent."""
 
     configuration: Configures
+    health: Health
     warn: Callable[[Context, TaskRun], None]
     """Sends a task its `warning`."""
 
@@ -307,7 +310,7 @@ class Tasks:
             run.group_container = framework.runs.get(order.tasks[0].task_id, run).container_id
 
         self._reports.extensions.emit("task_launched", ctx, run, order)
-        run.gpus = choose_gpus(task.resources, self._workload, self._settings)
+        run.gpus = choose_gpus(task.resources, self._workload, self._settings, self._resources.declared)
         is_on_disk = bool(recorded) and not run.gpus  # a queued task's record lacks its GPUs
         if not is_on_disk:
             run.save(ctx)
@@ -493,8 +496,10 @@ class Tasks:
             if message.container_id not in self._terminated:
                 self._terminated[message.container_id] = message
                 ctx.set_timer(TERMINATED_TIMER + message.container_id, TERMINATED_US)
-        else:
+        elif message.exit_status == 0 and not message.killed:
             self._apply_exit(ctx, message)
+        else:
+            self.health.after_count(ctx, message.container_id, partial(self._apply_exit, message=message))
 
     @timer(TERMINATED_TIMER)
     def on_terminated_timer(self, ctx: Context, container_id: str) -> None:
@@ -524,7 +529,8 @@ class Tasks:
                 message = replace(message, killed=True)
                 killed = True
                 entry.killed_by = DRAIN
-            self._end(ctx, entry, exit_outcome(message, killed, started, overdue))
+            outcome = exit_outcome(message, killed, started, overdue)
+            self._end(ctx, entry, self.health.excused(entry, outcome))
 
     def _end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
         """Persist the task's end, then let the containerizer delete its own record of it."""

@@ -199,9 +199,15 @@ def agent_mode(cluster: ClusterState, agent: AgentEntry | AgentRecord) -> str:
 
 
 def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
-    """Agents in any state, ordered by the number in their ids."""
+    """Agents in any state, ordered by the number in their ids. The former agent of a host that was installed anew is
+    left out once it is gone, unless it is asked for."""
     cluster = view.cluster
-    everyone: list[AgentEntry | AgentRecord] = [*cluster.agents.values(), *cluster.inactive_agents.values()]
+    inactive = list(cluster.inactive_agents.values())
+    if inactive and not match:
+        places = {agent.info.place for agent in cluster.agents.values() if agent.info.work_dir}
+        inactive = [record for record in inactive if record.state != "gone" or record.info.place not in places]
+
+    everyone: list[AgentEntry | AgentRecord] = [*cluster.agents.values(), *inactive]
     known = [(number, agent) for agent in everyone if (number := id_number(agent.agent_id)) > after]
     known.sort(key=lambda pair: pair[0])
     for number, agent in known:

@@ -34,6 +34,8 @@ from ...protocol.resources.operations import ResourceOperation
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation import rules as validation
+from ...protocol.validation.container import DOCKER
+from ...protocol.validation.network import BRIDGE
 from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
 from ...protocol.validation.task_queue import DROP_REASON, array_error, queue_error, whole_queues
 from ..access.job_keys import JobKeys
@@ -62,6 +64,7 @@ _RESCINDED = {
     "agent-not-ready": (Reason.CONTAINER_LAUNCH_FAILED, "Agent launches nothing now; see `mesos-actor agents`"),
     "disconnected": (Reason.AGENT_DISCONNECTED, "Agent disconnected"),
 }
+BEHIND_FIREWALL = "The host's firewall drops the packets of the network bridge; see `mesos-actor status`"
 
 
 class _Grant(msgspec.Struct, eq=False):
@@ -330,6 +333,12 @@ class Launches(TermPart):
             self._drop_array(ctx, framework, place, launch, launch.queued_indexes)
             return self._drop(ctx, framework, place, tasks)
 
+        framework.uses_bridge = framework.uses_bridge or self._needs_bridge(framework, tasks)
+        if framework.uses_bridge and place.agent.agent_id in self.cluster.firewalled:
+            # No demand names a network, so the job's first launch shows it. The job is not offered such a host again.
+            rejection = _Rejection(place.agent.agent_id, Reason.CONTAINER_LAUNCH_FAILED, BEHIND_FIREWALL)
+            return self._launch_or_drop(ctx, framework, rejection, launch, tasks)
+
         group_problem = None
         if _is_group(tasks):
             group_problem = self._group_error(framework, place, launch)
@@ -346,6 +355,18 @@ class Launches(TermPart):
             text = "The task was not queued: another of its launch was refused, or its id or its owner's share is taken"
             self._drop_array(ctx, framework, _Rejection(place.agent.agent_id, DROP_REASON, text), launch, unqueued)
         return outcome
+
+    def _needs_bridge(self, framework: FrameworkEntry, tasks: Sequence[Task]) -> bool:
+        """Whether one of the tasks runs on the agent's bridge. Docker Engine opens the firewall for its own bridge."""
+        is_kept_off_host = self.cluster.access.is_kept_off_host_network(framework.info.principal)
+        for task in tasks:
+            command = task.command if task.executor is None else task.executor.command
+            container = None if command is None else command.container
+            network = "host" if container is None else container.network
+            is_bridged = network == BRIDGE or (network == "host" and is_kept_off_host)
+            if is_bridged and (container is None or container.type != DOCKER):
+                return True
+        return False
 
     def _drop_array(
         self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, launch: Launch, indexes: ranges.Ranges

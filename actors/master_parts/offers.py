@@ -283,7 +283,7 @@ class Offers(TermPart):
 
     def _filter_allocations(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Apply the rules that the scheduler core does not know: quarantine, back-off, and the limits of principals."""
-        if self.cluster.withheld:
+        if self.cluster.withheld or self.cluster.firewalled:
             allocations = self._without_withheld(ctx, allocations)
         if self.backoff:
             allocations = self._limit_backed_off(ctx, allocations)
@@ -365,12 +365,13 @@ class Offers(TermPart):
         """Give back the allocations of agents that fail their framework's tasks (master_parts/quarantine.py)."""
         kept = []
         for allocation in allocations:
-            if allocation.framework_id not in self.cluster.withheld.get(allocation.agent_id, ()):
+            why = self.cluster.why_withheld(allocation.framework_id, allocation.agent_id)
+            if not why:
                 kept.append(allocation)
                 continue
             framework = self.cluster.frameworks.get(allocation.framework_id)
             if framework:
-                framework.declined(allocation.agent_id, "withheld by the master, because its tasks fail on this host")
+                framework.declined(allocation.agent_id, f"withheld by the master, because {why}")
             self._defer(ctx, allocation)
         return kept
 

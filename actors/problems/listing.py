@@ -13,6 +13,7 @@ from msgspec.structs import asdict, replace
 from ...protocol.ids import FrameworkId, TaskId, id_number, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.containers import ONLY_LOOPBACK
+from ...protocol.messages.health import FEWER_RESOURCES, FIREWALL, GPUS, HEALTH_CHECK, NOEXEC, UNCHECKED
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.registry import AgentRecord
@@ -55,6 +56,12 @@ _CONDITIONS = {
     "address-taken": ("the address of another agent", "Start the agent with --advertise and an address of its own."),
     "clock": ("a changed clock", "Restart the agent; its tasks keep running."),
     "exit-log": ("a damaged exit log", "Check the host's disk."),
+    HEALTH_CHECK: ("failed the health check", "Repair the host. It takes work again when the check passes."),
+    UNCHECKED: ("not finished the first health check", "Wait for the check, at most for health_check_timeout."),
+    NOEXEC: ("a work directory with noexec", "Mount it without noexec, or give the agent another work directory."),
+    FIREWALL: ("a firewall that drops forwarded packets", "Let the firewall forward to and from the links ma*."),
+    GPUS: ("lost GPUs", "Check the cards and their driver. The GPUs that are left are still used."),
+    FEWER_RESOURCES: ("fewer resources than last time", "Repair the host, or accept that with: mesos-actor uncordon"),
 }
 """Kind of condition -> (what the host has, the remedy)."""
 FRAMEWORK_GRACE_US = 5 * SECOND_US
@@ -165,6 +172,8 @@ def of_agents(view: View) -> Iterator[Problem]:
                 conditions.setdefault(condition.kind, []).append((agent, condition))
         elif not (agent.drained or agent.down) and view.now_us - _away_us(view, agent) >= AWAY_GRACE_US:
             away.append(agent)
+    if FIREWALL in conditions and not _has_bridge_work(view):
+        del conditions[FIREWALL]
     yield from map(_of_condition, conditions.values())
     if away:
         yield _disconnected(view, away)
@@ -181,6 +190,11 @@ def of_agents(view: View) -> Iterator[Problem]:
             remedy="Add a host with: mesos-actor invite agent",
             command=start_agent_command(view),
         )
+
+
+def _has_bridge_work(view: View) -> bool:
+    is_kept_off_host = view.cluster.access.is_kept_off_host_network
+    return any(job.uses_bridge or is_kept_off_host(job.info.principal) for job in view.cluster.frameworks.values())
 
 
 def _away_us(view: View, agent: AgentEntry) -> int:

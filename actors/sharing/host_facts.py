@@ -110,7 +110,7 @@ class MasterFacts(HostFacts):
         return len(suspect.streak) >= SUSPECT_STREAK or suspect.streak[-1].task.framework_id == job.framework_id
 
     def is_withheld(self, job: QueueEntry, agent_id: AgentId) -> bool:
-        return job.framework_id in self._cluster.withheld.get(agent_id, ())
+        return bool(self._cluster.why_withheld(job.framework_id, agent_id))
 
     def has_declined(self, job: QueueEntry, agent_id: AgentId) -> bool:
         return agent_id in self._cluster.frameworks[job.framework_id].declines

@@ -192,6 +192,8 @@ class ClusterState:
         #: agents whose latest tasks failed quickly, and the frameworks to which each is not offered for that reason
         self.suspects: dict[AgentId, Suspect] = {}
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
+        #: the agents with the condition `firewall`
+        self.firewalled: set[AgentId] = set()
 
     def next_number(self) -> int:
         self.last_number += 1
@@ -216,6 +218,16 @@ class ClusterState:
         self.apply_schedule(entry)
         self.changes.note(("agent", record.agent_id))
         return entry
+
+    def why_withheld(self, framework_id: FrameworkId, agent_id: AgentId) -> str:
+        """Return why the agent is not offered to this framework, although it is to others; empty if it is."""
+        if framework_id in self.withheld.get(agent_id, ()):
+            return "its tasks fail on this host"
+
+        framework = self.frameworks.get(framework_id) if agent_id in self.firewalled else None
+        if framework is not None and framework.uses_bridge:
+            return "the host's firewall drops the packets of the network bridge"
+        return ""
 
     def any_agent(self, agent_id: AgentId) -> AgentEntry | AgentRecord | None:
         """Return the agent in any state, or None if it is unknown."""
@@ -295,6 +307,7 @@ class ClusterState:
         entry.connected = False
         del self.agents[entry.agent_id]
         self.take_stopping(entry.agent_id)
+        self.firewalled.discard(entry.agent_id)
         self.vacating.pop(entry.agent_id, None)
         self.ephemeral.pop(entry.agent_id, None)
         self.not_reregistered.pop(entry.agent_id, None)

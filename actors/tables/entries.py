@@ -389,6 +389,10 @@ class AgentEntry(msgspec.Struct, eq=False):
         """The conditions that the agent reports, and its quarantine."""
         return self.conditions if self.quarantine is None else (*self.conditions, self.quarantine)
 
+    def has_condition(self, kind: str) -> bool:
+        """Whether the agent reports a condition of this kind."""
+        return any(condition.kind == kind for condition in self.conditions)
+
     def conditions_by_our_clock(self) -> tuple[Condition, ...]:
         """Return `all_conditions` with the leader's times."""
         return tuple(
@@ -504,6 +508,8 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     progress: Progress | None = None
     faults_since_us: dict[str, int] = {}
     first_report: tuple[int, int] = (0, 0)
+    #: whether it has launched a task on the network `bridge` in this term, or has tried to
+    uses_bridge: bool = False
 
     @classmethod
     def of(cls, number: int, record: FrameworkRecord, max_completed: int) -> FrameworkEntry:

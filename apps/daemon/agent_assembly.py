@@ -23,10 +23,11 @@ from ...features.results.saver import Saver
 from ...isolation.checks.factory import checks_port
 from ...isolation.composing import ComposingContainerizer, find
 from ...isolation.containerizer import Containerizer, ContainerizerConfig, FindShortcut
+from ...isolation.devices.selection import GpuSelection
 from ...isolation.disk.volumes import VolumesPort, check_disks
 from ...isolation.exec_sessions.port import ExecPort
 from ...isolation.exec_sessions.stand_in import FindStandIn
-from ...isolation.host_resources import detect, measure, visible_gpus
+from ...isolation.host_resources import detect, measure
 from ...isolation.launcher.container import running_in
 from ...isolation.launcher.process_tree import boot_id
 from ...isolation.output.watch import BoundedOutput, OutputWatch
@@ -49,6 +50,7 @@ from ...runtime.work_directory import location_of
 from ...transport import master_list
 from ...transport.security import Keys, user_key_dir
 from ...transport.zmq import ZmqTransport
+from .agent_health import gpus_of, health_port
 from .agent_keys import KeysPort
 from .executor_keys import ExecutorKeys, KeyTrackingContainerizer
 from .start_config import StartConfig
@@ -148,7 +150,8 @@ class AgentAssembly:
         for warning in detected.warnings:
             self._log.event("warning", "resources", {"text": warning})
         choice = self._isolation()
-        containers = self._containerizer(choice.name, work_dir, detected.resources)
+        gpus = gpus_of(config, choice.name)
+        containers = self._containerizer(choice.name, work_dir, detected.resources, gpus.selection)
         sessions = ExecPort(work_dir, has_cgroups=choice.name == "cgroups", find_stand_in=_load_stand_ins())
         if config.http:
             from .agent_http import AgentHttp
@@ -166,6 +169,8 @@ class AgentAssembly:
         checks = checks_port(work_dir, has_cgroups=choice.name == "cgroups")
         runtime.add_port("checks", checks)
         runtime.add_port("templates", TemplatesPort(work_dir))
+        health = health_port(config, work_dir, choice.name, gpus.selection)
+        runtime.add_port("health", health)
 
         lacking = unenforced(work_dir, detected.resources, choice.name, config.containerizers)
 
@@ -185,7 +190,9 @@ class AgentAssembly:
                 unenforced=lacking,
                 location=location_of(work_dir),
                 boot_id=boot_id(),
-                visible_gpus=visible_gpus(detected.resources, os.environ),
+                visible_gpus=gpus.names,
+                assigns_gpus=gpus.are_assigned,
+                findings=health.findings(),
                 image_types=tuple(
                     name for name in self._containerizer_names(choice.name) if name in ("linux", "docker")
                 ),
@@ -218,7 +225,7 @@ class AgentAssembly:
     def _containerizer_names(self, isolation: str) -> tuple[str, ...]:
         return ("linux" if isolation == "cgroups" else isolation, *self.config.containerizers)
 
-    def _containerizer(self, isolation: str, work_dir: Path, resources: Resources) -> Containerizer:
+    def _containerizer(self, isolation: str, work_dir: Path, resources: Resources, gpus: GpuSelection) -> Containerizer:
         """Build the default containerizer together with any others that are configured. Raises ConfigError."""
         from ...isolation.cgroups.cgroup import CgroupError
 
@@ -230,6 +237,7 @@ class AgentAssembly:
             cgroup_root=self.config.cgroup_root,
             volume_roots=self.config.volume_roots,
             allowed_devices=self.config.allowed_devices,
+            find_gpus=gpus.present,
             confine_all=self.config.confine_all,
             container_subnet=self.config.container_subnet,
             registry_auth=self.config.registry_auth,

@@ -6,7 +6,8 @@ from __future__ import annotations
 import errno
 import os
 import socket
-from collections.abc import Iterator
+import threading
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -21,21 +22,23 @@ from .start_config import ProcessRole, StartConfig, own_hosts, own_master
 
 
 class Finding(NamedTuple):
-    """The result of one check. A start would fail after an `error`."""
+    """The result of one check. After an `error`, a start would fail or the agent could never take work."""
 
     subject: str
     result: Literal["ok", "warning", "error"]
     text: str
 
 
-def check(config: StartConfig, part: ProcessRole) -> list[Finding]:
-    """Check keys, addresses and the work directory, a master's registry, and an agent's isolation and resources."""
+def check(config: StartConfig, part: ProcessRole, without: Collection[str] = ()) -> list[Finding]:
+    """Check keys, addresses and the work directory, a master's registry, and an agent's isolation, resources and
+    health. `without` names subjects to leave out."""
     checks = {"keys": _keys, "masters": _masters, "port": _port, "work_dir": _work_dir, "settings": _settings}
     if part.role == "master":
         checks["registry"] = _registry
     else:
         checks |= {"agent_http_port": _agent_http_port, "isolation": _isolation, "disk_image": _disk_image}
-        checks["resources"] = _resources
+        checks |= {"resources": _resources, "gpus": _gpus, "host": _host, "health_check": _health_check}
+    checks = {subject: run_check for subject, run_check in checks.items() if subject not in without}
     found: list[Finding] = []
     for subject, run_check in checks.items():
         try:
@@ -154,3 +157,55 @@ def _resources(config: StartConfig, part: ProcessRole) -> Said:
     yield "ok", str(detected.resources)
     for warning in detected.warnings:
         yield "warning", warning
+
+
+def _isolation_name(config: StartConfig, part: ProcessRole) -> str:
+    from .agent_assembly import isolation_of
+
+    try:
+        return isolation_of(config, part.role == "both").name
+    except ConfigError:  # the subject `isolation` has reported it
+        return "cgroups"
+
+
+def _gpus(config: StartConfig, part: ProcessRole) -> Said:
+    from .agent_health import gpus_of
+
+    gpus = gpus_of(config, _isolation_name(config, part))
+    found = [gpu.address for gpu in gpus.selection.present()]
+    declared = config.resources.scalar("gpus") / 1_000
+    if len(found) < declared and gpus.are_assigned:
+        yield "warning", f"only {len(found)} of the {declared:g} declared GPUs are found; check their driver"
+    elif found:
+        yield "ok", ", ".join(found)
+
+
+def _host(config: StartConfig, part: ProcessRole) -> Said:
+    from .agent_health import built_in_checks
+
+    for run_check in built_in_checks(config, config.directory(part.role), _isolation_name(config, part)):
+        condition = run_check()
+        # The agent mounts a disk image itself, and without noexec.
+        if condition.text and condition.blocks_launches and not config.disk_image:
+            raise ConfigError(f"{condition.text}; mount it without that, or name another --work-dir")
+        if condition.text and not condition.blocks_launches:
+            yield "warning", condition.text
+
+
+def _health_check(config: StartConfig, _part: ProcessRole) -> Said:
+    if config.health_check is None:
+        return
+    from ...isolation.health.program import HealthProgram
+
+    program = HealthProgram(config.health_check)
+    problems: list[str] = []
+    thread = threading.Thread(target=lambda: problems.append(program.run()), daemon=True)
+    thread.start()
+    thread.join(config.agent_settings().health_check_timeout_ms / 1_000)
+
+    problem = problems[0] if problems else "it has not ended within health_check_timeout"
+    program.kill()
+    if problem:
+        yield "warning", f"the host takes no work until this passes: {problem}"
+    else:
+        yield "ok", f"{config.health_check} passes"

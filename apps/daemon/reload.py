@@ -41,6 +41,7 @@ RELOADED = frozenset(
 SWITCHES = ("master.history_max_age_ms", "agent.oversubscription_permille")
 """Of those, the ones whose value 0 leaves out a part of the process. A change from or to 0 needs a restart."""
 _AT_START = "containerizers get it once, at their start"
+_OF_HEALTH_CHECK = "it is read together with health_check, at the start"
 FIXED = {
     "master.max_outstanding_share_permille": "without a limit, the scheduler core does not count unanswered offers",
     "agent.container_pids_limit": _AT_START,
@@ -48,6 +49,8 @@ FIXED = {
     "agent.home_max_bytes": _AT_START,
     "agent.images_max_bytes": _AT_START,
     "agent.max_reused_containers": _AT_START,
+    "agent.health_check_interval_ms": _OF_HEALTH_CHECK,
+    "agent.health_check_timeout_ms": _OF_HEALTH_CHECK,
     "agent.orphan_timeout_ms": "an ephemeral agent reads it once, at its start",
 }
 """The other settings of `[master]` and `[agent]`, each with the reason why it needs a restart."""
@@ -91,6 +94,8 @@ def shown_value(value: Any) -> str:
     """Return a setting's value as an option or a variable would give it."""
     if isinstance(value, bool):
         return "true" if value else "false"
+    if isinstance(value, dict):  # the address of a proxy may hold a password
+        return ",".join(f"{name}=…" for name in value)
     if isinstance(value, tuple) and all(isinstance(item, str) for item in value):
         return ",".join(value)
     return "" if value is None else without_password(str(value))

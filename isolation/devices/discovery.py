@@ -73,6 +73,8 @@ class Gpu(msgspec.Struct, frozen=True):
     description: cdi.Device | None = None
     warning: str = ""
     """What an image will lack."""
+    uuid: str = ""
+    """`GPU-…` for NVIDIA's cards, else empty."""
 
     @property
     def devices(self) -> tuple[Node, ...]:
@@ -162,7 +164,9 @@ def _cards(top: Path) -> list[Gpu]:
         vendor = text_of(device / "vendor")
         nodes = filter(None, (*_drm_nodes(top, device), _nvidia_node(top, device.name)))
         shared = filter(None, (_node(top, path) for path in _SHARED_NODES.get(vendor, ())))
-        cards.append(Gpu(device.name, vendor, text_of(device / "device"), tuple(sorted(nodes)), tuple(shared)))
+        model = text_of(device / "device")
+        uuid = _nvidia_fact(top, device.name, "GPU UUID")
+        cards.append(Gpu(device.name, vendor, model, tuple(sorted(nodes)), tuple(shared), uuid=uuid))
     return cards
 
 
@@ -182,11 +186,17 @@ def _drm_nodes(top: Path, device: Path) -> Iterator[Node | None]:
 
 def _nvidia_node(top: Path, address: str) -> Node | None:
     """The node of an Nvidia GPU. The major number is 195; the driver reports the minor number in /proc."""
+    minor = _nvidia_fact(top, address, "Device Minor")
+    return _node(top, f"/dev/nvidia{minor}") if minor.isdigit() else None
+
+
+def _nvidia_fact(top: Path, address: str, name: str) -> str:
+    """What Nvidia's driver says about a GPU under this name; empty if it says nothing."""
     for line in text_of(top / "proc/driver/nvidia/gpus" / address / "information").splitlines():
-        name, _, value = line.partition(":")
-        if name.strip() == "Device Minor" and value.strip().isdigit():
-            return _node(top, f"/dev/nvidia{value.strip()}")
-    return None
+        key, _, value = line.partition(":")
+        if key.strip() == name:
+            return value.strip()
+    return ""
 
 
 def _node(top: Path, path: str, numbers: Path | None = None) -> Node | None:

@@ -47,6 +47,8 @@ def needs_image(directory: Path, size_bytes: int) -> bool:
             f"disk_image: {directory} is in use, and the image would hide its files; drain the agent and move that "
             "directory away, or name another --work-dir"
         )
+    if shutil.which(_MKFS[0], path=_PATH) is None:
+        raise ConfigError(f"disk_image: this host has no {_MKFS[0]}; install e2fsprogs, or omit --disk-image")
     left_bytes = sum(path.stat().st_size for path in directory.glob(_UNFINISHED))
     if (free_bytes := shutil.disk_usage(nearest).free + left_bytes) < size_bytes:
         sizes = f"{shown_size(size_bytes)} is more than the {shown_size(free_bytes)} that are free"

@@ -102,7 +102,17 @@ class NetworkHost:
 
     def missing(self) -> list[str]:
         """The required programs that are not installed."""
-        return [name for name in PROGRAMS if shutil.which(name, path=self._path) is None]
+        return [name for name in PROGRAMS if not self.has_program(name)]
+
+    def has_program(self, name: str) -> bool:
+        return shutil.which(name, path=self._path) is not None
+
+    def output_of(self, *argv: str) -> str:
+        """Run a program that changes nothing, and return what it prints. Raises NetworkError."""
+        ran = self._run(argv, "")
+        if ran.status:
+            raise NetworkError(f"`{' '.join(argv)}` has failed: {ran.err[:MAX_SAID].strip()}")
+        return ran.out
 
     def has_ipv6(self) -> bool:
         return (self._root / "proc/sys/net/ipv6").exists()

@@ -110,12 +110,13 @@ def _inherited(user: str, has_image: bool) -> dict[str, str]:
 def environment_of(
     launch: LaunchContainer, sandbox: str, extra: Mapping[str, str], defaults: Mapping[str, str] = _NONE
 ) -> dict[str, str]:
-    """Build the environment. In rising priority: inherited, `defaults`, the command's, the launch's, `extra`, ours.
+    """Build the environment. In rising priority: inherited, the agent's `default_env`, `defaults`, the command's, the
+    launch's, `extra`, ours.
 
     The command cannot set reserved variables. Raises CommandError naming a variable that cannot be set.
     """
     inherited = _inherited(launch.command.user, bool(launch.command.image))
-    return launch_environment(launch, sandbox, extra, {**inherited, **defaults})
+    return launch_environment(launch, sandbox, extra, {**inherited, **launch.default_env, **defaults})
 
 
 def launch_environment(

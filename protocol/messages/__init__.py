@@ -44,6 +44,7 @@ def __getattr__(name: str) -> Any:
         events,
         exec_sessions,
         executors,
+        health,
         history,
         hosts,
         http,
@@ -63,7 +64,7 @@ def __getattr__(name: str) -> Any:
 
     modules = (
         *(scheduler, agents, executors, containers, registry, raft, questions, clients, hosts, quotas, access),
-        *(events, operations, watching, history, jobs, lane, records, http, exec_sessions, reload),
+        *(events, operations, watching, history, jobs, lane, records, http, exec_sessions, reload, health),
         *(values.tasks, values.commands, values.containers, values.statuses, values.offers),
     )
     if name == "MODULES":

@@ -1,6 +1,7 @@
 """Records that agents, frameworks and executors persist locally. The registry's are in `messages/registry.py`."""
 
 from ..ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
+from ..resources.bundle import Resources
 from ..resources.ranges import Ranges
 from ..task_state import TaskState
 from .base import Record, Value
@@ -66,6 +67,10 @@ class AgentIdentityRecord(Record, frozen=True):
     term: Term = Term(0)
     location: Location = Location()
     """Where the work directory was when it was used last: a copy of it elsewhere is another agent."""
+    resources: Resources = Resources()
+    """What the host had at the last start, unless that was less than before and no operator has accepted it."""
+    found_gpus: int = 0
+    """The most GPUs that the agent has declared and also found as devices."""
 
 
 class AgentFrameworkRecord(Record, frozen=True):

@@ -317,6 +317,8 @@ class AdmitAgent(Message, frozen=True):
     now_us: int
     key_id: str = ""
     """As in AgentRecord. Stored from version 7 on."""
+    inherits_cordon: bool = False
+    """Whether it gets the cordon of another agent with its host name. False in the logs of earlier releases."""
 
 
 class UpdateAgent(Message, frozen=True):

@@ -24,6 +24,7 @@ from ...protocol.messages.values import Task
 from ..world.agent_ports import FakeDisk, FakeExec, FakeProber, FakeTemplates, FakeVolumes, Probes, passes_by_default
 from ..world.containers import FakeContainerizer, FakeSandbox, Fate, Run, Survivors
 from ..world.faults import ISOLATION
+from ..world.health import FakeHealth, MachineHealth
 from ..world.host import Host
 from ..world.http import FakeFiles, FakeHostLoad, FakeHttp, FakeLibprocess
 from ..world.world import World
@@ -130,6 +131,9 @@ class SimAgent:
             "checks",
             lambda: ChecksPort(lambda order: FakeProber(order, lambda check: self.probes(check), lambda: self.gauge)),
         )
+        self.health = MachineHealth(lambda: world.schedule.now_us)
+        """What the checks of the host find."""
+        self.host.add_port("health", self._health_port)
         self.http_executors: dict[ContainerId, HttpExecutor] = {}
         self.executor_principals: dict[str, tuple[str, str]] = {}
         """Principal -> (framework, executor), for every executor that was started on the machine."""
@@ -142,7 +146,11 @@ class SimAgent:
         self.host.spawn("agent", lambda: Agent(self._in_this_boot(), extensions), durable=True)
 
     def _in_this_boot(self) -> AgentSettings:
-        return replace(self.settings, boot_id=self.survivors.boot_id)
+        return replace(self.settings, boot_id=self.survivors.boot_id, findings=self._health.findings())
+
+    def _health_port(self) -> FakeHealth:
+        self._health = FakeHealth(self.health, self.settings)
+        return self._health
 
     def http(self) -> FakeHttp | None:
         """Return the agent's HTTP server; None if it is down, or its settings have no `http_endpoint`."""

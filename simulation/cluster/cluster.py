@@ -161,6 +161,7 @@ class SimCluster:
         runs: Runs | None = None,
         *,
         invited: bool = False,
+        has_health_check: bool = False,
     ) -> SimAgent:
         """Add and start an agent, and return it.
 
@@ -170,6 +171,7 @@ class SimCluster:
             settings: Fields of AgentSettings.
             runs: Says how each command behaves; see `run_of`.
             invited: Whether it has joined by an invitation, so that no master can dial it.
+            has_health_check: Whether it runs a health check, which passes unless `FallSick` says otherwise.
         """
         number = len(self.agents)
         total = resources if isinstance(resources, Resources) else Resources.parse(resources)
@@ -181,7 +183,9 @@ class SimCluster:
         node = f"tcp://10.0.1.{number}:5051"
         if invited:
             self.world.network.refusals[Node(node)] = self.master_on
-        return self._begin(SimAgent(self.world, name, node, own, runs or self.runs, self.executors))
+        agent = SimAgent(self.world, name, node, own, runs or self.runs, self.executors)
+        agent.health.has_check = has_health_check
+        return self._begin(agent)
 
     def _boot(self, instance: Instance) -> SimAgent:
         info = describe_host(instance.pool)

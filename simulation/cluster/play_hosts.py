@@ -14,6 +14,7 @@ from ...protocol.messages.values import Unavailability
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.operations import reserve
 from ..world.agent_ports import passes_by_default
+from ..world.health import Spell
 from . import workload
 from .agents import SimAgent
 from .cloud import Weather
@@ -44,6 +45,8 @@ class Hosts:
                 self._plan_maintenance(step)
             case workload.FailProbes():
                 self._fail_probes(step)
+            case workload.FallSick():
+                self._fall_sick(step)
             case workload.EndHost():
                 self._end_host(step.notice_ms)
             case workload.ApplyPool():
@@ -174,6 +177,12 @@ class Hosts:
 
         agent.probes = probes
         self._sim.world.schedule.after(step.lasts_us, recover)
+
+    def _fall_sick(self, step: workload.FallSick) -> None:
+        agent = self._agent(step.agent)
+        if agent is not None and agent.health.has_check:
+            now_us = self._sim.world.now_us
+            agent.health.spells.append(Spell(now_us, now_us + step.lasts_us, step.hangs))
 
     def _write_off(self, number: int) -> None:
         """Mark an agent gone, unless it is the last one, which is needed to finish the work."""

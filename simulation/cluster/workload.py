@@ -204,6 +204,21 @@ class Reserve(Step, frozen=True):
     offers: int = 30
 
 
+class FallSick(Step, frozen=True):
+    """The health check of an agent fails for `lasts_us`. An agent without a health check notices nothing.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        agent: The agent's index.
+        lasts_us: For how many microseconds.
+        hangs: Whether the check hangs instead.
+    """
+
+    agent: int
+    lasts_us: int
+    hangs: bool = False
+
+
 class FailProbes(Step, frozen=True):
     """All probes of an agent fail for `lasts_us`. If `hangs`, they time out instead.
 
@@ -379,7 +394,7 @@ class Intrude(Step, frozen=True):
 
 OfUsers = RunJob | OrderJob | CancelJob | CrashTask | SetLoad
 OfPools = ApplyPool | RemovePool | SetWeather | EndHost
-OfHosts = AddAgent | DrainAgent | MarkGone | PlanMaintenance | ReserveResources | FailProbes | OfPools
+OfHosts = AddAgent | DrainAgent | MarkGone | PlanMaintenance | ReserveResources | FailProbes | FallSick | OfPools
 OfOperators = KillTask | Weigh | SetQuota | SetTimeLimit | Transfer | AskStatus
 OfPrograms = DoChores | Reserve | RunCommands | UseActors | UseRegistry | Intrude
 AnyStep = OfUsers | OfHosts | OfOperators | OfPrograms

@@ -31,6 +31,7 @@ SHIFT_S = 360
 STATUS_S = (180, 260, 350)
 """When in a shift the operator looks at `status`."""
 FAILOVER_SHARE = 0.25
+SICKNESS_SHARE = 0.15
 RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
 """A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
 PORTABLE_FEATURES = {"time limits", "priorities", "preemptible", "order", "failures", "indexes", "services", "checks"}
@@ -50,6 +51,9 @@ def draw_day(seed: int) -> Trial:
         faults += _later(_draw_faults(dice, shape, steps), start_us)
         work += _later([*steps, *(workload.AskStatus(time_s * SECOND_US) for time_s in STATUS_S)], start_us)
 
+    shape, sicknesses = _draw_sickness(random.Random(f"sickness {seed}"), shape)
+    work += sicknesses
+
     faults.sort(key=lambda fault: fault.at_us)
     return Trial(
         seed=seed,
@@ -59,6 +63,22 @@ def draw_day(seed: int) -> Trial:
         faults=tuple(faults),
         cancels_jobs=True,
     )
+
+
+def _draw_sickness(rng: random.Random, shape: Shape) -> tuple[Shape, list[workload.FallSick]]:
+    """On some days all lasting hosts have a health check, and in each shift one host fails it: for a short time, or
+    until the operator has looked at `status`."""
+    if not shape.machines or rng.random() >= SICKNESS_SHARE:
+        return shape, []
+
+    sicknesses = []
+    for start_s in (0, SHIFT_S):
+        at_s = start_s + rng.randrange(1, BUSY_S)
+        lasts_s = rng.choice((20, 60, STATUS_S[1]))
+        agent = rng.randrange(len(shape.machines))
+        sicknesses.append(workload.FallSick(at_s * SECOND_US, agent, lasts_s * SECOND_US, hangs=rng.random() < 0.3))
+    machines = tuple(replace(machine, has_health_check=True) for machine in shape.machines)
+    return replace(shape, machines=machines), sicknesses
 
 
 def _later(events: Iterable[Event], by_us: int) -> Iterator[Event]:

@@ -191,6 +191,11 @@ class Facts:
         own = (trouble for trouble in self._troubles_of[host] if trouble.kind in (kinds or OF_HOST))
         return [trouble for trouble in own if trouble.start_s <= to_s and trouble.end_s >= from_s]
 
+    def may_be_sick(self, host: str, from_s: float, to_s: float) -> bool:
+        """Whether the host's last health check may have been a failed one at some time in between."""
+        own = (sickness for sickness in self.record.sicknesses if sickness.host == host)
+        return any(sickness.start_s <= to_s and sickness.end_s + sickness.notice_s >= from_s for sickness in own)
+
     def is_calm(self, from_s: float, to_s: float) -> bool:
         """Whether nothing has gone wrong anywhere in between, and the cluster has had time to recover before."""
         return not any(trouble.start_s <= to_s and _recovered_s(trouble) >= from_s for trouble in self.record.troubles)

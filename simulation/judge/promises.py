@@ -25,6 +25,7 @@ class Promise(enum.StrEnum):
     LIMITS_HOLD = "limits-hold"
     GANGS_HOLD = "gangs-hold"
     PLACEMENT_HOLDS = "placement-holds"
+    SICK_HOSTS_REST = "sick-hosts-rest"
     ALL_COMES_BACK = "all-comes-back"
     STATUS_TELLS = "status-tells"
 
@@ -44,6 +45,7 @@ class Exemption(enum.Enum):
     GUARANTEE_IS_KEPT = "operate/quotas.md", "An unused guarantee stays idle"
     QUOTA_LIMIT = "operate/quotas.md", "The role just gets no more until it is below the limit."
     CORDON = "operate/maintenance.md", "A **cordon** keeps new tasks off a host."
+    SICK_HOST = "operate/health.md", "While the check fails, no new task starts on the host."
     RESERVED = "work/volumes.md", "A **reservation** sets resources of one host aside for a role"
     OUTLASTS_HOST = "operate/ephemeral.md", "no task whose time limit reaches beyond its end"
     MAXIMUM_TIME = "operate/quotas.md", "A waiting job above a new maximum waits until you `update` it"

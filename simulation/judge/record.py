@@ -127,6 +127,16 @@ class Trouble(msgspec.Struct, eq=False):
     is_power_cut: bool = False
 
 
+class Sickness(msgspec.Struct, frozen=True):
+    """One stretch of time in which a host's health check fails or hangs."""
+
+    host: str
+    start_s: float
+    end_s: float
+    notice_s: float
+    """How long the host may take to notice the start or the end: the check's interval and its time limit."""
+
+
 class Order(msgspec.Struct, kw_only=True, eq=False):
     """What a person has asked of the cluster. It takes effect at some time between `sent_s` and `done_s`."""
 
@@ -258,6 +268,7 @@ class Record(msgspec.Struct, kw_only=True):
     hosts: list[Host] = []
     jobs: list[Job] = []
     troubles: list[Trouble] = []
+    sicknesses: list[Sickness] = []
     cordons: list[Cordon] = []
     quotas: list[QuotaOrder] = []
     time_limits: list[TimeLimitOrder] = []

@@ -276,6 +276,8 @@ def closure_of(facts: Facts, host: Host, from_s: float, to_s: float) -> Exemptio
     """Why a host that is there takes no work."""
     if facts.cordons(host.name, from_s - JOINING_S, to_s):
         return Exemption.CORDON
+    if facts.may_be_sick(host.name, from_s - JOINING_S, to_s):
+        return Exemption.SICK_HOST
     if host.name in facts.record.reserved_hosts:
         return Exemption.RESERVED
     if facts.troubles(host.name, 0, to_s, TroubleKind.LAUNCH):

@@ -10,6 +10,7 @@ from .pools import check_pools
 from .promises import Breach
 from .record import Record
 from .services import check_services
+from .sickness import check_sick_hosts
 from .turns import check_turns
 from .waiting import check_status, check_waiting
 
@@ -22,6 +23,7 @@ CHECKS = (
     check_turns,
     check_pools,
     check_status,
+    check_sick_hosts,
 )
 
 

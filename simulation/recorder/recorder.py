@@ -11,7 +11,7 @@ from ..checks.base import ClusterInvariant
 from ..cluster.agents import SimAgent
 from ..cluster.cloud import Instance
 from ..cluster.cluster import SimCluster
-from ..judge.record import NEVER, Host, Record, Rental
+from ..judge.record import NEVER, Host, Record, Rental, Sickness
 from ..world.schedule import START_US
 from ..world.trace import Event
 from .ledger import Ledger, ports_of, seconds_of
@@ -56,6 +56,7 @@ class Recorder:
             processes=self.ledger.read(),
             hosts=[self._host_of(agent) for agent in sim.agents],
             troubles=troubles,
+            sicknesses=[sickness for agent in sim.agents for sickness in _sicknesses_of(agent)],
             rentals=[_rental_of(instance) for instance in sim.cloud.instances],
         )
 
@@ -72,6 +73,14 @@ class Recorder:
             ends_s=min(seconds_of(settings.ends_us or None), self._notices_s.get(agent.name, NEVER)),
             gone_s=self.troubles.gone_s.get(agent.name, NEVER),
         )
+
+
+def _sicknesses_of(agent: SimAgent) -> list[Sickness]:
+    notice_s = (agent.settings.health_check_interval_ms + agent.settings.health_check_timeout_ms) / 1_000
+    return [
+        Sickness(agent.name, seconds_of(spell.start_us), seconds_of(spell.end_us), notice_s)
+        for spell in agent.health.spells
+    ]
 
 
 def _rental_of(instance: Instance) -> Rental:

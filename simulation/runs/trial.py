@@ -33,6 +33,7 @@ from ..world.plan import Plan
 from ..world.world import InvariantViolation, NotReached
 
 HISTORY_MS = 400 * 24 * 3_600_000
+HEALTH_CHECK_SETTINGS = {"health_check_interval_ms": 10_000, "health_check_timeout_ms": 5_000}
 CALM_BOUND_S = 1_500.0
 """Virtual time after the last fault in which all work must complete: 15 minutes until a framework reconciles all tasks,
 10 minutes for an agent to return, and the work itself."""
@@ -49,6 +50,8 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
     """`cgroups` or `process`."""
     invited: bool = False
     """Whether it has joined by an invitation, so that no master can dial it."""
+    has_health_check: bool = False
+    """Whether its agent runs a health check, every 10 s and for at most 5 s."""
 
 
 class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -111,8 +114,14 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         )
         sim.cloud.weather.boot_s = self.boot_s
         for machine in self.machines:
-            settings = {"isolation": machine.isolation}
-            sim.add_agent(machine.resources, {"rack": machine.rack}, settings, invited=machine.invited)
+            settings = {"isolation": machine.isolation, **HEALTH_CHECK_SETTINGS}
+            sim.add_agent(
+                machine.resources,
+                {"rack": machine.rack},
+                settings,
+                invited=machine.invited,
+                has_health_check=machine.has_health_check,
+            )
         return sim
 
     def hosts(self) -> list[str]:

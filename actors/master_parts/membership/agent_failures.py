@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId
 from ....protocol.messages.agents import KillTask, Ping, Pong, ReconcileTasks, ShutdownAgent, ShutdownFramework
 from ....protocol.messages.clients import MarkAgentGone
+from ....protocol.messages.health import FIREWALL
 from ....protocol.messages.registry import AgentRecord, Committed, MarkGone, MarkUnreachable, ProposalRefused, SetCordon
 from ....protocol.messages.scheduler import AgentLost, OperationResult, Update
 from ....protocol.messages.values import Condition
@@ -243,6 +244,9 @@ class AgentFailures(TermPart):
         """Update an agent's conditions. Its resources are not offered while a condition blocks launches."""
         was_healthy = entry.healthy
         entry.conditions = bounded(conditions)
+        self.cluster.firewalled.discard(entry.agent_id)
+        if entry.has_condition(FIREWALL):
+            self.cluster.firewalled.add(entry.agent_id)
         self.cluster.changes.note(("agent", entry.agent_id))
         if entry.healthy == was_healthy:
             return

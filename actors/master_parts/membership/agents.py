@@ -45,7 +45,7 @@ from ..portions import PortionedWork, Portions
 from ..reconciliation import status_of
 from ..resource_operations import ResourceOperations
 from ..sessions import Sessions
-from . import removals
+from . import namesakes, removals
 from .agent_failures import GONE, MACHINE_DOWN, AgentFailures
 from .history import History, shift_us, shifted
 from .restores import Restores
@@ -380,7 +380,7 @@ class Agents(TermPart):
                 text = f"This cluster has {count} agents, the most it may (max_agents)"
                 self.replies.refuse(ctx, request.sender, message, "full", text)
                 return
-            admit = AdmitAgent(message.info, message.registration, ctx.now_us, message.key_id)
+            admit = AdmitAgent(message.info, message.registration, ctx.now_us, message.key_id, inherits_cordon=True)
             self.registry.propose(ctx, subject, admit, request)
             return
         known = self.cluster.agents.get(message.agent_id) or self.cluster.inactive_agents.get(message.agent_id)
@@ -445,6 +445,9 @@ class Agents(TermPart):
         entry.returns = entry.returns or returning
         if before is None and not returning:
             self.journal.add(ctx, "agent-added", f"it registered with {record.info.resources}", record.agent_id)
+            if record.cordon is not None:
+                reason = f": {record.cordon.reason}" if record.cordon.reason else ""
+                self.journal.add(ctx, "agent-cordoned", f"its host was cordoned before{reason}", record.agent_id)
         if not entry.registered:
             self.failures.await_registration(ctx, record)
         for request in operation.requests[-1:]:
@@ -598,6 +601,8 @@ class Agents(TermPart):
             self.journal.add(ctx, "agent-reconnected", f"it has {len(entry.tasks)} tasks", entry.agent_id)
         if entry.agent_id in self.cluster.vacating:
             self.timers.arm(ctx, "drains", 0)
+        if entry.info.work_dir:
+            self.timers.advance(ctx, namesakes.TIMER, namesakes.AFTER_JOIN_US)
 
     def _disconnect_other(self, ctx: Context, sender: Address, entry: AgentEntry) -> AgentEntry | None:
         """Disconnect and return any other agent that is registered at this address."""

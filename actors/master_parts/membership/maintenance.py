@@ -10,6 +10,7 @@ from itertools import islice
 from ....protocol.ids import Address, FrameworkId
 from ....protocol.messages.agents import ShutdownAgent, ShutdownExecutor, Vacate, Vacated
 from ....protocol.messages.bounds import MAX_REASON_CHARS
+from ....protocol.messages.health import FEWER_RESOURCES, AcceptResources
 from ....protocol.messages.hosts import (
     HANDLES_DRAINS,
     AnswerInverseOffer,
@@ -230,12 +231,23 @@ class Hosts(TermPart):
         self.registry.propose(ctx, ("hosts", request_id), command, request_of(ctx, sender, message), request_id)
 
     def _releases_only(self, ctx: Context, message: UncordonAgent) -> bool:
-        """End the agent's quarantine, which is not in the registry. Returns whether that completes the request."""
+        """End the agent's quarantine, and accept its fewer resources; neither is in the registry. Returns whether that
+        completes the request."""
         agent = self.cluster.agents.get(message.agent_id)
-        if agent is None or message.agent_id not in self.cluster.suspects:
+        if agent is None:
             return False
-        self.quarantine.release(ctx, message.agent_id, f"ordered by '{ctx.principal}'")
-        return agent.cordon is None
+
+        is_suspect = message.agent_id in self.cluster.suspects
+        if is_suspect:
+            self.quarantine.release(ctx, message.agent_id, f"ordered by '{ctx.principal}'")
+        # The uncordon that ends a maintenance must not accept, unseen, what the host has lost in that maintenance.
+        if agent.cordon is not None:
+            return False
+
+        has_shrunk = agent.connected and agent.has_condition(FEWER_RESOURCES)
+        if has_shrunk:
+            ctx.send(agent.address, AcceptResources(self.term.number))
+        return is_suspect or has_shrunk
 
     @after_commit(SetCordon)
     def cordon_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:

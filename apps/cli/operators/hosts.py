@@ -10,6 +10,7 @@ from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
 from ....protocol.messages.clients import MarkAgentGone
+from ....protocol.messages.health import FEWER_RESOURCES
 from ....protocol.messages.hosts import (
     RESULTS,
     ChangeMaintenance,
@@ -156,12 +157,25 @@ def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
 
 
 def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
-    """Reactivate a host: end its cordon, drain or quarantine, so that it gets tasks again."""
+    """Reactivate a host: end its cordon, drain or quarantine, so that it gets tasks again.
+
+    For a host that is not cordoned and has come back with fewer resources, this accepts what the host has now.
+    """
     for agent in agents_of(cluster, host):
-        if agent.get("cordon") or agent.get("failures"):
+        conditions = {condition["kind"]: condition["text"] for condition in agent.get("conditions", ())}
+        shrunk = conditions.get(FEWER_RESOURCES) if agent["state"] == "active" else None
+        if agent.get("cordon") or agent.get("failures") or shrunk:
             cluster.order(UncordonAgent(new_id(), agent["agent_id"]))
-        otherwise = "its failures are forgotten" if agent.get("failures") else "was not cordoned"
-        print(f"{_name(agent)}: {'uncordoned' if agent.get('cordon') else otherwise}")
+
+        if agent.get("cordon") and shrunk:
+            result = f"uncordoned, but {printable(shrunk)}; to accept that, uncordon it again"
+        elif agent.get("cordon"):
+            result = "uncordoned"
+        elif shrunk:
+            result = f"accepted that {printable(shrunk)}"
+        else:
+            result = "its failures are forgotten" if agent.get("failures") else "was not cordoned"
+        print(f"{_name(agent)}: {result}")
 
 
 def gone(

@@ -24,10 +24,12 @@ from ....runtime.config_values import host_and_port, master_addresses, name_of
 from ....runtime.work_directory import check_use
 from ....transport.invitations import Joining, Token
 from ...daemon.config import AGENT_KEYS, load_config
+from ...daemon.start_config import StartConfig
 from ...terminal.parameters import Argument, Option, Parameter, declare
 from .. import contexts
+from ..exit_status import Exit
 from ..options import CLUSTER, Group, SecureConnection, Timeout, number_option, seconds_option
-from ..output import fail
+from ..output import fail, note
 from . import serve
 
 Uses = Annotated[int, number_option("How many hosts may join with it.", 1, MAX_USES)]
@@ -39,7 +41,8 @@ IdleExit = Annotated[float | None, seconds_option("With --ephemeral: leave after
 UNIT = "mesos-actor-agent.service"
 UNIT_FILES = (Path("/etc/systemd/system", UNIT), Path("/lib/systemd/system", UNIT))
 UNIT_CONFIG = Path("/etc/mesos-actor/agent.toml")
-TASKS_CGROUP = "/sys/fs/cgroup/system.slice/mesos-actor-tasks.service"
+CGROUP_MOUNT = "/sys/fs/cgroup"
+TASKS_CGROUP = f"{CGROUP_MOUNT}/system.slice/mesos-actor-tasks.service"
 AGENT_OPTIONS = "work-dir port bind advertise hostname resources attributes isolation cgroup-root disk-image config"
 """The options of `start` that `join` passes on. The others can be in the file of --config, or in variables."""
 
@@ -91,7 +94,8 @@ def join(token: str, context: str, no_start: bool, timeout_s: float, **options: 
     """Join a cluster with the token that `invite` printed: make a key, register it, and store the masters' addresses.
 
     A user gets a context, which becomes the current one. An agent is started: as a service if root runs this and the
-    systemd unit is installed, otherwise in the foreground. If anything fails, the same command can be run again.
+    systemd unit is installed, otherwise in the foreground. Its host is checked first, as by `start --check`. If
+    anything fails, the same command can be run again.
     """
     parsed = Token.parse(token)
     masters = options.pop("masters") or os.environ.get("MESOS_ACTOR_MASTERS") or parsed.masters
@@ -159,6 +163,7 @@ def _join_as_agent(token: Token, masters: str, given: dict[str, Any], timeout_s:
     if no_start and (unused := sorted(given.keys() - {"work_dir", "key_dir", "config"})):
         fail(f"--{unused[0].replace('_', '-')} does nothing with --no-start; give it to `mesos-actor start`")
     check_use(config.work_dir, "agent")
+    _check_host(config, is_service=is_service, is_started_later=no_start and "config" not in given)
     _redeem(token, masters, directory := config.key_dir or config.work_dir / AGENT_KEYS, timeout_s)
     print(f"joined as an agent; the key and the masters' addresses are in {directory}")
     if is_service:
@@ -179,13 +184,37 @@ def _join_as_ephemeral(token: Token, masters: str, given: dict[str, Any], timeou
     lifetime = Lifetime(ends_us, round(given.pop("idle_exit", 0) * 1_000))
     options = {**given, "role_as": "agent", "masters": masters}
     config = load_config(options)
-    isolation_of(config, has_master=False)  # before the invitation is spent
+    isolation_of(config, has_master=False)
 
     with own_work_dir(config) as work_dir:
+        _check_host(msgspec.structs.replace(config, work_dir=work_dir))
         _redeem(token, masters, work_dir / AGENT_KEYS, timeout_s)
         print(f"joined as an ephemeral agent, which works in {work_dir}", flush=True)
         status = run_agent(options | {"work_dir": str(work_dir), "key_dir": str(work_dir / AGENT_KEYS)}, lifetime)
     sys.exit(status)
+
+
+def _check_host(config: StartConfig, *, is_service: bool = False, is_started_later: bool = False) -> None:
+    """Exit if an agent with these settings could not work here, while the invitation is still unspent."""
+    from ...daemon.check import check
+    from ...daemon.start_config import ProcessRole
+
+    without = ["keys", "masters", "settings"]  # the invitation brings the first two
+    if is_started_later:  # `start` may be given other options
+        without += ["isolation", "disk_image", "gpus"]
+    elif is_service:
+        # systemd makes the service's cgroup at its start. Until then, the root shows what the kernel offers.
+        config = msgspec.structs.replace(config, cgroup_root=CGROUP_MOUNT)
+
+    findings = check(config, ProcessRole("agent", config.port or 0), without)
+    for finding in findings:
+        if finding.result == "warning":
+            note(f"mesos-actor: {finding.subject}: {finding.text}")
+
+    errors = [f"{finding.subject}: {finding.text}" for finding in findings if finding.result == "error"]
+    if errors:
+        advice = "The invitation is not spent: correct that, and run this again"
+        fail("\n".join(("an agent cannot work on this host", *errors, advice)), Exit.WRONG_USE)
 
 
 def _has_unit() -> bool:

@@ -54,6 +54,8 @@ START_OPTIONS = {
     "registry-ca": ("FILE", "Further certificates to trust for image registries, as PEM."),
     "insecure-registries": ("HOST:PORT[,…]", "Image registries that may answer in plain HTTP."),
     "allowed-devices": ("PATH[,…]", "Devices that every task may use, such as /dev/fuse or /dev/infiniband."),
+    "visible-gpus": ("GPU[,…]", "The GPUs that tasks may get, by index, UUID or PCI address. Others are left out."),
+    "health-check": ("FILE", "A program that checks this host regularly. While it fails, no task starts here."),
     "confine-all": (SWITCH, "Confine commands without a container of their own, too."),
     "trust-clients": (SWITCH, "Without an access table, let clients' tasks read the keys."),
     "container-subnet": (

@@ -47,6 +47,13 @@ class AgentInfo(Value, frozen=True):
     """Whether the host will go away, and so must keep nothing."""
     ends_us: int = 0
     """When an ephemeral host stops its tasks, by its own clock; 0: not known."""
+    work_dir: str = ""
+    """The path of its work directory; empty if it is not known."""
+
+    @property
+    def place(self) -> tuple[str, str]:
+        """Its host's name and its work directory. The two stay the same when the host is installed anew."""
+        return self.hostname, self.work_dir
 
 
 class Condition(Value, frozen=True):

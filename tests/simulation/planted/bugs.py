@@ -364,6 +364,22 @@ SIGHTED = (
         old="    if peers is not None:\n",
         new="    if False:\n",
     ),
+    Bug(
+        "hanging-health-check-passes",
+        "recovery",
+        "A host whose health check hangs, as on a dead file system, looks healthy and goes on taking work.",
+        "isolation.health.port",
+        old='self._report_health(f"the health check has not ended within {exact_text(check.timeout_ms)}")',
+        new='self._report_health("")',
+    ),
+    Bug(
+        "sick-host-takes-work",
+        "recovery",
+        "A host whose health check fails says so, and still gets new tasks.",
+        "isolation.health.port",
+        old="ReportCondition(HEALTH_CHECK, problem, blocks_launches=True)",
+        new="ReportCondition(HEALTH_CHECK, problem)",
+    ),
 )
 """Written by people who knew the search."""
 

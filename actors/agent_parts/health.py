@@ -1,0 +1,203 @@
+"""What the agent makes of its host's health: resources that are fewer than last time, and GPUs that have gone.
+
+The port `health` counts the GPUs. When the count changes, the agent registers again with the GPUs that are left, so the
+leader offers and plans with those alone. A program usually notices a lost GPU before the next regular count does. So
+the failure of a task with GPUs is reported only after a count, and as a loss if a GPU has gone since the task began.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+from msgspec.structs import replace
+
+from ...protocol.ids import Address, ContainerId, address, local
+from ...protocol.messages.health import FEWER_RESOURCES, GPUS, AcceptResources, CountGpus, GpusCounted
+from ...protocol.resources.bundle import MILLI, Resources
+from ...protocol.senders import Sender
+from ...protocol.task_state import Reason, TaskState
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from ..conditions import Conditions
+from ..settings import AgentSettings
+from .agent_resources import AgentResources
+from .launches import TaskOutcome
+from .registration import IDENTITY_KEY, Registration
+from .shares import held_by
+from .workload import TaskRun, Workload
+
+HEALTH = local("health")
+COUNT_TIMER = "count-gpus"
+COUNT_TIMEOUT_US = 5 * SECOND_US
+"""How long ends wait for a count. A broken driver may never answer."""
+MEM_TOLERANCE_PERCENT = 3
+"""Each kernel keeps a different amount for itself. One module of 24 is more than this."""
+
+
+def lost_resources(before: Resources, now: Resources) -> list[str]:
+    """Describe each amount that has shrunk. Disk is left out: the size that ZFS or btrfs reports changes all day."""
+    lost = []
+    for name, amount in before.scalars().items():
+        least = amount * (100 - MEM_TOLERANCE_PERCENT) // 100 if name == "mem" else amount
+        if name != "disk" and now.scalar(name) < least:
+            unit = " MiB" if name == "mem" else ""
+            lost.append(f"{name} {now.scalar(name) / MILLI:.10g}{unit} instead of {amount / MILLI:.10g}{unit}")
+    return lost
+
+
+def with_gpus(resources: Resources, count: int) -> Resources:
+    """Return the resources with at most `count` GPUs. Reserved ones are the last to go."""
+    surplus = resources.scalar("gpus") - count * MILLI
+    entries = [entry for entry in resources if entry.name == "gpus"]
+    unreserved = set(resources.unreserved())
+    for entry in sorted(entries, key=lambda entry: entry not in unreserved):
+        if surplus > 0:
+            resources -= Resources((replace(entry, scalar=min(surplus, entry.scalar)),))
+            surplus -= entry.scalar
+    return resources
+
+
+class _HeldEnd(msgspec.Struct, frozen=True):
+    """The end of a container, which `report` reports once the count with this number has come."""
+
+    number: int
+    report: Callable[[Context], None]
+
+
+class Health:
+    """The conditions `fewer-resources` and `gpus`, and the ends that wait for a count of the GPUs."""
+
+    def __init__(
+        self,
+        settings: AgentSettings,
+        registration: Registration,
+        workload: Workload,
+        conditions: Conditions,
+        resources: AgentResources,
+    ) -> None:
+        self._settings = settings
+        self._registration = registration
+        self._workload = workload
+        self._conditions = conditions
+        self._resources = resources
+        self._declared_gpus = -(-settings.resources.scalar("gpus") // MILLI)
+        self._present_gpus = self._declared_gpus
+        #: The tasks that held GPUs when a GPU was last missed, and that have not been reported as ended.
+        self._harmed: set[ContainerId] = set()
+        self._is_counted = False
+        self._held: dict[ContainerId, _HeldEnd] = {}
+        self._asked_number = 0
+
+    def begin(self, ctx: Context) -> None:
+        """Take over what the daemon has found, and compare the resources with those of the last start."""
+        for finding in self._settings.findings:
+            if isinstance(finding, GpusCounted):
+                self._note_count(ctx, finding)
+                self._resources.declare(ctx, with_gpus(self._settings.resources, self._present_gpus))
+            else:
+                self._conditions.take(ctx, finding)
+
+        lost = lost_resources(self._registration.identity.resources, self._settings.resources)
+        if not lost:
+            self._remember_resources(ctx)
+            return
+        # The cluster of one host has no other host to which the work could go.
+        is_alone = self._settings.masters == (address(ctx.node, "master"),)
+        text = f"it has come back with {', '.join(lost)}"
+        self._conditions.report(ctx, FEWER_RESOURCES, text, blocks_launches=not is_alone)
+
+    @handles(AcceptResources, sender=Sender.LEADER)
+    def on_accept_resources(self, ctx: Context, _sender: Address, _message: AcceptResources) -> None:
+        self._remember_resources(ctx)
+        self._conditions.clear(ctx, FEWER_RESOURCES)
+
+    def _remember_resources(self, ctx: Context) -> None:
+        registration = self._registration
+        if registration.identity.resources != self._settings.resources:
+            registration.identity = replace(registration.identity, resources=self._settings.resources)
+            ctx.persist(IDENTITY_KEY, registration.identity)
+
+    # -- GPUs -------------------------------------------------------------------------------------------------------
+
+    def after_count(self, ctx: Context, container_id: ContainerId, report: Callable[[Context], None]) -> None:
+        """Call `report` for a container that has failed: after a count if it had GPUs, and otherwise now."""
+        entry = self._workload.containers.get(container_id)
+        if not (self._is_counted and entry is not None and entry.gpus):
+            report(ctx)
+        elif container_id not in self._held:
+            if not self._held:
+                ctx.set_timer(COUNT_TIMER, COUNT_TIMEOUT_US)
+            self._asked_number += 1
+            self._held[container_id] = _HeldEnd(self._asked_number, report)
+            ctx.send(HEALTH, CountGpus(self._asked_number))
+
+    def excused(self, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome:
+        """Return the outcome of a task that has run. If a lost GPU may have caused its end, the task is GONE.
+
+        Any GPU of the host counts, because a driver that loses one card often fails the programs on the others too.
+        A kill by the task's own scheduler counts as well: a gang stops a rank that hangs when its peers have failed.
+        """
+        was_harmed = run.container_id in self._harmed
+        self._harmed.discard(run.container_id)
+        has_failed = outcome.reason in (Reason.COMMAND_FAILED, Reason.MAX_COMPLETION_TIME_REACHED)
+        was_stopped = outcome.state is TaskState.KILLED and outcome.reason is Reason.NONE and not run.killed_by
+        if not (was_harmed and (has_failed or was_stopped)):
+            return outcome
+
+        text = f"A GPU of the host has gone while the task ran. {outcome.message}"
+        return replace(outcome, state=TaskState.GONE, reason=Reason.NONE, message=text)
+
+    @handles(GpusCounted, sender=Sender.PORT)
+    def on_counted(self, ctx: Context, _sender: Address, message: GpusCounted) -> None:
+        self._note_count(ctx, message)
+        # A number from before a restart of this actor says nothing about the requests since then.
+        self._release(ctx, message.number if message.number <= self._asked_number else 0)
+
+    @timer(COUNT_TIMER)
+    def on_count_timer(self, ctx: Context, _rest: str) -> None:
+        ctx.warn("gpus_not_counted", text="the driver does not answer; failed tasks are reported as they are")
+        self._release(ctx, self._asked_number)
+
+    def _note_count(self, ctx: Context, counted: GpusCounted) -> None:
+        registration = self._registration
+        if counted.count >= self._declared_gpus > registration.identity.found_gpus:
+            registration.identity = replace(registration.identity, found_gpus=counted.count)
+            ctx.persist(IDENTITY_KEY, registration.identity)
+        # Without cgroups, a GPU is only a name. It may stand for a device that the agent cannot find.
+        self._is_counted = self._settings.assigns_gpus or registration.identity.found_gpus >= self._declared_gpus
+        if not self._is_counted:
+            return
+
+        if counted.count < self._present_gpus:
+            containers = self._workload.containers
+            self._harmed = {name for name, entry in containers.items() if entry.gpus}
+        self._present_gpus = counted.count
+
+        if counted.count >= self._declared_gpus:
+            self._conditions.clear(ctx, GPUS)
+        else:
+            names = f"; {', '.join(counted.missing)} cannot be found" if counted.missing else ""
+            self._conditions.report(ctx, GPUS, f"it has {counted.count} of its {self._declared_gpus} GPUs{names}")
+
+    def _release(self, ctx: Context, number: int) -> None:
+        """Report the ends that have waited for this count, and offer the GPUs that are there."""
+        due = [name for name, held in self._held.items() if held.number <= number]
+        # The leader must not learn that it has lost what a task still holds.
+        staying = (entry for name, entry in self._workload.containers.items() if entry.gpus and name not in due)
+        in_use = sum(held_by(entry).scalar("gpus") for entry in staying)
+        declared = with_gpus(self._settings.resources, max(self._present_gpus, -(-in_use // MILLI)))
+
+        registration = self._registration
+        must_register = declared != self._resources.declared and (registration.connected or registration.is_searching)
+        if declared != self._resources.declared:
+            self._resources.declare(ctx, declared)
+        if must_register:  # first, so that the ends do not free a GPU that the leader would offer again
+            registration.find_leader(ctx, at_once=False)
+
+        for name in due:
+            self._held.pop(name).report(ctx)
+        if not self._held:
+            ctx.cancel_timer(COUNT_TIMER)
+        if must_register:
+            registration.find_leader(ctx, at_once=True)

@@ -1,0 +1,72 @@
+"""Chooses the checks of an agent's host from its settings, for the daemon and for `start --check`."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from ...isolation.devices.selection import GpuSelection
+from ...isolation.health.host import check_firewall, check_noexec
+from ...isolation.health.port import Check, HealthCheck, HealthPort
+from ...isolation.health.program import HealthProgram, on_daemon_thread
+from ...isolation.host_resources import visible_gpus
+from ...isolation.network.commands import NetworkHost
+from ...isolation.network.plan import Plan
+from ...protocol.resources.bundle import MILLI
+from ...runtime.config_values import refused
+from .start_config import StartConfig
+
+
+class Gpus(NamedTuple):
+    """The GPUs of an agent."""
+
+    selection: GpuSelection
+    names: tuple[str, ...]
+    """As `AgentSettings.visible_gpus`."""
+    are_assigned: bool
+    """As `AgentSettings.assigns_gpus`."""
+
+
+def _controls_host(isolation: str) -> bool:
+    """Whether the agent filters devices and has a bridge; see `isolators_of` in isolation/linux.py."""
+    return isolation == "cgroups" and os.geteuid() == 0
+
+
+def gpus_of(config: StartConfig, isolation: str) -> Gpus:
+    """Return the GPUs that an agent with this isolation may give out. Raises ConfigError."""
+    count = -(-config.resources.scalar("gpus") // MILLI)
+    if config.visible_gpus and not count:
+        raise refused("visible_gpus", ",".join(config.visible_gpus), "has no effect", "declare gpus in --resources")
+
+    names = visible_gpus(config.resources, os.environ, config.visible_gpus)
+    are_assigned = _controls_host(isolation)
+    for name in config.visible_gpus:
+        if ":" in name and not are_assigned:
+            raise refused("visible_gpus", name, "is a PCI address, which needs root and cgroups", "write index or UUID")
+    return Gpus(GpuSelection(count, names), names, are_assigned)
+
+
+def built_in_checks(config: StartConfig, work_dir: Path, isolation: str) -> list[Check]:
+    """Return the checks that apply to an agent with this isolation."""
+    checks: list[Check] = [partial(check_noexec, work_dir.absolute())]
+    host = NetworkHost()
+    if _controls_host(isolation) and not host.missing():
+        from ...isolation.linux import network_key
+
+        plan = Plan(network_key(work_dir), config.container_subnet, host.has_ipv6())
+        checks.append(partial(check_firewall, host, plan.prefix, plan.subnet))
+    return checks
+
+
+def health_port(config: StartConfig, work_dir: Path, isolation: str, gpus: GpuSelection) -> HealthPort:
+    """Return the port `health`, after a first run of the built-in checks."""
+    health_check = None
+    if config.health_check is not None:
+        settings = config.agent_settings()
+        program = HealthProgram(config.health_check)
+        health_check = HealthCheck(program, settings.health_check_interval_ms, settings.health_check_timeout_ms)
+
+    count_gpus = gpus.count if config.resources.scalar("gpus") else None
+    return HealthPort(on_daemon_thread, health_check, built_in_checks(config, work_dir, isolation), count_gpus)

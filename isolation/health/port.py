@@ -1,0 +1,178 @@
+"""The port `health`: repeats the checks of the host, and tells the agent what they find.
+
+The port does no I/O itself, so the simulator runs it too. Every check runs apart from the loop and from the other
+checks, and none begins before its last run has ended. So a check that hangs costs one thread, however long it hangs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Protocol, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from ...protocol.durations import exact_text
+from ...protocol.ids import Address, Principal, local
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import ReportCondition
+from ...protocol.messages.health import HEALTH_CHECK, UNCHECKED, CountGpus, GpusCounted
+from ...protocol.ports import Outlet, TimerHandle
+from ...protocol.senders import Sender, may_send
+
+T = TypeVar("T")
+
+ACCEPTS: Mapping[type[Message], Sender] = {CountGpus: Sender.PORT}
+AGENT = local("agent")
+BUILT_IN_INTERVAL_US = 15_000_000
+NOT_CHECKED_YET = ReportCondition(UNCHECKED, "the health check runs for the first time", blocks_launches=True)
+
+Check = Callable[[], ReportCondition]
+"""A built-in check. It may block, and never raises."""
+
+
+class Program(Protocol):
+    """The operator's health check."""
+
+    def begin(self, then: Callable[[str], None]) -> None:
+        """Start a run. Once it has ended, `then` is called on the loop with what is wrong; empty if nothing is."""
+
+    def kill(self) -> None:
+        """End the run with all its processes, if there is one. `then` is still called, unless they cannot be killed."""
+
+
+class Background(Protocol):
+    """Runs what may block."""
+
+    def __call__(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+        """Call `work` apart from the loop, and `then` with its result on the loop."""
+
+
+class HealthCheck(msgspec.Struct, frozen=True):
+    """The operator's program, with the settings of the same names."""
+
+    program: Program
+    interval_ms: int
+    timeout_ms: int
+
+
+class HealthPort:
+    """Runs `health_check`, `checks` and `count_gpus`. The last two run once in the constructor, which may block, so
+    that the agent knows their results before it registers."""
+
+    def __init__(
+        self,
+        background: Background,
+        health_check: HealthCheck | None = None,
+        checks: Sequence[Check] = (),
+        count_gpus: Callable[[], GpusCounted] | None = None,
+    ) -> None:
+        self._background = background
+        self._health_check = health_check
+        self._checks = checks
+        self._count_gpus = count_gpus
+        self._is_closed = False
+
+        first = [check() for check in checks]
+        if health_check is not None:
+            first.append(NOT_CHECKED_YET)
+        self._conditions = {condition.kind: condition for condition in first if condition.text}
+        #: The timer of the time limit, while the program runs and has not exceeded that limit.
+        self._time_limit: TimerHandle | None = None
+
+        self._gpus = None if count_gpus is None else count_gpus()
+        self._asked_number = 0
+        self._is_counting = False
+
+    def findings(self) -> tuple[ReportCondition | GpusCounted, ...]:
+        """Return what is known now, for an agent that starts: `AgentSettings.findings`."""
+        gpus = () if self._gpus is None else (self._gpus,)
+        return (*self._conditions.values(), *gpus)
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+        if self._health_check is not None:
+            self._run_program(self._health_check)
+        for check in self._checks:
+            self._later(BUILT_IN_INTERVAL_US, partial(self._run_check, check))
+        if self._count_gpus is not None:
+            self._later(BUILT_IN_INTERVAL_US, self._count_regularly)
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, CountGpus) and may_send(ACCEPTS, principal, message):
+            self._asked_number = message.number
+            self._count()
+        else:
+            self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
+
+    def close(self) -> None:
+        self._is_closed = True
+        if self._health_check is not None:
+            self._health_check.program.kill()
+
+    def _later(self, delay_us: int, call: Callable[[], None]) -> TimerHandle:
+        return self._outlet.call_later(delay_us, lambda: None if self._is_closed else call())
+
+    def _report(self, condition: ReportCondition) -> None:
+        before = self._conditions.pop(condition.kind, None)
+        if condition.text:
+            self._conditions[condition.kind] = condition
+        if condition != before and (before or condition.text):
+            self._outlet.send(AGENT, condition)
+
+    # -- the operator's program -------------------------------------------------------------------------------------
+
+    def _run_program(self, check: HealthCheck) -> None:
+        self._time_limit = self._later(check.timeout_ms * 1_000, partial(self._on_time_limit, check))
+        check.program.begin(partial(self._on_program_ended, check))
+
+    def _on_time_limit(self, check: HealthCheck) -> None:
+        """Report at once: a process that waits for a dead device or file system may never end."""
+        self._time_limit = None
+        check.program.kill()
+        self._report_health(f"the health check has not ended within {exact_text(check.timeout_ms)}")
+
+    def _on_program_ended(self, check: HealthCheck, problem: str) -> None:
+        if self._is_closed:
+            return
+
+        if self._time_limit is not None:
+            self._time_limit.cancel()
+            self._time_limit = None
+            self._report_health(problem)
+        self._later(check.interval_ms * 1_000, partial(self._run_program, check))
+
+    def _report_health(self, problem: str) -> None:
+        # In this order, so that a sick host is not open in between.
+        self._report(ReportCondition(HEALTH_CHECK, problem, blocks_launches=True))
+        self._report(ReportCondition(UNCHECKED))
+
+    # -- built-in checks --------------------------------------------------------------------------------------------
+
+    def _run_check(self, check: Check) -> None:
+        self._background(check, partial(self._on_checked, check))
+
+    def _on_checked(self, check: Check, condition: ReportCondition) -> None:
+        if not self._is_closed:
+            self._report(condition)
+            self._later(BUILT_IN_INTERVAL_US, partial(self._run_check, check))
+
+    def _count_regularly(self) -> None:
+        self._count()
+        self._later(BUILT_IN_INTERVAL_US, self._count_regularly)
+
+    def _count(self) -> None:
+        if self._count_gpus is not None and not self._is_counting:
+            self._is_counting = True
+            self._background(self._count_gpus, partial(self._on_counted, self._asked_number))
+
+    def _on_counted(self, number: int, gpus: GpusCounted) -> None:
+        if self._is_closed:
+            return
+
+        self._is_counting = False
+        self._gpus = gpus
+        self._outlet.send(AGENT, replace(gpus, number=number))
+        if number != self._asked_number:
+            self._count()

@@ -1,0 +1,40 @@
+"""The health of a host: between an agent and its port `health`, and from the leader to the agent."""
+
+from ..ids import Term
+from .base import Message
+
+HEALTH_CHECK = "health-check"
+"""The condition of a host whose operator's program has failed."""
+UNCHECKED = "unchecked"
+"""The condition of a host on which that program has not ended yet since the agent's start."""
+NOEXEC = "noexec"
+"""The condition of a host that runs no programs from its work directory."""
+FIREWALL = "firewall"
+"""The condition of a host that drops forwarded packets. It keeps away only the work on the network `bridge`."""
+GPUS = "gpus"
+"""The condition of a host that lacks some of its GPUs. The others are still offered."""
+FEWER_RESOURCES = "fewer-resources"
+"""The condition of a host that has come back with less than it had."""
+
+
+class CountGpus(Message, frozen=True):
+    """Look for the host's GPUs now. Answer: GpusCounted."""
+
+    number: int
+    """Grows with each request."""
+
+
+class GpusCounted(Message, frozen=True):
+    """Which of the GPUs that the agent may give out are there. Also sent regularly, without a request."""
+
+    count: int
+    missing: tuple[str, ...] = ()
+    """The names of the others, as far as they are known."""
+    number: int = 0
+    """That of the last CountGpus before the count began."""
+
+
+class AcceptResources(Message, frozen=True):
+    """An operator has uncordoned a host with the condition `fewer-resources`: what it has now is right."""
+
+    term: Term

@@ -1,0 +1,50 @@
+"""Judges the hosts whose health check fails: such a host takes no new work, and `status` says so."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from .facts import IN_FLIGHT_S, PATIENCE_S, Facts
+from .promises import Breach, Promise
+from .record import Sickness, TroubleKind
+
+PROBLEMS = ("agent-health-check", "agent-unchecked")
+
+
+def check_sick_hosts(facts: Facts) -> Iterator[Breach]:
+    """Yield a breach for each sickness during which a process has started on its host, or `status` has kept silent."""
+    for sickness in facts.record.sicknesses:
+        yield from _check_starts(facts, sickness)
+        yield from _check_status(facts, sickness)
+
+
+def _check_starts(facts: Facts, sickness: Sickness) -> Iterator[Breach]:
+    for process in facts.record.processes:
+        if process.host != sickness.host or not sickness.start_s < process.start_s < sickness.end_s:
+            continue
+
+        # A host that stands still neither checks itself nor starts what it has accepted. A reboot does not delay it.
+        stalls = facts.troubles(process.host, sickness.start_s, process.start_s, TroubleKind.AWAY)
+        since_s = max((sickness.start_s, *(stall.end_s for stall in stalls)))
+        boots_s = [stall.start_s for stall in stalls if stall.is_power_cut and stall.start_s > sickness.start_s]
+        is_known = bool(boots_s) or process.start_s > since_s + sickness.notice_s + IN_FLIGHT_S
+        if is_known and not process.is_helper and not _has_waited_for_helper(facts, process.job_id, process.task_id):
+            text = f"{process.task_id} started on {process.host}, which had been sick since {sickness.start_s:.0f} s"
+            yield Breach(Promise.SICK_HOSTS_REST, process.start_s, text)
+            return
+
+
+def _has_waited_for_helper(facts: Facts, job_id: str, task_id: str) -> bool:
+    """Whether the task had an init step or a sidecar, with which its work on the host has begun earlier."""
+    processes = facts.record.processes
+    return any(other.is_helper and (other.job_id, other.main_task_id) == (job_id, task_id) for other in processes)
+
+
+def _check_status(facts: Facts, sickness: Sickness) -> Iterator[Breach]:
+    for answer in facts.record.answers:
+        from_s = answer.time_s - sickness.notice_s - PATIENCE_S
+        is_due = sickness.start_s <= from_s and answer.time_s < min(sickness.end_s, facts.hosts[sickness.host].gone_s)
+        is_told = any(problem.kind in PROBLEMS for problem in answer.problems)
+        if is_due and not is_told and facts.is_calm(from_s, answer.time_s):
+            yield Breach(Promise.STATUS_TELLS, answer.time_s, f"{sickness.host} is sick, and `status` does not say so")
+            return

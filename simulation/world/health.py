@@ -1,0 +1,68 @@
+"""The health of a simulated machine, which the agent's real port `health` checks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple, TypeVar
+
+from ...actors.settings import AgentSettings
+from ...isolation.health.port import HealthCheck, HealthPort
+from ...protocol.messages.health import GpusCounted
+
+T = TypeVar("T")
+
+RUN_US = 1_000_000
+"""How long the health check takes, unless it hangs."""
+COUNT_US = 10_000
+
+
+class Spell(NamedTuple):
+    """A time in which the health check fails, or hangs until it is killed."""
+
+    start_us: int
+    end_us: int
+    hangs: bool = False
+
+
+class MachineHealth:
+    """What outlives the agent's process. A new `has_check`, or a first `gpus`, needs a new process."""
+
+    def __init__(self, now_us: Callable[[], int]) -> None:
+        self.now_us = now_us
+        """Returns the true time."""
+        self.has_check = False
+        """Whether the operator has given the agent a `health_check`."""
+        self.spells: list[Spell] = []
+        self.gpus: int | None = None
+        """How many GPUs can be found now. None: the agent does not look for them."""
+
+
+class FakeHealth(HealthPort):
+    """The real port, with a program and GPUs that behave as `machine` says."""
+
+    def __init__(self, machine: MachineHealth, settings: AgentSettings) -> None:
+        self._machine = machine
+        self._end_hanging_run: Callable[[str], None] | None = None
+        check = HealthCheck(self, settings.health_check_interval_ms, settings.health_check_timeout_ms)
+        count_gpus = None if machine.gpus is None else lambda: GpusCounted(machine.gpus or 0)
+        super().__init__(self._soon, check if machine.has_check else None, (), count_gpus)
+
+    def _soon(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+        result = work()
+        self._outlet.call_later(COUNT_US, lambda: then(result))
+
+    def begin(self, then: Callable[[str], None]) -> None:
+        """Start a run of the health check."""
+        now_us = self._machine.now_us()
+        spell = next((spell for spell in self._machine.spells if spell.start_us <= now_us < spell.end_us), None)
+        if spell is not None and spell.hangs:
+            self._end_hanging_run = then
+        else:
+            self._outlet.call_later(RUN_US, lambda: then("" if spell is None else "the scratch disk is missing"))
+
+    def kill(self) -> None:
+        """End a run that hangs."""
+        then = self._end_hanging_run
+        self._end_hanging_run = None
+        if then is not None:
+            self._outlet.call_later(0, lambda: then("killed"))

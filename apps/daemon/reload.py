@@ -49,6 +49,7 @@ FIXED = {
     "agent.home_max_bytes": _AT_START,
     "agent.images_max_bytes": _AT_START,
     "agent.max_reused_containers": _AT_START,
+    "agent.env": "the agent reads it once, at its start",
     "agent.health_check_interval_ms": _OF_HEALTH_CHECK,
     "agent.health_check_timeout_ms": _OF_HEALTH_CHECK,
     "agent.orphan_timeout_ms": "an ephemeral agent reads it once, at its start",

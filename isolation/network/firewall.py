@@ -75,7 +75,7 @@ def _default_verdict(table: Table, chain: str, depth: int = 0) -> str:
             break
 
         verdict = rule.verdict
-        if rule.target and depth < MAX_DEPTH:
+        if rule.target in table.chains and depth < MAX_DEPTH:
             verdict = _default_verdict(table, rule.target, depth + 1)
         if verdict:
             return verdict

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 from ...actors.actor import SECOND_US
+from ...actors.agent import Agent
+from ...actors.agent_parts.workload import TaskRun
 from ...actors.master import Master
 from ...protocol.ids import FrameworkId, OfferId, TaskId
 from ...protocol.messages.agents import Registered, RunTasks
@@ -12,6 +15,7 @@ from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.executors import LaunchTasks
 from ...protocol.messages.scheduler import Offers
 from ...protocol.task_state import TaskState
+from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
 from .base import AGENT, ClusterInvariant, TaskKey, tasks_in
@@ -87,8 +91,13 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
             self.fail(f"{agent} begins {key[1]}, which a leader of term {term} ordered; it knows of term {known}")
 
 
+GPU_COUNT_US = 5_500_000
+"""The 5 s of docs/operate/health.md, on a clock that may run slow."""
+
+
 class NothingOutlivesItsContainer(ClusterInvariant):
-    """When a container has ended, so have the process in it and the tasks that ran there."""
+    """When a container has ended, so have the process in it and the tasks that ran there. A task with GPUs ends when
+    its agent has counted them, within 5 s."""
 
     name = "nothing-outlives-its-container"
     looks_at = (ContainerExited,)
@@ -105,7 +114,14 @@ class NothingOutlivesItsContainer(ClusterInvariant):
             return
         for run in agent.actor.workload.runs():
             if run.container_id == message.container_id and not run.stream.terminal:
-                self.fail(f"task {run.task.task_id} on {agent.name} goes on after the end of {message.container_id}")
+                text = f"task {run.task.task_id} on {agent.name} goes on after the end of {message.container_id}"
+                if not run.gpus or agent.health.gpus is None:
+                    self.fail(text)
+                self.sim.world.schedule.after(GPU_COUNT_US, partial(self._look_again, agent, agent.actor, run, text))
+
+    def _look_again(self, agent: SimAgent, actor: Agent, run: TaskRun, text: str) -> None:
+        if agent.up and agent.actor is actor and not run.stream.terminal:
+            self.fail_later(text)
 
 
 class NobodyIsLeftWaiting(ClusterInvariant):

@@ -112,6 +112,8 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "containerizers": "docker, mine",
         "volume_roots": "/srv/data, /scratch",
         "allowed_devices": "/dev/fuse, /dev/infiniband",
+        "visible_gpus": "1, 0000:5e:00.0",
+        "health_check": "/usr/sbin/nhc",
         "docker_volumes": "airflow=dags, airflow=logs",
         "registry_auth": str(tmp_path / "auth.json"),
         "registry_ca": str(tmp_path / "ca.pem"),
@@ -162,6 +164,22 @@ def test_isolation_that_cannot_be_read_is_refused(name: str, value: str, text: s
     with pytest.raises(ConfigError, match=re.escape(f"--{name.replace('_', '-')}")) as caught:
         load({name: value})
     assert text in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ('"A B" = "x"', "is not the name of a variable"),
+        ('MESOS_SANDBOX = "x"', "is set by the agent"),
+        ('CUDA_VISIBLE_DEVICES = "0"', "is set by the agent"),
+        ("THREADS = 4", "quotation marks"),
+    ],
+)
+def test_a_variable_that_tasks_would_not_get_as_written_is_refused(file: Path, line: str, words: str) -> None:
+    file.write_text(f"[agent.env]\n{line}\n")
+
+    with pytest.raises(ConfigError, match=words):
+        load(file=file)
 
 
 def test_toml_values_may_have_their_own_types(file: Path) -> None:

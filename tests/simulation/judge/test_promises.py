@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.simulation.judge.promises import Exemption, KnownFault, Promise
-from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record, Trouble, TroubleKind
+from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record, Sickness, Trouble, TroubleKind
 from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.testing import SECOND_US, workload
 from tests.simulation.judge.scenes import POOL, batch, hosts, service
@@ -63,6 +63,10 @@ def rented_day() -> Record:
 def of(record: Record, name: str) -> list[Process]:
     (ids,) = (job.ids for job in record.jobs if job.name == name)
     return [process for process in record.processes if process.job_id in ids]
+
+
+def sick_between(record: Record, start_s: float, end_s: float) -> Record:
+    return replace(record, sicknesses=[Sickness(record.hosts[0].name, start_s, end_s, notice_s=15)])
 
 
 def edited(record: Record, removed: list[Process], *added: Process) -> Record:
@@ -192,6 +196,8 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.GANGS_HOLD, lambda: edited(good_day(), of(good_day(), "gang")[:1])),
     (Promise.PLACEMENT_HOLDS, lambda: changed(good_day(), "web", 1, host=of(good_day(), "web")[0].host)),
     (Promise.PLACEMENT_HOLDS, lambda: changed(full_day(), "second", 0, start_s=of(full_day(), "first")[0].end_s - 10)),
+    (Promise.SICK_HOSTS_REST, lambda: sick_between(full_day(), 20, 200)),
+    (Promise.STATUS_TELLS, lambda: sick_between(good_day(), 100, 300)),
     (Promise.ALL_COMES_BACK, lambda: changed(good_day(), "dropped", 0, end_s=NEVER)),
     (Promise.STATUS_TELLS, lambda: never_started(good_day(), "db")),
 ]

@@ -110,7 +110,9 @@ class Registration:
     def load(self, ctx: Context, identity: AgentIdentityRecord | None) -> None:
         """Load the identity. Without a record, generate a registration id and persist it before it is sent."""
         self.node = ctx.node
-        before = AgentIdentityRecord(f"{ctx.rng.getrandbits(128):032x}") if identity is None else identity
+        before = identity
+        if before is None:
+            before = AgentIdentityRecord(f"{ctx.rng.getrandbits(128):032x}", resources=self._settings.resources)
         self.identity = msgspec.structs.replace(before, location=known(before.location, self._settings.location))
         if self.identity != identity:
             ctx.persist(IDENTITY_KEY, self.identity)

@@ -32,12 +32,12 @@ from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
+from ..agent_health import Health
 from ..composition import timer
 from ..settings import AgentSettings
 from ..task_ports import unchecked_port
 from .agent_resources import AgentResources
 from .executors import Executors
-from .health import Health
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,

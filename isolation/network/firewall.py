@@ -152,8 +152,8 @@ def _nft_rule(statements: list[Any]) -> Rule:
 def _nft_words(value: Any) -> Iterator[str]:
     if isinstance(value, str):
         yield value
-    elif isinstance(value, dict) and "addr" in value and "len" in value:
-        yield f"{value['addr']}/{value['len']}"
+    elif isinstance(value, dict) and isinstance(value.get("addr"), str) and "len" in value:
+        yield str(ipaddress.ip_network((value["addr"], value["len"]), strict=False))
     elif isinstance(value, dict | list):
         for inner in value.values() if isinstance(value, dict) else value:
             yield from _nft_words(inner)

@@ -94,6 +94,7 @@ JUDGED: Mapping[str, int] = {
     "AgentInfo.isolation": MAX_INFO_BYTES,
     "AgentInfo.version": MAX_INFO_BYTES,
     "AgentInfo.warning": MAX_INFO_BYTES,
+    "AgentInfo.work_dir": MAX_INFO_BYTES,
     "Attribute.name": MAX_NAME_CHARS,
     "Attribute.ranges": MAX_MANY,
     "Attribute.text": MAX_INFO_BYTES,

@@ -101,10 +101,17 @@ def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
     return bool(troubles) and is_only_away and is_back and earlier.end_s <= later.start_s
 
 
+def _has_met_lost_gpu(facts: Facts, attempt: Process) -> bool:
+    """Whether its failure uses no retry, by docs/operate/health.md."""
+    losses_s = facts.hosts[attempt.host].gpu_losses_s
+    return "gpus" in attempt.amounts and any(attempt.start_s <= time_s <= attempt.end_s for time_s in losses_s)
+
+
 def _check_restarts(facts: Facts, instance: Instance, group: Group, attempts: list[Process]) -> Iterator[Breach]:
     undisturbed = (attempt for attempt in attempts[:-1] if attempt.ordered_s == NEVER)
     heard = [attempt for attempt in undisturbed if not facts.may_be_given_up(attempt, NEVER)]
     own = [attempt for attempt in heard if facts.has_failed(attempt) and attempt.ended_by is not EndedBy.AGENT]
+    own = [attempt for attempt in own if not _has_met_lost_gpu(facts, attempt)]
     requeued = [attempt for attempt in own if attempt.exit_status == REQUEUE_STATUS]
     failures = len(own) - min(len(requeued), group.requeues)
     is_drained = any(

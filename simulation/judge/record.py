@@ -96,6 +96,8 @@ class Host(msgspec.Struct, kw_only=True, eq=False):
     """The end that an ephemeral host was told of."""
     gone_s: float = NEVER
     """When it was switched off for good."""
+    gpu_losses_s: tuple[float, ...] = ()
+    """When one of its GPUs has disappeared."""
 
 
 class TroubleKind(enum.StrEnum):

@@ -72,6 +72,7 @@ class Recorder:
             since_s=self._since_s[agent.name],
             ends_s=min(seconds_of(settings.ends_us or None), self._notices_s.get(agent.name, NEVER)),
             gone_s=self.troubles.gone_s.get(agent.name, NEVER),
+            gpu_losses_s=tuple(map(seconds_of, agent.health.gpu_losses_us)),
         )
 
 

@@ -35,6 +35,13 @@ class MachineHealth:
         self.spells: list[Spell] = []
         self.gpus: int | None = None
         """How many GPUs can be found now. None: the agent does not look for them."""
+        self.gpu_losses_us: list[int] = []
+
+    def lose_gpu(self) -> None:
+        """Let one GPU disappear."""
+        assert self.gpus
+        self.gpus -= 1
+        self.gpu_losses_us.append(self.now_us())
 
 
 class FakeHealth(HealthPort):

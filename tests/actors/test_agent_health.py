@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.agent_parts.health import lost_resources, with_gpus
+from mesos_actor.actors.agent_health import lost_resources, with_gpus
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.containers import ReportCondition
 from mesos_actor.protocol.messages.health import FIREWALL
@@ -159,7 +159,7 @@ def offered_gpus(sim: SimCluster) -> int:
 
 def test_a_sweep_finishes_on_the_gpu_that_is_left_and_the_other_is_used_when_it_is_back() -> None:
     sim, agent = gpu_host()
-    agent.health.gpus = 1
+    agent.health.lose_gpu()
     sim.play([batch(0, "sweep", 1, instances=6, gpus=1)])
     sim.run(11)
 
@@ -179,7 +179,8 @@ def test_a_crash_costs_a_retry_unless_a_gpu_has_gone(has_gone: bool, keys: dict[
     sim.play([batch(0, "train", 20, instances=2, gpus=1, **keys)])
     sim.run(5)
 
-    agent.health.gpus = 1 if has_gone else 2
+    if has_gone:
+        agent.health.lose_gpu()
     agent.crash_container(agent.running()[0])
     sim.run(5)
     assert offered_gpus(sim) == agent.health.gpus
@@ -194,7 +195,7 @@ def test_a_copy_that_has_lost_its_gpu_comes_back_without_a_back_off() -> None:
     sim.play([service(0, "model", gpus=1, backoff="30s")])
     sim.run(5)
 
-    agent.health.gpus = 1
+    agent.health.lose_gpu()
     agent.crash_container(agent.running()[0])
     sim.run(5)
 

@@ -37,7 +37,7 @@ def check(config: StartConfig, part: ProcessRole, without: Collection[str] = ())
         checks["registry"] = _registry
     else:
         checks |= {"agent_http_port": _agent_http_port, "isolation": _isolation, "disk_image": _disk_image}
-        checks |= {"resources": _resources, "gpus": _gpus, "host": _host, "health_check": _health_check}
+        checks |= {"resources": _resources, "gpus": _gpus, "health": _health, "health_check": _health_check}
     checks = {subject: run_check for subject, run_check in checks.items() if subject not in without}
     found: list[Finding] = []
     for subject, run_check in checks.items():
@@ -180,7 +180,7 @@ def _gpus(config: StartConfig, part: ProcessRole) -> Said:
         yield "ok", ", ".join(found)
 
 
-def _host(config: StartConfig, part: ProcessRole) -> Said:
+def _health(config: StartConfig, part: ProcessRole) -> Said:
     from .agent_health import built_in_checks
 
     for run_check in built_in_checks(config, config.directory(part.role), _isolation_name(config, part)):

@@ -211,10 +211,13 @@ def _check_host(config: StartConfig, *, is_service: bool = False, is_started_lat
         if finding.result == "warning":
             note(f"mesos-actor: {finding.subject}: {finding.text}")
 
-    errors = [f"{finding.subject}: {finding.text}" for finding in findings if finding.result == "error"]
+    errors = [finding for finding in findings if finding.result == "error"]
+    for finding in errors:
+        note(f"mesos-actor: {finding.subject}: {finding.text}")
     if errors:
-        advice = "The invitation is not spent: correct that, and run this again"
-        fail("\n".join(("an agent cannot work on this host", *errors, advice)), Exit.WRONG_USE)
+        subjects = ", ".join(finding.subject for finding in errors)
+        text = f"an agent cannot work here, so the invitation is not spent; correct {subjects}, and run this again"
+        fail(text, Exit.WRONG_USE)
 
 
 def _has_unit() -> bool:

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.agent_health import lost_resources, with_gpus
-from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.containers import ReportCondition
 from mesos_actor.protocol.messages.health import FIREWALL
 from mesos_actor.protocol.messages.hosts import CordonAgent, UncordonAgent
@@ -181,7 +181,7 @@ def test_a_crash_costs_a_retry_unless_a_gpu_has_gone(has_gone: bool, keys: dict[
 
     if has_gone:
         agent.health.lose_gpu()
-    agent.crash_container(agent.running()[0])
+    agent.crash_container(ContainerId(agent.running()[0]))
     sim.run(5)
     assert offered_gpus(sim) == agent.health.gpus
     agent.health.gpus = 2
@@ -196,7 +196,7 @@ def test_a_copy_that_has_lost_its_gpu_comes_back_without_a_back_off() -> None:
     sim.run(5)
 
     agent.health.lose_gpu()
-    agent.crash_container(agent.running()[0])
+    agent.crash_container(ContainerId(agent.running()[0]))
     sim.run(5)
 
     assert len(sim.ledger()) == 2

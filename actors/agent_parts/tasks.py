@@ -32,7 +32,6 @@ from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
-from ..agent_health import Health
 from ..composition import timer
 from ..settings import AgentSettings
 from ..task_ports import unchecked_port
@@ -88,11 +87,18 @@ class Configures(Protocol):
     def on_ended(self, ctx: Context, run: TaskRun, has_finished: bool) -> None: ...
 
 
+class CountsGpus(Protocol):
+    """What `Tasks` needs of actors/agent_health.py."""
+
+    def after_count(self, ctx: Context, container_id: ContainerId, report: Callable[[Context], None]) -> None: ...
+    def excused(self, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome: ...
+
+
 class Tasks:
     """The tasks of this agent."""
 
     configuration: Configures
-    health: Health
+    health: CountsGpus
     warn: Callable[[Context, TaskRun], None]
     """Sends a task its `warning`."""
 

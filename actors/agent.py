@@ -10,6 +10,7 @@ The handlers follow the order of a task's life cycle. The logic is in agent_part
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from itertools import chain
 
 from ..protocol.ids import Address, ContainerId, Node, address
@@ -44,6 +45,7 @@ from ..protocol.senders import Sender
 from ..protocol.task_state import Reason
 from ..protocol.validation.task_queue import array_error
 from .actor import Actor, Context, anybody, handles
+from .agent_health import Health
 from .agent_parts.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
 from .agent_parts.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
 from .agent_parts.arrays import delete_ended
@@ -93,6 +95,7 @@ PARTS = (
     Departure,
     Shutdown,
     DiskPressure,
+    Health,
     ExecSessions,
     ExecAudit,
     Checks,
@@ -137,10 +140,12 @@ class Agent(Actor):
             self.registration, self.workload, self.conditions, self.recovery, kills, self.executors, self.queues
         )
         self.disk = DiskPressure(self.workload, self.conditions)
+        self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
 
         # Earlier parts reach later ones through callbacks.
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
+        self.tasks.health = self.health
         self.tasks.warn = self.sessions.warn
         self.reports.on_framework_left = self.send_pong
         self.registration.on_removed = lambda ctx, text: self._shut_down(ctx, ShutdownAgent(text, end_tasks=True))
@@ -212,6 +217,7 @@ class Agent(Actor):
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
         self.oversubscription.begin(ctx)
         self.departure.begin(ctx)
+        self.health.begin(ctx)
         if records:
             self.resources.load(ctx, records.get(RESOURCES_KEY))
             self.recovery.load(ctx, records, self.registration.agent_id)
@@ -272,7 +278,7 @@ class Agent(Actor):
             AgentInfo(
                 settings.hostname,
                 mailbox,
-                settings.resources,
+                self.resources.declared,
                 settings.attributes,
                 settings.version,
                 settings.isolation,
@@ -281,6 +287,7 @@ class Agent(Actor):
                 unenforced=settings.unenforced,
                 ephemeral=settings.ephemeral,
                 ends_us=self.departure.ends_us,
+                work_dir=settings.location.path,
             ),
             identity.registration,
             identity.agent_id,
@@ -454,7 +461,10 @@ class Agent(Actor):
         """The command never ran. Report a full disk before the task's end, which may trigger a relaunch."""
         if message.reason in ("full", "fetch-full"):
             self.disk.on_refused(ctx, message.text)
-        self.tasks.on_launch_failed(ctx, message)
+        if message.reason == "host":
+            self.health.after_count(ctx, message.container_id, partial(self.tasks.on_launch_failed, message=message))
+        else:
+            self.tasks.on_launch_failed(ctx, message)
 
     # -- sandboxes -------------------------------------------------------------------------------------------------
 

@@ -87,13 +87,14 @@ def _inherited(owner: Owner | None, has_image: bool) -> dict[str, str]:
 def environment_of(
     launch: LaunchContainer, sandbox: str, extra: Mapping[str, str], defaults: Mapping[str, str] = _NONE
 ) -> dict[str, str]:
-    """Build the environment. In rising priority: inherited, `defaults`, the command's, the launch's, `extra`, ours.
+    """Build the environment. In rising priority: inherited, the agent's `default_env`, `defaults`, the command's, the
+    launch's, `extra`, ours.
 
     The command cannot set reserved variables. Raises CommandError naming a variable that cannot be set.
     """
     has_image = bool(launch.command.image)
     inherited = _inherited(None if has_image else owner_of(launch.command.user), has_image)
-    return launch_environment(launch, sandbox, extra, {**inherited, **defaults})
+    return launch_environment(launch, sandbox, extra, {**inherited, **launch.default_env, **defaults})
 
 
 def launch_environment(

@@ -106,6 +106,8 @@ class Host(msgspec.Struct, kw_only=True, eq=False):
     gone_s: float = NEVER
     """When it was switched off for good."""
     stops: tuple[Stop, ...] = ()
+    gpu_losses_s: tuple[float, ...] = ()
+    """When one of its GPUs has disappeared."""
 
 
 class TroubleKind(enum.StrEnum):
@@ -135,6 +137,16 @@ class Trouble(msgspec.Struct, eq=False):
     start_s: float
     end_s: float = NEVER
     is_power_cut: bool = False
+
+
+class Sickness(msgspec.Struct, frozen=True):
+    """One stretch of time in which a host's health check fails or hangs."""
+
+    host: str
+    start_s: float
+    end_s: float
+    notice_s: float
+    """How long the host may take to notice the start or the end: the check's interval and its time limit."""
 
 
 class Order(msgspec.Struct, kw_only=True, eq=False):
@@ -268,6 +280,7 @@ class Record(msgspec.Struct, kw_only=True):
     hosts: list[Host] = []
     jobs: list[Job] = []
     troubles: list[Trouble] = []
+    sicknesses: list[Sickness] = []
     cordons: list[Cordon] = []
     quotas: list[QuotaOrder] = []
     time_limits: list[TimeLimitOrder] = []

@@ -194,8 +194,7 @@ def _check_end(facts: Facts, job: Job, file: BatchFile) -> Iterator[Breach]:
     due_s = facts.calm_deadline_s(last_s, PATIENCE_S)
     is_heard = not any(facts.may_be_given_up(process, due_s) or process.ordered_s < NEVER for process in processes)
     if is_heard and due_s < min(job.ended_s, facts.record.end_s) and job.ordered_s("requeue") == NEVER:
-        known = facts.known_after_loss((facts.hosts[process.host] for process in processes), due_s)
-        yield Breach(Promise.OUTCOMES_ARE_TRUE, due_s, f"all of {job.name} has succeeded, and it does not end", known)
+        yield Breach(Promise.OUTCOMES_ARE_TRUE, due_s, f"all of {job.name} has succeeded, and it does not end")
 
 
 # -- order ------------------------------------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from ...protocol.messages.quotas import Quota
 from ...protocol.validation.quotas import lineage
 from .files import BatchFile, Group, JobFile, ServiceFile, Shape
 from .outages import RECOVERY_S, calm_deadline_s, recovered_s, ridden_out, suspicions
-from .record import Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
+from .record import NEVER, Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
 
 RECONNECT_S = 10
 """How long an agent takes to find the leader after a short outage."""

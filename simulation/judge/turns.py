@@ -88,7 +88,7 @@ def _check_start(facts: Facts, job: Job, process: Process) -> Breach | None:
     text = f"{facts.instance_of[process]} took room on {process.host} that {job.name}, which is ahead of it, needs"
     if start_s < SOMEDAY:
         text += f" at {start_s:.0f} s"
-    return Breach(Promise.TURNS_ARE_KEPT, time_s, text, facts.known_after_loss(facts.record.hosts, time_s))
+    return Breach(Promise.TURNS_ARE_KEPT, time_s, text)
 
 
 def _delayed_start_s(room: Room, request: Request, process: Process) -> float:

@@ -185,7 +185,7 @@ def busy_hosts(**keys: Any) -> SimCluster:
     sim = hosts()
     for _ in range(3):
         sim.add_agent("cpus:4;mem:1024", **keys)
-    spread = {"instances": 3, "constraints": ["hostname:MAX_PER:2"], "placement": "spread"}
+    spread: dict[str, Any] = {"instances": 3, "constraints": ["hostname:MAX_PER:2"], "placement": "spread"}
     sim.play([batch(0, "job", 1_000, **spread), service(0, "db", **spread)])
     return sim
 

@@ -17,7 +17,7 @@ from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import Command, Task
+from mesos_actor.protocol.messages.values import Command, Status, Task
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.checks.base import tasks_in
 from mesos_actor.testing import Run, cluster
@@ -249,7 +249,7 @@ def test_the_ends_of_a_chain_may_arrive_in_any_order(ends: str, expected: list[s
     for order in permutations(range(3)):
         batch, tasks = first_queue(groups)
         kept: dict[str, bytes] = {}
-        away = []
+        away: list[Status] = []
         for position in order:
             if restarts:
                 batch = BatchState(batch.spec, store(batch, kept))

@@ -89,7 +89,7 @@ class View(msgspec.Struct, frozen=True):
     elected_us: int = 0
     supply: HostSupply | None = None
     outage_until_us: int = 0
-    """Until then the leader gives up no agent, because most have fallen silent at once."""
+    """Until about then the leader gives up no agent, because most have fallen silent at once."""
     wall_clock: WallClock = WallClock()
 
     def possible_hosts(self) -> list[PossibleHosts]:

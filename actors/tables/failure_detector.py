@@ -49,10 +49,10 @@ class FailureDetector:
         if at is not None:
             self._slices[at][agent] = 0
 
-    def is_silent(self, agent: AgentId) -> bool:
-        """Whether the agent has left a ping unanswered for a whole interval."""
+    def missed(self, agent: AgentId) -> int:
+        """The pings since the agent's last answer, of which the latest may still be on its way."""
         at = self._slice_of.get(agent)
-        return at is not None and self._slices[at][agent] > 1
+        return 0 if at is None else self._slices[at][agent]
 
     def tick(self) -> tuple[list[AgentId], list[AgentId]]:
         """Return (agents to ping now, agents that missed too many pings). The latter recur until forgotten."""
@@ -86,8 +86,9 @@ class OutageDetector:
 
     def __init__(self) -> None:
         self.since_us: int | None = None
-        """When the present outage was noticed; None if there is none."""
+        """When most agents last fell silent; None if there is no outage."""
         self._silent = 0
+        self._is_most = False
         self._changed_us = 0
 
     def update(self, now_us: int, silent: int, agents: int, quiet_us: int) -> None:
@@ -95,9 +96,10 @@ class OutageDetector:
         is_most = silent >= MIN_OUTAGE_AGENTS and 2 * silent > agents
         if is_most or silent < self._silent:
             self._changed_us = now_us
-        self._silent = silent
 
-        if is_most and self.since_us is None:
+        if is_most and not self._is_most:
             self.since_us = now_us
-        elif now_us - self._changed_us >= quiet_us and not is_most:
+        elif not is_most and now_us - self._changed_us >= quiet_us:
             self.since_us = None
+        self._silent = silent
+        self._is_most = is_most

@@ -284,7 +284,7 @@ def _check_gang(facts: Facts, job: Job, group: Group) -> Iterator[Breach]:
     for process in processes:
         due_s = facts.calm_deadline_s(process.end_s, PATIENCE_S)
         if facts.hosts[process.host].gone_s <= due_s:  # by Exemption.GANG_AWAITS_HOST
-            due_s = facts.calm_deadline_s(due_s + facts.record.outage_window_s, PATIENCE_S)
+            due_s = facts.calm_deadline_s(process.end_s, facts.record.outage_window_s + PATIENCE_S)
         if process.has_succeeded or due_s > facts.record.end_s:
             continue
         peers = (other for other in processes if other.start_s < process.end_s and other.works_at(due_s))

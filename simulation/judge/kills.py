@@ -182,11 +182,17 @@ def _cause_in_service(facts: Facts, job: Job, process: Process) -> Exemption | N
 
 
 def _has_lost_its_distance(facts: Facts, job: Job, process: Process, files: list[ServiceFile]) -> bool:
-    """Whether a later copy of the service has been put in the same rack, zone or the like."""
+    """Whether other copies have filled the rack, zone or the like by the time of the kill."""
     own = facts.hosts[process.host].attributes
-    later = [other for other in facts.of_job[job] if process.start_s < other.start_s < process.end_s]
-    attributes = {distance.attribute for file in files for distance in file.distances}
-    return any(facts.hosts[other.host].attributes.get(name) == own.get(name) for other in later for name in attributes)
+    from_s = facts.decided_after_s(process.signalled_s)
+    others = [other for other in facts.of_job[job] if other.index != process.index]
+    others = [other for other in others if other.overlaps(from_s, process.signalled_s + IN_FLIGHT_S)]
+    for distance in (distance for file in files for distance in file.distances):
+        value = own.get(distance.attribute)
+        near = [other for other in others if facts.hosts[other.host].attributes.get(distance.attribute) == value]
+        if len(near) >= distance.most and any(other.start_s > process.start_s for other in near):
+            return True
+    return False
 
 
 def _may_have_old_address(facts: Facts, job: Job, process: Process) -> bool:

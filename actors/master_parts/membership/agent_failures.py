@@ -171,9 +171,9 @@ class AgentFailures(TermPart):
         late = self.liveness.overdue(ctx.now_us, len(agents))
         if lost or late or self._expected or self._outage.since_us is not None:
             self._look_for_outage(ctx)
-        if ctx.now_us < self.outage_until_us:
-            return
 
+        lost = [agent_id for agent_id in lost if not self._is_spared(ctx, agent_id)]
+        late = [agent_id for agent_id in late if not self._is_spared(ctx, agent_id)]
         late = list(dict.fromkeys((*late, *self._left_behind(ctx))))
         doomed = [(agent_id, f"{self.settings.max_missed_pings} pings missed") for agent_id in lost]
         doomed += [(agent_id, "it did not register again in time") for agent_id in self._removable(ctx, late)]
@@ -184,12 +184,23 @@ class AgentFailures(TermPart):
     def on_followers(self, _ctx: Context, _sender: Address, message: Followers) -> None:
         self._followers = message.nodes
 
+    def _is_spared(self, ctx: Context, agent_id: AgentId) -> bool:
+        """Whether an outage protects the agent. Its own silence counts, so a network that keeps failing and recovering
+        neither costs the work of the agents that come back, nor protects a dead one for ever."""
+        if self._outage.since_us is None:
+            return False
+        silent_ms = (ctx.now_us - self.term.since_us) // 1_000
+        if self.cluster.agents[agent_id].registered:
+            silent_ms = (self.liveness.missed(agent_id) - 1) * self.settings.ping_interval_ms
+        return silent_ms < self.settings.outage_window_ms
+
     @property
     def outage_until_us(self) -> int:
-        """Until then no agent is given up, because most have fallen silent at once. 0 without an outage."""
+        """Until about then, the agents that fell silent with most others are not given up. 0 without an outage."""
         if self._outage.since_us is None:
             return 0
-        return self._outage.since_us + self.settings.outage_window_ms * 1_000
+        noticed_after_ms = self.settings.ping_timeout_ms if not self._expected else 0
+        return self._outage.since_us + (self.settings.outage_window_ms - noticed_after_ms) * 1_000
 
     def _return_us(self) -> int:
         """How long a working agent may take to reach this leader."""
@@ -198,7 +209,7 @@ class AgentFailures(TermPart):
     def _look_for_outage(self, ctx: Context) -> None:
         """Agents whose loss was announced are no sign of an outage, nor of its absence."""
         agents = [agent for agent in self.cluster.agents.values() if not (announcer_of_loss(agent) or agent.down)]
-        silent = sum(not agent.connected or self.liveness.is_silent(agent.agent_id) for agent in agents)
+        silent = sum(not agent.connected or self.liveness.missed(agent.agent_id) > 1 for agent in agents)
         had_outage = self._outage.since_us is not None
         self._outage.update(ctx.now_us, silent, len(agents), self._return_us())
 

@@ -41,7 +41,8 @@ RECONCILE_AGAIN_S = 10.0
 PATIENCE = "patience/"
 """Followed by a task's id: the timer that ends the wait for its unreachable host."""
 LATE_RANKS_S = 300.0
-"""When all hosts of a gang were unreachable and one has returned, the others have this long."""
+"""When all hosts of a gang were unreachable and one has returned, the others have this long. They have it again after a
+change of leader."""
 
 
 class Engine(Framework):
@@ -199,11 +200,12 @@ class Engine(Framework):
                 self._proceed()
                 return
 
+        was_away = self.state.is_away(status.task_id)
         is_current = self.state.apply_status(status)
         self._persist_changes()
         if not is_current and status.agent_id and must_be_killed(status.state):  # it was replaced while it was away
             self.kill(status.task_id, status.agent_id)
-        elif status.state is TaskState.UNREACHABLE and status.task_id in self.state.running:
+        elif not was_away and self.state.is_away(status.task_id):
             self._limit_wait(status)
         self._proceed()
 
@@ -222,8 +224,12 @@ class Engine(Framework):
     def _limit_wait(self, status: Status) -> None:
         """Bound the wait for an attempt that is away, unless the wait costs nothing."""
         _, index = self.state.running[status.task_id]
-        if self.state.is_waiting_costly(self.state.group_of(status.task_id), index):
-            self.set_timer(PATIENCE + status.task_id, status.patience_ms / 1_000)
+        group = self.state.group_of(status.task_id)
+        wait_s = status.patience_ms / 1_000
+        if group.spec.gang and status.reason is Reason.RECONCILIATION and not status.killed_by:
+            wait_s = max(wait_s, LATE_RANKS_S)  # the ranks that run may have returned only just now
+        if self.state.is_waiting_costly(group, index):
+            self.set_timer(PATIENCE + status.task_id, wait_s)
 
     def _end_wait(self, task_id: TaskId) -> None:
         if task_id not in self.state.running:

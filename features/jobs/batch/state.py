@@ -589,6 +589,13 @@ class BatchState(BatchOrder):
         elif self.is_replaceable(group, index):
             self._make_ready(group, index)
 
+    def is_away(self, task_id: TaskId) -> bool:
+        """Whether the task is a present attempt whose host is unreachable."""
+        if task_id not in self.running:
+            return False
+        name, index = self.running[task_id]
+        return index in self.groups[name].away
+
     def take_back(self, task_id: TaskId) -> bool:
         """Count an attempt as running again, and seek no replacement for it. Returns whether it was away."""
         name, index = self.running[task_id]

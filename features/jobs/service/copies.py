@@ -279,6 +279,8 @@ class ServiceCopies:
         # After a restart it is unknown whether a kill arrived, so kills are sent again.
         copy.ending = False
         self.copies[copy.index] = copy
+        if copy.away is not None:
+            remember(self.lost, copy.away.task_id, copy)
         for holder in (copy, copy.successor):
             if holder is not None and holder.task_id:
                 self.by_task[holder.task_id] = copy

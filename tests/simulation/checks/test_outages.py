@@ -103,6 +103,17 @@ def test_a_restart_that_was_ordered_during_the_outage_reaches_the_copy() -> None
     assert [process.ended_by for process in sim.ledger()] == [EndedBy.SCHEDULER, EndedBy.NOBODY]
 
 
+def test_a_host_that_returns_without_its_copy_to_a_new_leader_does_not_count_as_lost() -> None:
+    sim = hosts("cpus:1")
+    sim.play([service(0, "db", max_agent_losses=1), workload.CrashTask((CUT_S + 40) * SECOND_US, "db")])
+    cut_off(sim, 0, for_s=80)
+    sim.faults.crash("master-0", at_s=CUT_S + 50, restart_after_s=1)
+
+    sim.run(150)
+
+    assert [process.ended_by for process in sim.ledger()] == [EndedBy.CRASH, EndedBy.NOBODY]
+
+
 def test_a_canary_is_taken_back() -> None:
     sim = hosts("cpus:2")
     db = service(0, "db", update={"canary": 1})
@@ -154,6 +165,17 @@ def test_a_gang_waits_for_its_hosts_while_nothing_could_replace_them(agents: tup
 
     assert repeats(sim) == []
     sim.check()
+
+
+def test_a_new_leader_does_not_end_the_wait_of_a_gang_whose_first_host_has_just_returned() -> None:
+    sim = gang_on_two_hosts()
+    cut_off(sim, 0, for_s=700)
+    cut_off(sim, 1, for_s=800)
+    sim.faults.crash("master-0", at_s=CUT_S + 730, restart_after_s=1)
+
+    sim.run(900)
+
+    assert repeats(sim) == []
 
 
 def test_a_gang_starts_over_as_soon_as_there_is_room_for_the_missing_rank() -> None:
@@ -214,6 +236,21 @@ def test_a_host_that_stays_away_after_such_an_outage_is_given_up_in_the_usual_ti
     replacements = [process for process in sim.ledger() if process.start_s > CUT_S]
     assert len(replacements) == sum(process.host == "agent2" for process in sim.ledger()) > 0
     assert all(process.start_s > CUT_S + 100 + 20 for process in replacements)
+
+
+def test_a_network_that_keeps_failing_restarts_nothing_and_hides_no_dead_host() -> None:
+    sim = busy_hosts()
+    sim.add_agent("cpus:0.1;mem:64")
+    sim.faults.crash("agent3", at_s=CUT_S, machine=True)
+    for start_s in range(CUT_S, 500, 55):
+        for number in range(3):
+            sim.faults.isolate(f"agent{number}", at_s=start_s, for_s=35 + number)
+
+    sim.run(400)
+    assert "host3 is unreachable" in problems(sim)
+    sim.run(200)
+
+    assert repeats(sim) == []
 
 
 def test_the_leader_does_not_suspect_the_network_for_ever() -> None:

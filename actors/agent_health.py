@@ -2,7 +2,7 @@
 
 The port `health` counts the GPUs. When the count changes, the agent registers again with the GPUs that are left, so the
 leader offers and plans with those alone. A program usually notices a lost GPU before the next regular count does. So
-the failure of a task with GPUs is reported only after a count, and as a loss if a GPU has gone since the task began.
+the failure of a task with GPUs is reported only after a count, and as a loss if a GPU has just gone under the task.
 """
 
 from __future__ import annotations
@@ -31,6 +31,8 @@ HEALTH = local("health")
 COUNT_TIMER = "count-gpus"
 COUNT_TIMEOUT_US = 5 * SECOND_US
 """How long ends wait for a count. A broken driver may never answer."""
+HARM_US = 900 * SECOND_US
+"""A task that outlives a GPU by this long was not harmed. PyTorch waits ten minutes for a rank that hangs in NCCL."""
 MEM_TOLERANCE_PERCENT = 3
 """Each kernel keeps a different amount for itself. One module of 24 is more than this."""
 
@@ -83,8 +85,6 @@ class Health:
         self._resources = resources
         self._declared_gpus = -(-settings.resources.scalar("gpus") // MILLI)
         self._present_gpus = self._declared_gpus
-        #: The tasks that held GPUs when a GPU was last missed, and that have not been reported as ended.
-        self._harmed: set[ContainerId] = set()
         self._is_counted = False
         self._held: dict[ContainerId, _HeldEnd] = {}
         self._asked_number = 0
@@ -132,14 +132,14 @@ class Health:
             self._held[container_id] = _HeldEnd(self._asked_number, report)
             ctx.send(HEALTH, CountGpus(self._asked_number))
 
-    def excused(self, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome:
+    def excused(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome:
         """Return the outcome of a task that has run. If a lost GPU may have caused its end, the task is GONE.
 
         Any GPU of the host counts, because a driver that loses one card often fails the programs on the others too.
         A kill by the task's own scheduler counts as well: a gang stops a rank that hangs when its peers have failed.
         """
-        was_harmed = run.container_id in self._harmed
-        self._harmed.discard(run.container_id)
+        lost_us = self._registration.identity.gpu_lost_us
+        was_harmed = bool(run.gpus) and run.stream.launched_us < lost_us and ctx.now_us < lost_us + HARM_US
         has_failed = outcome.reason in (Reason.COMMAND_FAILED, Reason.MAX_COMPLETION_TIME_REACHED)
         was_stopped = outcome.state is TaskState.KILLED and outcome.reason is Reason.NONE and not run.killed_by
         if not (was_harmed and (has_failed or was_stopped)):
@@ -169,9 +169,15 @@ class Health:
         if not self._is_counted:
             return
 
-        if counted.count < self._present_gpus:
-            containers = self._workload.containers
-            self._harmed = {name for name, entry in containers.items() if entry.gpus}
+        identity = registration.identity
+        missing = max(0, self._declared_gpus - counted.count)
+        if missing != identity.missing_gpus:
+            lost_us = ctx.now_us if missing > identity.missing_gpus else identity.gpu_lost_us
+            registration.identity = replace(identity, missing_gpus=missing, gpu_lost_us=lost_us)
+            ctx.persist(IDENTITY_KEY, registration.identity)
+
+        if not self._settings.assigns_gpus:
+            self._workload.present_gpus = counted.present
         self._present_gpus = counted.count
 
         if counted.count >= self._declared_gpus:

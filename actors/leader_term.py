@@ -32,7 +32,6 @@ from .master_parts.membership.agents import Agents, RegistrationParts
 from .master_parts.membership.ephemeral import EphemeralAgents
 from .master_parts.membership.history import History
 from .master_parts.membership.maintenance import Drains, Hosts
-from .master_parts.membership.namesakes import Namesakes
 from .master_parts.membership.removals import Removals
 from .master_parts.membership.restores import Restores
 from .master_parts.offers import Offers
@@ -131,7 +130,6 @@ class LeaderTerm:
         )
         self.hosts = Hosts(tables, self.registry, self.offers, self.quarantine)
         self.drains = Drains(tables, self.registry, self.kills, self.failures)
-        self.namesakes = Namesakes(tables, self.failures)
         self.removals = Removals(tables, self.registry)
         self.ephemeral_agents = EphemeralAgents(tables, self.registry, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)

@@ -5,6 +5,13 @@ from __future__ import annotations
 from typing import NamedTuple
 
 MOUNTINFO = "/proc/self/mountinfo"
+LOCAL_KINDS = frozenset(
+    (
+        *("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs"),
+        *("tmpfs", "ramfs", "rootfs", "overlay", "squashfs", "erofs"),
+    )
+)
+"""The file systems on a host's own disks."""
 _ESCAPES = (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\"))
 
 

@@ -339,7 +339,7 @@ class ExecSessions:
         launch = LaunchContainer(
             entry.container_id, entry.framework_id, as_user(command, framework), Resources(), env | {variable: name}
         )
-        launch = with_share(launch, entry, self._settings, self._registration)
+        launch = with_share(launch, entry, self._settings, self._registration, self._workload)
         if self._settings.http_endpoint and (isinstance(entry, Executor) or framework.capabilities is not None):
             return with_mesos_environment(launch, self._settings.http_endpoint, name, entry.role, grace_ms)
         return launch

@@ -180,7 +180,7 @@ class Executors:
             agent_id = self._registration.agent_id
             command = as_user(info.command, framework.info)
             launch = executor_container(executor.framework_id, info, command, name, agent_id, mailbox)
-            launch = with_share(launch, executor, self._settings, self._registration, share)
+            launch = with_share(launch, executor, self._settings, self._registration, self._workload, share)
             if self._resources.volumes:
                 launch = self._resources.bind(launch)
             if endpoint := self._settings.http_endpoint:

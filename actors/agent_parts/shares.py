@@ -16,12 +16,12 @@ from .workload import Executor, TaskRun, Workload
 
 
 def choose_gpus(wanted: Resources, workload: Workload, settings: AgentSettings, offered: Resources) -> tuple[str, ...]:
-    """Return the names of the GPUs for a new container, on an agent that has `offered`. They are shared only if too
-    few are free. A driver numbers the cards that are left anew, so the last names go when cards do."""
+    """Return the declared names of the GPUs for a new container, on an agent that has `offered`. Only cards that are
+    there are chosen, and they are shared only if too few are free."""
     if not (count := -(-wanted.scalar("gpus") // 1_000)):
         return ()
     declared = -(-offered.scalar("gpus") // 1_000)
-    names = settings.visible_gpus[:declared] or tuple(map(str, range(declared)))
+    names = tuple(workload.present_gpus) or settings.visible_gpus[:declared] or tuple(map(str, range(declared)))
     # An executor can outlive the task that brought its GPUs.
     holders = (
         container for container in workload.containers.values() if container.gpus and held_by(container).scalar("gpus")
@@ -42,6 +42,7 @@ def with_share(
     entry: TaskRun | Executor,
     settings: AgentSettings,
     registration: Registration,
+    workload: Workload,
     resources: Resources | None = None,
 ) -> LaunchContainer:
     """Return the launch with the variables for `resources`, by default all that `entry` holds."""
@@ -52,7 +53,8 @@ def with_share(
         environment.MASTERS: ",".join(node_of(master).removeprefix("tcp://") for master in registration.masters),
     }
     if settings.resources.scalar("gpus"):
-        visible = dict.fromkeys(environment.VISIBLE_GPUS, ",".join(entry.gpus))
+        names = (workload.present_gpus.get(name, name) for name in entry.gpus)
+        visible = dict.fromkeys(environment.VISIBLE_GPUS, ",".join(names))
         defaults |= visible
         if entry.gpus and isinstance(entry, TaskRun):  # the submitter's own value would name another task's GPUs
             launch = replace(launch, env=launch.env | visible)

@@ -91,7 +91,7 @@ class CountsGpus(Protocol):
     """What `Tasks` needs of actors/agent_health.py."""
 
     def after_count(self, ctx: Context, container_id: ContainerId, report: Callable[[Context], None]) -> None: ...
-    def excused(self, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome: ...
+    def excused(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome: ...
 
 
 class Tasks:
@@ -338,7 +338,7 @@ class Tasks:
         task = run.task
         agent_id = self._registration.identity.agent_id
         launch = command_container(framework.framework_id, task, command, run.container_id, agent_id)
-        launch = with_share(launch, run, self._settings, self._registration)
+        launch = with_share(launch, run, self._settings, self._registration, self._workload)
         if self._resources.volumes:
             launch = self._resources.bind(launch)
         if task.group or command.uris or command.container or command.templates:
@@ -536,7 +536,7 @@ class Tasks:
                 killed = True
                 entry.killed_by = DRAIN
             outcome = exit_outcome(message, killed, started, overdue)
-            self._end(ctx, entry, self.health.excused(entry, outcome))
+            self._end(ctx, entry, self.health.excused(ctx, entry, outcome))
 
     def _end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
         """Persist the task's end, then let the containerizer delete its own record of it."""

@@ -416,6 +416,8 @@ class Workload:
     """All frameworks on this agent. `containers` holds the command tasks and executors not yet known to have ended."""
 
     def __init__(self, max_completed_tasks: int) -> None:
+        #: As `GpusCounted.present`. Empty unless the agent watches GPUs that it gives out by name alone.
+        self.present_gpus: dict[str, str] = {}
         self.frameworks: dict[FrameworkId, HostedFramework] = {}
         self.containers: dict[ContainerId, TaskRun | Executor] = {}
         #: The executors whose resize is scheduled because a task has ended.

@@ -34,6 +34,7 @@ from ..tables.cluster_state import ClusterState
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.event_journal import EventJournal
 from ..tables.losses import at_stake
+from ..tables.namesakes import find_unlisted
 from ..tables.offer_table import OfferTable
 from ..task_summary import TaskSummary
 from ..wall_clock import WallClock
@@ -207,7 +208,7 @@ def agent_mode(cluster: ClusterState, agent: AgentEntry | AgentRecord) -> str:
 
 def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
     """Agents in any state, ordered by the number in their ids. The former agent of a host that was installed anew is
-    left out once it is gone, unless it is asked for."""
+    left out if it is gone or holds nothing, unless it is asked for."""
     cluster = view.cluster
     inactive = list(cluster.inactive_agents.values())
     if inactive and not match:
@@ -215,6 +216,9 @@ def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
         inactive = [record for record in inactive if record.state != "gone" or record.info.place not in places]
 
     everyone: list[AgentEntry | AgentRecord] = [*cluster.agents.values(), *inactive]
+    if not match and (unlisted := find_unlisted(cluster)):
+        everyone = [agent for agent in everyone if agent.agent_id not in unlisted]
+
     known = [(number, agent) for agent in everyone if (number := id_number(agent.agent_id)) > after]
     known.sort(key=lambda pair: pair[0])
     for number, agent in known:
@@ -528,9 +532,11 @@ SOURCES: Sources = {
 def status_row(view: View, problems: list[JsonObject], problem_count: int) -> StatusRow:
     """The cluster in one row."""
     cluster = view.cluster
-    agents: Counter[str] = Counter(agent_state(agent) for agent in cluster.agents.values())
-    agents.update(record.state for record in cluster.inactive_agents.values())
-    ordered = (agent for agent in cluster.agents.values() if agent.cordon or agent.agent_id in cluster.vacating)
+    unlisted = find_unlisted(cluster)
+    listed = [agent for agent in cluster.agents.values() if agent.agent_id not in unlisted]
+    agents: Counter[str] = Counter(agent_state(agent) for agent in listed)
+    agents.update(record.state for record in cluster.inactive_agents.values() if record.agent_id not in unlisted)
+    ordered = (agent for agent in listed if agent.cordon or agent.agent_id in cluster.vacating)
     modes = Counter(agent_mode(cluster, agent) for agent in ordered)
     connected = sum(map(attrgetter("is_active"), cluster.frameworks.values()))
     tasks: Counter[str] = Counter()

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict, replace
 
-from ...protocol.ids import FrameworkId, TaskId, id_number, node_of
+from ...protocol.ids import AgentId, FrameworkId, TaskId, id_number, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.containers import ONLY_LOOPBACK
 from ...protocol.messages.health import FEWER_RESOURCES, FIREWALL, GPUS, HEALTH_CHECK, NOEXEC, UNCHECKED
@@ -25,6 +25,7 @@ from ..inspection.consumption import limit_in_the_way
 from ..inspection.queries import Candidate, Sources, View, may_see_losses, number_place, status_row
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.losses import at_stake
+from ..tables.namesakes import find_superseded, find_unlisted
 from ..tables.suspects import Suspect
 from ..wall_clock import MIN_STEP_US
 from .addresses import of_addresses
@@ -192,9 +193,13 @@ def of_agents(view: View) -> Iterator[Problem]:
     if FIREWALL in conditions and not _has_bridge_work(view):
         del conditions[FIREWALL]
     yield from map(_of_condition, conditions.values())
+
+    superseded = find_superseded(cluster)
+    unlisted = find_unlisted(cluster) if superseded else set[AgentId]()
+    away = [agent for agent in away if agent.agent_id not in unlisted]
     if away:
-        yield _disconnected(view, away)
-    yield from _unreachable(view)
+        yield _explain_superseded(_disconnected(view, away), away, superseded)
+    yield from _unreachable(view, superseded, unlisted)
     yield from _slow_drains(view)
     if may_see_losses(view):
         yield from islice(_held_removals(view), MAX_SUSPECTS)
@@ -266,15 +271,36 @@ def _disconnected(view: View, away: Sequence[AgentEntry]) -> Problem:
     )
 
 
-def _unreachable(view: View) -> Iterator[Problem]:
+def _explain_superseded(
+    problem: Problem, away: Sequence[AgentEntry | AgentRecord], superseded: Container[AgentId]
+) -> Problem:
+    """Add to the problem of agents that are away what to do if one of their hosts has another agent now."""
+    former = next((agent for agent in away if agent.agent_id in superseded), None)
+    if former is None:
+        return problem
+
+    text = f"{problem.text} {former.info.hostname} has a new agent, but its former one still has tasks or data."
+    remedy = (
+        "If the disk of its work directory was not mounted, stop the new agent, mount the disk, and start the agent. "
+        "If the host was installed anew, mark the former agent gone."
+    )
+    return replace(problem, text=text, remedy=remedy, command=command("gone", former.agent_id))
+
+
+def _unreachable(view: View, superseded: Container[AgentId], unlisted: Container[AgentId]) -> Iterator[Problem]:
     cluster = view.cluster
     lost = [agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable"]
     lost = [agent for agent in lost if not (agent.cordon and agent.cordon.drain) and not cluster.is_down(agent.info)]
+    lost = [agent for agent in lost if agent.agent_id not in unlisted]
+    stopped = [agent for agent in lost if agent.agent_id in cluster.stopped and agent.agent_id not in superseded]
+    if stopped:
+        yield _stopped(stopped)
+        lost = [agent for agent in lost if agent.agent_id not in cluster.stopped or agent.agent_id in superseded]
     if lost:
         names = [agent.info.hostname for agent in lost]
         has_volumes = any(agent.volumes for agent in lost)
         warning = " That destroys the volumes there." if has_volumes else ""
-        yield Problem(
+        problem = Problem(
             kind="agent-unreachable",
             severity="warning",
             title=_subject(names, "is unreachable", "are unreachable"),
@@ -285,6 +311,22 @@ def _unreachable(view: View) -> Iterator[Problem]:
             count=len(lost),
             agent_id=lost[0].agent_id,
         )
+        yield _explain_superseded(problem, lost, superseded)
+
+
+def _stopped(stopped: Sequence[AgentRecord]) -> Problem:
+    names = [agent.info.hostname for agent in stopped]
+    return Problem(
+        kind="agent-unreachable",
+        severity="warning",
+        title=_subject(names, "is stopped", "are stopped"),
+        text=_listed(names) + "The stop was in order, and has cost no job a retry.",
+        remedy="Start the host or its agent again.",
+        command=command("hosts"),
+        since_us=min(agent.since_us for agent in stopped),
+        count=len(stopped),
+        agent_id=stopped[0].agent_id,
+    )
 
 
 def _held_removals(view: View) -> Iterator[Problem]:

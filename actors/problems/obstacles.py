@@ -10,6 +10,7 @@ import msgspec
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import AgentId, Role, node_of
 from ...protocol.messages.clients import Needs
+from ...protocol.messages.hosts import HOST_STOPS
 from ...protocol.messages.registry import AgentRecord
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import MILLI, Resources
@@ -125,6 +126,10 @@ class ObstacleFinder:
             state = mode
             remedy = "let it take tasks again"
             line = command("uncordon", name)
+        elif isinstance(host, AgentEntry) and host.has_condition(HOST_STOPS):
+            state = "being stopped" if host.connected else "stopped"
+            remedy = "start that host again"
+            line = command("why", name)
         else:
             state = "unhealthy" if isinstance(host, AgentEntry) and host.connected else "away"
             remedy = "bring that host back"

@@ -28,7 +28,7 @@ from ...protocol.ids import (
     node_of,
 )
 from ...protocol.messages.base import Message
-from ...protocol.messages.hosts import MachineId, Maintenance
+from ...protocol.messages.hosts import HOST_STOPS, MachineId, Maintenance
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, claimed_properties, is_batch
 from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord, GoneAgentsRecord
@@ -194,6 +194,8 @@ class ClusterState:
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
         #: the agents with the condition `firewall`
         self.firewalled: set[AgentId] = set()
+        #: the agents whose last absence began, in this term, with an orderly stop
+        self.stopped: set[AgentId] = set()
 
     def next_number(self) -> int:
         self.last_number += 1
@@ -312,6 +314,9 @@ class ClusterState:
         del self.agents[entry.agent_id]
         self.take_stopping(entry.agent_id)
         self.firewalled.discard(entry.agent_id)
+        self.stopped = {agent_id for agent_id in self.stopped if agent_id in self.inactive_agents} - {entry.agent_id}
+        if entry.has_condition(HOST_STOPS):
+            self.stopped.add(entry.agent_id)
         self.vacating.pop(entry.agent_id, None)
         self.ephemeral.pop(entry.agent_id, None)
         self.not_reregistered.pop(entry.agent_id, None)

@@ -17,6 +17,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.values import Demand, Launch, Offer, Status, Task
+from ...protocol.ownership import SHUTDOWN
 from ...protocol.task_state import Reason, TaskState
 from ...protocol.validation.task_queue import MAX_QUEUED_INDEXES
 from ..jobs.batch.attempts import End, InstanceRecord, counts_as_loss
@@ -43,7 +44,7 @@ _LIMITS = {Reason.MAX_COMPLETION_TIME_REACHED: "TIMEOUT 0:0", Reason.CONTAINER_L
 
 def ending_of(status: Status) -> str:
     """Return Slurm's state and exit code for a task that did not finish, such as `FAILED 3:0`."""
-    if counts_as_loss(status):
+    if counts_as_loss(status) or (status.state is TaskState.KILLED and status.killed_by == SHUTDOWN):
         return "NODE_FAIL 0:0"
     if status.state is TaskState.KILLED:
         return "PREEMPTED 0:0"

@@ -24,29 +24,38 @@ class GpuSelection:
         self._lock = threading.Lock()
         #: place among the declared GPUs -> the address of its card
         self._addresses: dict[int, str] = {}
+        #: place -> the index that its card had when it was bound
+        self._first_indexes: dict[int, int] = {}
 
     def present(self) -> tuple[Gpu, ...]:
         """Return the selected GPUs that the host has now, in the order in which they are given out."""
-        if not self._count:
-            return ()
+        return tuple(self._by_place(self._find()).values()) if self._count else ()
 
+    def count(self) -> GpusCounted:
+        """Return which of the selected GPUs the host has now, and the names of the others."""
         found = self._find()
+        cards = self._by_place(found)
+        with self._lock:
+            names = dict(enumerate(self._names)) | self._addresses
+        missing = tuple(names[place] for place in sorted(names) if place not in cards)
+
+        present = {}
+        for place, gpu in cards.items():
+            name = self._names[place] if self._names else str(place)
+            index = _index_of(gpu, found)
+            is_renumbered = name.isdecimal() and index != self._first_indexes[place]
+            present[name] = (gpu.uuid or str(index)) if is_renumbered else name
+        return GpusCounted(len(cards), missing, present=present)
+
+    def _by_place(self, found: Sequence[Gpu]) -> dict[int, Gpu]:
         with self._lock:
             for place in range(self._count):
                 if place not in self._addresses:
                     self._bind(place, found)
-            addresses = [self._addresses[place] for place in sorted(self._addresses)]
+            addresses = sorted(self._addresses.items())
 
         by_address = {gpu.address: gpu for gpu in found}
-        return tuple(by_address[address] for address in addresses if address in by_address)
-
-    def count(self) -> GpusCounted:
-        """Return how many of the selected GPUs the host has now, and the names of the others."""
-        present = {gpu.address for gpu in self.present()}
-        with self._lock:
-            names = dict(enumerate(self._names)) | self._addresses
-        missing = tuple(names[place] for place in sorted(names) if self._addresses.get(place) not in present)
-        return GpusCounted(len(present), missing)
+        return {place: by_address[address] for place, address in addresses if address in by_address}
 
     def _bind(self, place: int, found: Sequence[Gpu]) -> None:
         candidates = found
@@ -59,7 +68,13 @@ class GpuSelection:
         for gpu in candidates:
             if gpu.address not in self._addresses.values():
                 self._addresses[place] = gpu.address
+                self._first_indexes[place] = _index_of(gpu, found)
                 return
+
+
+def _index_of(gpu: Gpu, found: Sequence[Gpu]) -> int:
+    """The number that its driver gives the card."""
+    return sum(other.vendor == gpu.vendor and other.address < gpu.address for other in found)
 
 
 def _named(name: str, found: Sequence[Gpu]) -> Sequence[Gpu]:

@@ -4,16 +4,19 @@ Launches of one user share one lookup, on a thread of its own. The answer serves
 happens next depends on the home's state (home_states.py):
 
     PRESENT, NONE   the launch goes on
-    UNMOUNTED       the launch waits. After MAX_UNMOUNTED_S it is given back, so that another host can run it
+    UNMOUNTED       the launch waits. After MAX_UNMOUNTED_S it is given back, so that another host can run it.
+                    A home that stays away for MAX_AWAY_S counts as missing, so that no task is given back for ever
     MISSING         launches wait until the home has been missing for MAX_MISSING_S. Then they go on without it, as a
-                    login does: HOME names the missing directory
+                    login does: HOME names the missing directory. A user for whom the agent has provided a home keeps it
 
-`<work_dir>/known_homes/<user id>` has the path of a home that was present, which a reboot must not make us forget.
+`<work_dir>/known_homes/<user id>` has the path of a home that was present, a NUL, and the home's mount point. A reboot
+must not make us forget them.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
 import threading
 from collections.abc import Callable
 from functools import partial
@@ -26,11 +29,12 @@ from ...protocol.ports import Outlet
 from ..pipeline.isolator import IsolatorError
 from ..pipeline.threads import Threads
 from . import accounts
-from .home_states import HomeState
+from .home_states import NO_HOME, HomeState
 from .processes import cancelled_by, helper_of
 
 MAX_MISSING_S = 30.0
 MAX_UNMOUNTED_S = 300.0
+MAX_AWAY_S = 3_600.0
 LOOK_AGAIN_S = 1.0
 
 Outcome = HomeState | IsolatorError
@@ -78,11 +82,16 @@ def _question_of(launch: LaunchContainer) -> _Question | None:
     return _Question(user, needs_home=False)
 
 
+def _way_out(user: str) -> str:
+    return f"if it is gone for good: usermod --home {NO_HOME} {user}"
+
+
 class AccountWaits:
     """The launches of one agent that wait for an account or a home. Use it on the loop, which it never blocks."""
 
     def __init__(self, work_dir: Path, outlet: Outlet) -> None:
         self._known_homes = work_dir / "known_homes"
+        self._provided_homes = work_dir / "homes"
         self._outlet = outlet
         self._threads = Threads(1, "accounts")
         #: Only existing accounts stay here without a waiter.
@@ -132,7 +141,7 @@ class AccountWaits:
             return f"the name service does not answer for the user {question.user}"
         if is_hanging:
             return f"the home directory {lookup.home} does not answer"
-        return f"the home directory {lookup.home} is missing or not mounted"
+        return f"the home directory {lookup.home} is missing or not mounted; {_way_out(question.user)}"
 
     def _now_s(self) -> float:
         return self._outlet.now_us() / 1_000_000
@@ -184,15 +193,18 @@ class AccountWaits:
 
     def _look_at_home(self, owner: accounts.Owner) -> HomeState:
         record = self._known_homes / str(owner.user_id)
-        home = owner.home.encode(errors="surrogateescape")
-        was_present = record.exists() and record.read_bytes() == home
+        known_home, _, known_point = os.fsdecode(record.read_bytes() if record.exists() else b"").partition("\0")
+        seen_on = known_point if known_home == owner.home else ""
         with helper_of(owner.reader()) as helper:
-            state = HomeState(helper.call("find_home_state", owner.home, owner.user_id, was_present))
+            state = HomeState(helper.call("find_home_state", owner.home, owner.user_id, seen_on))
+            point = helper.call("find_mount_point", owner.home) if state is HomeState.PRESENT else seen_on
 
-        if state is HomeState.PRESENT and not was_present:
+        if point != seen_on:
             with contextlib.suppress(OSError):  # a full disk is reported elsewhere, and the next lookup tries again
                 self._known_homes.mkdir(mode=0o700, exist_ok=True)
-                record.write_bytes(home)
+                record.write_bytes(os.fsencode(f"{owner.home}\0{point}"))
+        if state is HomeState.MISSING and any(self._provided_homes.glob(f"*-{owner.user_id}")):
+            return HomeState.NONE
         return state
 
     def _on_answer(self, question: _Question, lookup: _Lookup, outcome: Outcome) -> None:
@@ -208,15 +220,19 @@ class AccountWaits:
             return
 
         now_s = self._now_s()
-        if outcome is not lookup.state:
+        # While nobody looked, the home may have been there.
+        was_unwatched = outcome is HomeState.UNMOUNTED and now_s - lookup.answered_s > MAX_AWAY_S
+        if outcome is not lookup.state or was_unwatched:
             lookup.missing_since_s = now_s
         lookup.state = outcome
         lookup.answered_s = now_s
         if self._lets_through(lookup):
             self._release(lookup, len(lookup.waiters), outcome)
+        elif outcome is HomeState.UNMOUNTED and now_s - lookup.missing_since_s >= MAX_AWAY_S:
+            self._release(lookup, len(lookup.waiters), HomeState.MISSING)
         else:
             overdue = sum(now_s - waiter.since_s >= MAX_UNMOUNTED_S for waiter in lookup.waiters.values())
-            text = f"the home directory {lookup.home} is not mounted on this host"
+            text = f"the home directory {lookup.home} is not mounted on this host; {_way_out(question.user)}"
             self._release(lookup, overdue, IsolatorError("host", text))
 
     @staticmethod

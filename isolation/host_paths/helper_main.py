@@ -22,7 +22,7 @@ from io import BufferedReader
 from typing import Any
 
 from ..inside import real_path
-from .home_states import find_home_state
+from .home_states import find_home_state, find_mount
 from .rights import Hidden, Reader, ReadRules, read_if_regular
 
 MAX_FRAME_BYTES = 16 << 20
@@ -75,8 +75,11 @@ class Calls:
         """The ids of all users and groups that the host lists."""
         return [*(user.pw_uid for user in pwd.getpwall()), *(group.gr_gid for group in grp.getgrall())]
 
-    def find_home_state(self, home: str, user_id: int, was_present: bool) -> str:
-        return find_home_state(home, user_id, was_present)
+    def find_home_state(self, home: str, user_id: int, seen_on: str) -> str:
+        return find_home_state(home, user_id, seen_on)
+
+    def find_mount_point(self, path: str) -> str:
+        return find_mount(path).point
 
     def real_path(self, path: str) -> str:
         return real_path(path)

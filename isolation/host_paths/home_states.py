@@ -4,10 +4,11 @@ The first rule that applies decides:
 
     PRESENT    the home is a directory of the user's, and not an empty one that is still to be covered by a mount
     NONE       the account names /nonexistent, or has always named a directory with somebody else's files, such as /
-    UNMOUNTED  the home was present on this host before, its file system returns errors, or it lies below an
-               automount or below a directory of /etc/fstab that is not mounted
-    MISSING    the account is a person's, or its home lies below an empty directory other than /home
-    NONE       any other system account, such as one of `useradd --system`
+    UNMOUNTED  the file system on which the home was last seen is not mounted, the home's file system returns errors,
+               or the home lies below an automount or below a directory of /etc/fstab that is not mounted
+    MISSING    the home was seen before, lies below an empty directory other than /home, or is a person's on a
+               file server
+    NONE       any other account, such as one of `useradd` without `--create-home`
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import enum
 import os
 from pathlib import Path
 
-from ..mount_table import read_mounts, unescape
+from ..mount_table import LOCAL_KINDS, Mount, read_mounts, unescape
 from .rights import NOBODY
 
 NO_HOME = "/nonexistent"
@@ -36,8 +37,9 @@ class HomeState(enum.StrEnum):
     """There should be a home, but nothing shows that it will be mounted."""
 
 
-def find_home_state(home: str, user_id: int, was_present: bool, fstab: str = "/etc/fstab") -> HomeState:
-    """Look at a user's home. Blocks for as long as its file system does."""
+def find_home_state(home: str, user_id: int, seen_on: str, fstab: str = "/etc/fstab") -> HomeState:
+    """Look at a user's home. `seen_on` is the mount point below which the home was last present; empty if it never
+    was. Blocks for as long as the home's file system does."""
     path = Path(home)
     if not path.is_absolute() or path.is_relative_to(NO_HOME):
         return HomeState.NONE
@@ -48,20 +50,31 @@ def find_home_state(home: str, user_id: int, was_present: bool, fstab: str = "/e
         if os.stat(f"{home}/").st_uid == user_id or (is_person and os.access(home, os.W_OK)):  # noqa: PTH116
             is_mount_point = _is_empty(path) and _awaits_mount(path, fstab)
             return HomeState.UNMOUNTED if is_mount_point else HomeState.PRESENT
-        if not (was_present or _is_empty(path)):
+        if not (seen_on or _is_empty(path)):
             return HomeState.NONE
     except (FileNotFoundError, NotADirectoryError, PermissionError):
         pass  # the rules below tell why
     except OSError:
         return HomeState.UNMOUNTED
 
-    if was_present or _awaits_mount(path, fstab):
+    mounted = {mount.point for mount in read_mounts() if mount.kind != "autofs"}
+    if seen_on not in ("", "/", *mounted) or _awaits_mount(path, fstab):
         return HomeState.UNMOUNTED
 
     nearest = next(parent for parent in path.parents if os.access(parent, os.F_OK))
-    if is_person or (nearest != _DEFAULT_PARENT and _is_empty(nearest)):
+    may_be_mount_point = nearest != _DEFAULT_PARENT and _is_empty(nearest)
+    is_on_server = find_mount(str(nearest)).kind not in LOCAL_KINDS
+    if seen_on or may_be_mount_point or (is_person and is_on_server):
         return HomeState.MISSING
     return HomeState.NONE
+
+
+def find_mount(path: str) -> Mount:
+    """Return the mount that holds `path`. Blocks for as long as its file system does."""
+    mounts = {mount.point: mount for mount in read_mounts()}  # the last one covers the others
+    real = Path(os.path.realpath(path))
+    holders = (mounts[directory] for directory in map(str, (real, *real.parents)) if directory in mounts)
+    return next(holders, Mount("/", "rootfs"))  # a chroot does not list its root
 
 
 def _is_empty(directory: Path) -> bool:

@@ -14,14 +14,8 @@ import select
 import stat
 import time
 
-from ..mount_table import MOUNTINFO, read_mounts
+from ..mount_table import LOCAL_KINDS, MOUNTINFO, read_mounts
 
-LOCAL_KINDS = frozenset(
-    (
-        *("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs"),
-        *("tmpfs", "ramfs", "rootfs", "overlay", "squashfs", "erofs"),
-    )
-)
 MAX_NAMES = 256
 MAX_INTERPRETERS = 5
 """The kernel follows four scripts, and then a binary's loader (execve(2))."""

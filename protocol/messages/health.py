@@ -32,6 +32,9 @@ class GpusCounted(Message, frozen=True):
     """The names of the others, as far as they are known."""
     number: int = 0
     """That of the last CountGpus before the count began."""
+    present: dict[str, str] = {}
+    """The declared name of each GPU that is there -> the name by which a program finds that card now. The two differ
+    for an index, once the driver has numbered its cards anew."""
 
 
 class AcceptResources(Message, frozen=True):

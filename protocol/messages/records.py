@@ -73,6 +73,10 @@ class AgentIdentityRecord(Record, frozen=True):
     """What the host had at the last start, unless that was less than before and no operator has accepted it."""
     found_gpus: int = 0
     """The most GPUs that the agent has declared and also found as devices."""
+    missing_gpus: int = 0
+    """How many of the declared GPUs the last count has not found."""
+    gpu_lost_us: int = 0
+    """When that number last grew; 0: never."""
 
 
 class AgentFrameworkRecord(Record, frozen=True):

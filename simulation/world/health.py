@@ -36,6 +36,14 @@ class MachineHealth:
         self.gpus: int | None = None
         """How many GPUs can be found now. None: the agent does not look for them."""
         self.gpu_losses_us: list[int] = []
+        self._most_gpus = 0
+
+    def count_gpus(self) -> GpusCounted:
+        """Return the GPUs that can be found. The first cards are the first to go."""
+        count = self.gpus or 0
+        self._most_gpus = max(self._most_gpus, count)
+        names = map(str, range(self._most_gpus - count, self._most_gpus))
+        return GpusCounted(count, present={name: name for name in names})
 
     def lose_gpu(self) -> None:
         """Let one GPU disappear."""
@@ -51,7 +59,7 @@ class FakeHealth(HealthPort):
         self._machine = machine
         self._end_hanging_run: Callable[[str], None] | None = None
         check = HealthCheck(self, settings.health_check_interval_ms, settings.health_check_timeout_ms)
-        count_gpus = None if machine.gpus is None else lambda: GpusCounted(machine.gpus or 0)
+        count_gpus = None if machine.gpus is None else machine.count_gpus
         super().__init__(self._soon, check if machine.has_check else None, (), count_gpus)
 
     def _soon(self, work: Callable[[], T], then: Callable[[T], None]) -> None:

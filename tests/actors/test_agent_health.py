@@ -202,6 +202,31 @@ def test_a_copy_that_has_lost_its_gpu_comes_back_without_a_back_off() -> None:
     assert len(sim.ledger()) == 2
 
 
+def test_without_cgroups_only_a_card_that_is_there_is_named() -> None:
+    sim, agent = gpu_host(assigns_gpus=False)
+    agent.health.lose_gpu()
+    sim.run(20)
+    sim.play([batch(0, "train", 20, gpus=1)])
+    sim.run(5)
+
+    assert [entry.gpus for entry in agent.actor.workload.containers.values()] == [("1",)]
+
+
+@pytest.mark.parametrize(("after_s", "outcome"), [(30, "finished"), (1_000, "failed")])
+def test_a_lost_gpu_excuses_a_crash_for_a_while_whatever_the_agents_restarts(after_s: int, outcome: str) -> None:
+    sim, agent = gpu_host()
+    sim.play([batch(0, "train", after_s + 30, gpus=1)])
+    sim.run(5)
+    agent.health.lose_gpu()
+    sim.run(after_s)
+
+    restart(sim, agent)
+    agent.crash_container(ContainerId(agent.running()[0]))
+    sim.run(after_s + 40 if outcome == "finished" else 10)
+
+    assert outcomes(sim)["train"].startswith(outcome)
+
+
 def test_gpus_that_are_only_names_are_not_missed() -> None:
     sim, _ = gpu_host(assigns_gpus=False, found=0)
 

@@ -45,7 +45,7 @@ from ..portions import PortionedWork, Portions
 from ..reconciliation import status_of
 from ..resource_operations import ResourceOperations
 from ..sessions import Sessions
-from . import namesakes, removals
+from . import removals
 from .agent_failures import MACHINE_DOWN, AgentFailures
 from .history import History, shift_us, shifted
 from .restores import Restores
@@ -600,8 +600,6 @@ class Agents(TermPart):
             self.journal.add(ctx, "agent-reconnected", f"it has {len(entry.tasks)} tasks", entry.agent_id)
         if entry.agent_id in self.cluster.vacating:
             self.timers.arm(ctx, "drains", 0)
-        if entry.info.work_dir:
-            self.timers.advance(ctx, namesakes.TIMER, namesakes.AFTER_JOIN_US)
 
     def _disconnect_other(self, ctx: Context, sender: Address, entry: AgentEntry) -> AgentEntry | None:
         """Disconnect and return any other agent that is registered at this address."""

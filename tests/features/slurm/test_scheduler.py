@@ -91,6 +91,16 @@ def test_a_job_on_a_lost_host_runs_again_unless_it_says_no(line: str, end: str) 
     assert {"1": end} == listed(sim)
 
 
+def test_a_job_that_may_not_run_again_ends_at_a_reboot_as_on_a_lost_host() -> None:
+    sim = slurm_cluster(lambda _: FOREVER)
+    job = sbatch(sim, "--no-requeue")
+    sim.run(3)
+    next(agent for agent in sim.agents if agent.running()).reboot(5)
+    outcome(sim, job)
+
+    assert listed(sim) == {"1": "NODE_FAIL 0:0"}
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("line", ["--no-requeue", "-N 2", "-N 2 --no-requeue"])
 def test_a_job_outlasts_the_absence_of_a_node_that_nothing_replaces(line: str) -> None:

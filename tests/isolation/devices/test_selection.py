@@ -29,7 +29,24 @@ def test_any_card_can_be_chosen_and_no_other_takes_its_place(name: str) -> None:
     assert selection.count() == GpusCounted(0, (B.address,))
 
     cards.append(B)
-    assert selection.count() == GpusCounted(1)
+    assert selection.count() == GpusCounted(1, present={name: name})
+
+
+@pytest.mark.parametrize(
+    ("names", "present"),
+    [
+        ((), {"1": B.uuid}),
+        (("0", "2"), {"2": C.uuid}),
+        (("GPU-3b", "GPU-af"), {"GPU-af": "GPU-af"}),
+    ],
+)
+def test_the_count_names_the_cards_that_are_left(names: tuple[str, ...], present: dict[str, str]) -> None:
+    cards = [A, B, C]
+    selection = GpuSelection(2, names, lambda: cards)
+    selection.count()
+
+    cards.remove(A)
+    assert selection.count().present == present
 
 
 def test_without_names_the_first_cards_are_chosen_also_if_their_driver_comes_late() -> None:

@@ -221,9 +221,13 @@ def _make_home(path: Path) -> Path:
 
 def test_a_late_home_is_waited_for_and_a_changed_account_applies(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(account_waits, "MAX_MISSING_S", 3_600)
-    assert host.output(host.launch(PRINT_HOME)).startswith(f"{host.work_dir}/homes/")
+    provided = host.output(host.launch(PRINT_HOME))
+    assert provided.startswith(f"{host.work_dir}/homes/")
 
     host.home = f"{host.nfs}/alice"
+    assert host.output(host.launch(PRINT_HOME)) == provided
+
+    Path(provided).rmdir()
     name = host.launch(PRINT_HOME)
     host.await_cause(name, f"{host.home} is missing or not mounted")
     _make_home(host.top / "new").rename(host.home)
@@ -238,16 +242,32 @@ def test_a_home_that_never_comes_is_not_replaced(host: Host, monkeypatch: pytest
     assert f"{host.home} is missing on this host" in host.output(host.launch(TRUE), "stderr")
 
 
-def test_a_known_home_that_stays_away_gives_the_task_back(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(account_waits, "MAX_UNMOUNTED_S", 0.1)
+def test_a_deleted_home_is_only_missing(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(account_waits, "MAX_MISSING_S", 0.1)
     home = _make_home(host.top / "alice")
     host.home = str(home)
     host.output(host.launch(TRUE))
 
     home.rmdir()
     host.restart_agent()
+    assert host.output(host.launch(PRINT_HOME)) == host.home
+
+
+def test_an_unmounted_home_gives_tasks_back_but_not_for_ever(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(account_waits, "MAX_UNMOUNTED_S", 0.1)
+    host.home = f"{host.nfs}/alice"
+    known_homes = Path(host.work_dir, "known_homes")
+    known_homes.mkdir(exist_ok=True)
+    (known_homes / str(NOBODY.pw_uid)).write_text(f"{host.home}\0{host.nfs}")
+
     failed = host.expect(ContainerFailed, host.launch(TRUE))
-    assert (failed.reason, failed.text) == ("host", f"the home directory {home} is not mounted on this host")
+    assert failed.reason == "host"
+    assert failed.text.startswith(f"the home directory {host.home} is not mounted on this host")
+    assert "usermod --home /nonexistent" in failed.text
+
+    monkeypatch.setattr(account_waits, "MAX_UNMOUNTED_S", 3_600)
+    monkeypatch.setattr(account_waits, "MAX_AWAY_S", 2.5)
+    assert host.output(host.launch(PRINT_HOME)) == host.home
 
 
 @pytest.mark.skipif(not has_fusepy(), reason="needs python3-fusepy")

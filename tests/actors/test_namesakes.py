@@ -1,4 +1,4 @@
-"""A host that is installed anew keeps its cordon and is listed once. No other agent is removed for its name."""
+"""A host that is installed anew keeps its cordon and is listed once. No agent is removed for its name."""
 
 from __future__ import annotations
 
@@ -46,10 +46,35 @@ def test_a_reinstalled_host_is_cordoned_and_listed_once(away_s: int, drain: Drai
     (row,) = rows(sim, "agents")
     assert (row["agent_id"], row["mode"], row["cordon"]["reason"]) == (successor.agent_id, "cordoned", "bad memory")
     assert sim.ledger() == []
+    assert not [row for row in rows(sim, "problems") if row["kind"].startswith("agent-")]
+
+
+@pytest.mark.parametrize("away_s", [1, 700], ids=["disconnected", "unreachable"])
+@pytest.mark.parametrize("has_task", [False, True])
+def test_a_superseded_agent_may_return_with_its_work(away_s: int, has_task: bool) -> None:
+    sim = hosts()
+    former = install(sim)
+    if has_task:
+        sim.play([service(0, "db", at_most_one=True, instances=1)])
+        sim.run(5)
+    cordon(sim, former)
+    former.crash()
+    sim.run(away_s)
+
+    successor = install(sim)
+    sim.run(15)
+    remedies = [row["remedy"] for row in rows(sim, "problems") if row["kind"].startswith("agent-")]
+    assert ["mount the disk" in remedy for remedy in remedies] == [True] * has_task
+
+    successor.crash(machine=True)
+    former.start()
+    sim.run(15)
+    assert [(row["agent_id"], row["state"]) for row in rows(sim, "agents")] == [(former.agent_id, "active")]
+    assert len(former.running()) == len(sim.ledger()) == has_task
 
 
 @pytest.mark.parametrize("why", ["connected", "other directory", "other machine", "volume"])
-def test_an_agent_that_may_return_or_holds_data_is_not_removed(why: str) -> None:
+def test_an_agent_that_is_another_or_holds_data_is_listed(why: str) -> None:
     sim = hosts()
     former = install(sim)
     if why == "volume":

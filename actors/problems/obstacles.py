@@ -126,8 +126,8 @@ class ObstacleFinder:
             state = mode
             remedy = "let it take tasks again"
             line = command("uncordon", name)
-        elif isinstance(host, AgentEntry) and host.has_condition(HOST_STOPS):
-            state = "being stopped" if host.connected else "stopped"
+        elif host.has_condition(HOST_STOPS) if isinstance(host, AgentEntry) else host.agent_id in self._cluster.stopped:
+            state = "being stopped" if isinstance(host, AgentEntry) and host.connected else "stopped"
             remedy = "start that host again"
             line = command("why", name)
         else:

@@ -12,9 +12,10 @@ pytestmark = pytest.mark.slow
 
 def test_a_stopped_host_is_neither_unhealthy_nor_lost() -> None:
     sim = hosts("cpus:4;mem:1024")
+    sim.run(3)
     sim.agents[0].reboot(2_000)
     sim.play([batch(1, "work", 1)])
-    sim.run(15)
+    sim.run(90)
     assert any("host0, is stopped" in row["text"] for row in rows(sim, "problems"))
 
     sim.run(700)

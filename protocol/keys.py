@@ -21,12 +21,6 @@ ASK_FOR_ANOTHER = "ask an operator for a new one"
 UNKNOWN_INVITATION = (
     f"The cluster does not know this invitation: it was revoked, or expired long ago; {ASK_FOR_ANOTHER}"
 )
-GONE = "gone"
-"""The reason with which an agent is refused because it was removed. It then ends its tasks."""
-GONE_TEXT = (
-    "Agent has been marked gone, which cannot be taken back; to use its host again, start it with an empty work"
-    " directory (--work-dir): it joins as a new agent. A host that was invited needs a new invitation"
-)
 
 
 def key_id(public: str) -> str:

@@ -19,6 +19,12 @@ INVITED_PRINCIPAL = "invited:"
 RETIRED_PRINCIPAL = "retired:"
 """With a key's id, the principal of a host that was removed. The transport delivers nothing from it, and answers each
 message with the news of the removal."""
+GONE = "gone"
+"""The reason with which an agent is refused because it was removed. It then ends its tasks."""
+GONE_TEXT = (
+    "Agent has been marked gone, which cannot be taken back; to use its host again, start it with an empty work"
+    " directory (--work-dir): it joins as a new agent. A host that was invited needs a new invitation"
+)
 JOB_PRINCIPAL = "job:"
 """With its owner, the principal of a job's key. See job_keys.py."""
 SCHEDULERS_PRINCIPAL = "/schedulers/"

@@ -158,10 +158,17 @@ class RegistryState:
                 return Cordon(cordon.since_us, cordon.reason)
         return None
 
+    def _forget_cordon(self, agent: AgentRecord) -> None:
+        namesakes = self.cordoned.pop(agent.info.hostname, set()) - {agent.agent_id}
+        if namesakes:
+            self.cordoned[agent.info.hostname] = namesakes
+
     def _enter(self, record: AnyClusterRecord) -> None:
         name = name_in_key(record)
         if isinstance(record, AgentRecord):
             self.by_registration[record.registration] = record.agent_id
+            if earlier := self.agents.get(record.agent_id):
+                self._forget_cordon(earlier)
             if record.cordon is not None:
                 self.cordoned.setdefault(record.info.hostname, set()).add(record.agent_id)
         elif isinstance(record, AccessRecord):
@@ -196,9 +203,7 @@ class RegistryState:
         elif isinstance(record, AgentRecord):
             if self.by_registration.get(record.registration) == record.agent_id:
                 del self.by_registration[record.registration]
-            namesakes = self.cordoned.pop(record.info.hostname, set()) - {record.agent_id}
-            if namesakes:
-                self.cordoned[record.info.hostname] = namesakes
+            self._forget_cordon(record)
         elif isinstance(record, SecretRecord):
             self.passed_bytes[record.principal] -= passed_bytes(record)
         elif isinstance(record, KeyRecord | InvitationRecord):

@@ -30,10 +30,9 @@ from mesos_actor._version import __version__
 
 from ..protocol.errors import ConfigError, LocalError, SecurityError
 from ..protocol.ids import Address, ContainerId, Node, Principal, address
-from ..protocol.keys import GONE, GONE_TEXT
 from ..protocol.messages.base import Message
 from ..protocol.messages.questions import Refused
-from ..protocol.ownership import AGENT_PRINCIPAL, RETIRED_PRINCIPAL, is_joined_agent
+from ..protocol.ownership import AGENT_PRINCIPAL, GONE, GONE_TEXT, RETIRED_PRINCIPAL, is_joined_agent
 from . import descriptors, releases
 from .buffer_guard import BufferGuard
 from .codec import Batch, Bulk, Frame

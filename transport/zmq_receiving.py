@@ -17,11 +17,10 @@ import zmq
 from ..protocol.errors import PeerError
 from ..protocol.ids import Address, Node, Principal, address
 from ..protocol.job_keys import acting_as
-from ..protocol.keys import GONE
 from ..protocol.messages.access import Join
 from ..protocol.messages.base import Message
 from ..protocol.messages.questions import Refused
-from ..protocol.ownership import INVITED_PRINCIPAL, JOB_PRINCIPAL
+from ..protocol.ownership import GONE, INVITED_PRINCIPAL, JOB_PRINCIPAL
 from .codec import (
     MAX_CLIENT_VALUES,
     SHORT_FRAME_BYTES,

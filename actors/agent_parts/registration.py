@@ -11,7 +11,6 @@ import msgspec
 
 from ...protocol.backoff import Backoff
 from ...protocol.ids import Address, AgentId, Node, Term, node_of
-from ...protocol.keys import GONE
 from ...protocol.known_masters import KnownMasters
 from ...protocol.location import known
 from ...protocol.message_sizes import MAX_ORDER_BYTES
@@ -27,7 +26,7 @@ from ...protocol.messages.agents import (
 from ...protocol.messages.base import Message
 from ...protocol.messages.records import AgentIdentityRecord
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
-from ...protocol.ownership import TRUSTED
+from ...protocol.ownership import GONE, TRUSTED
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import timer

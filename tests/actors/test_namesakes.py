@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import OperationId
-from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
+from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.testing import SimCluster
 from tests.actors.problems.listing import rows
@@ -47,6 +47,20 @@ def test_a_reinstalled_host_is_cordoned_and_listed_once(away_s: int, drain: Drai
     assert (row["agent_id"], row["mode"], row["cordon"]["reason"]) == (successor.agent_id, "cordoned", "bad memory")
     assert sim.ledger() == []
     assert not [row for row in rows(sim, "problems") if row["kind"].startswith("agent-")]
+
+
+def test_a_cordon_that_was_lifted_is_not_inherited() -> None:
+    sim = hosts()
+    former = install(sim)
+    cordon(sim, former)
+    ask(sim, UncordonAgent(OperationId("u"), former.agent_id), "cluster")
+    former.crash(machine=True)
+
+    install(sim)
+    sim.play([batch(0, "work", 1)])
+    sim.run(10)
+
+    assert len(sim.ledger()) == 1
 
 
 @pytest.mark.parametrize("away_s", [1, 700], ids=["disconnected", "unreachable"])

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from mesos_actor.protocol.errors import SecurityError
 from mesos_actor.protocol.ids import OperationId, Principal, Term, address
-from mesos_actor.protocol.keys import GONE
 from mesos_actor.protocol.messages.access import Join, PublishedKeys
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.clients import WhoLeads
 from mesos_actor.protocol.messages.questions import Refused
+from mesos_actor.protocol.ownership import GONE
 from mesos_actor.transport import key_files
 from mesos_actor.transport.invitations import Joining, Token, has_joined
 from mesos_actor.transport.routing.routes import relay_pass

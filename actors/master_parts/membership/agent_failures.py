@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from mesos_actor._version import __version__
 
 from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, TaskId
-from ....protocol.keys import GONE_TEXT
 from ....protocol.messages.agents import (
     MAX_SLOW_STARTS,
     KillTask,
@@ -36,7 +35,7 @@ from ....protocol.messages.registry import (
 )
 from ....protocol.messages.scheduler import AgentLost, OperationResult, Update
 from ....protocol.messages.values import Condition
-from ....protocol.ownership import LOCAL
+from ....protocol.ownership import GONE_TEXT, LOCAL
 from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ....protocol.validation.hosts import removal_error

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ....protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, host_of, node_of
-from ....protocol.keys import GONE_TEXT, agent_key_id
+from ....protocol.keys import agent_key_id
 from ....protocol.messages.agents import (
     ExecutorReport,
     KillTask,
@@ -26,7 +26,7 @@ from ....protocol.messages.agents import (
 from ....protocol.messages.registry import AdmitAgent, AgentRecord, Committed, ProposalRefused, UpdateAgent
 from ....protocol.messages.scheduler import OTHER_TERM, ExecutorLost
 from ....protocol.messages.values import TaskReport
-from ....protocol.ownership import LOCAL
+from ....protocol.ownership import GONE_TEXT, LOCAL
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL, Reason, TaskState, may_follow

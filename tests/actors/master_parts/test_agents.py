@@ -11,7 +11,6 @@ from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.actors.tables.failure_detector import FailureDetector
 from mesos_actor.protocol.durations import MAX_DURATION_MS
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, ExecutorId, FrameworkId, OperationId, Role, TaskId
-from mesos_actor.protocol.keys import GONE_TEXT
 from mesos_actor.protocol.messages.agents import (
     AcknowledgeUpdate,
     ExecutorReport,
@@ -37,6 +36,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Teardown,
 )
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo
+from mesos_actor.protocol.ownership import GONE_TEXT
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Reason, TaskState
 from tests.actors.master_world import FOUR, ONE, World, report, task

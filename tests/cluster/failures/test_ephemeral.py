@@ -56,6 +56,7 @@ def test_it_offers_its_allocation_and_leaves_nothing_after_sigterm(bare: Cluster
 
 def test_a_host_that_was_removed_in_its_absence_ends_its_tasks(bare: Cluster) -> None:
     agent, (task, *_) = start_with_task(bare)
+    bare.user_env = {}  # the test itself is the operator
     (host,) = bare.json("hosts")
     agent.signal(signal.SIGSTOP)
     bare.master.kill()  # so that the order to exit has no connection to wait in

@@ -218,7 +218,7 @@ def test_replaced_copies_of_lost_hosts_leave_the_endpoints() -> None:
     sim.run(2)
     for agent in sim.agents[1:]:
         agent.crash(machine=True)
-    sim.run(50)
+    sim.run(350)  # most hosts are silent at once, so the leader first suspects the network
 
     assert [row["hostname"] for row in rows(sim, "endpoints", service="web")[1:]] == ["host0"] * 4
 
@@ -273,6 +273,12 @@ def test_hosts_that_came_and_went_leave_no_rows_keys_or_records(hosts: int) -> N
                 agent.crash(machine=True)
         sim.until(lambda: len(sim.leader.cluster.agents) == 3)
     sim.run(65)
+
+    # A removed host's key is kept, without any right, so that the host can still be told of its removal.
+    retired = [key for key in registry.keys.values() if key.retired_until_us]
+    assert len(retired) == hosts
+    for key in retired:
+        registry.drop(key)
 
     assert len(rows(sim, "agents")) == len(registry.keys) == len(registry.invitations) == 3
     assert registry.size_bytes <= 1.1 * before_bytes

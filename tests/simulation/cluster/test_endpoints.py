@@ -118,6 +118,7 @@ def test_a_leader_that_loses_all_agents_at_once_does_not_shorten_the_list(fails_
     known = first = EndpointList().updated(rows(sim))
     for agent in sim.agents:
         sim.faults.isolate(agent)
+    sim.run(290)  # until then the leader suspects the network
     for step in range(200):
         sim.run(0.25)
         if step == 150 and fails_over and (leader := sim.leading_host()):

@@ -20,6 +20,7 @@ from mesos_actor.actors.framework import executor_task
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.actors.tables.framework_index import FrameworkIndex
 from mesos_actor.actors.tables.secret_store import SecretStore
+from mesos_actor.actors.wall_clock import WallClock
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
@@ -446,7 +447,7 @@ def test_a_query_does_not_look_at_another_teams_frameworks_and_roles(what: str) 
 )
 def test_a_query_does_not_read_the_info_of_another_teams_framework(what: str) -> None:
     cluster = (sim := teams()).leader.cluster
-    ctx = Mock(now_us=0, principal="wendy")
+    ctx = Mock(now_us=0, principal="wendy", wall_clock=WallClock)
     others = [one for one in cluster.frameworks.values() if one.info.principal != "wendy"]
     for one in others:
         del one.info  # reading it raises AttributeError

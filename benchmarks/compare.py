@@ -81,17 +81,6 @@ BENCHMARKS: dict[str, tuple[str, tuple[Figure, ...]]] = {
         "tasks --tasks 100 --rounds 1 --latency 100",
         (Figure("one true task, ms", rf"offer in hand: median {NUMBER} ms"),),
     ),
-    "register": (
-        "control_plane register",
-        (Figure("10,000 agents, CPU s", rf"master's CPU {NUMBER} s"),),
-    ),
-    "control": (
-        "control_plane tasks --tasks 10000 --rounds 1",
-        (
-            Figure("control plane, tasks/s", rf"median: {NUMBER}/s", is_rate=True),
-            Figure("master's CPU ms a task", rf"master's CPU {NUMBER} ms"),
-        ),
-    ),
     "actors": (
         "actors --seconds 0.2 --repeats 1",
         (

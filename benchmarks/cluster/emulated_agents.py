@@ -1,11 +1,11 @@
 """Runs many emulated agents in one process. They register, answer pings, and finish every task at once.
 
-    python -m benchmarks.cluster.emulated_agents MASTERS KEY_DIR NAME AGENTS [--separate] [--hold] [--rack-size N]
+    python -m benchmarks.cluster.emulated_agents MASTERS KEY_DIR NAME AGENTS [--hold] [--rack-size N]
 
 To the master they look like real agents: the same messages over CURVE connections, and the real agent's leader
-discovery (registration.py); all agents of the process share one connection, or with `--separate` each has its own. With
-`--hold` tasks run until killed. A line `ready TERM SECONDS` is printed, with the monotonic time, whenever all agents
-have registered with the leader of a new term. The last line, `attempts N`, counts their registration requests.
+discovery (registration.py); all agents of the process share one connection. With `--hold` tasks run until killed. A
+line `ready TERM SECONDS` is printed, with the monotonic time, whenever all agents have registered with the leader of a
+new term. The last line, `attempts N`, counts their registration requests.
 """
 
 from __future__ import annotations
@@ -13,9 +13,12 @@ from __future__ import annotations
 import argparse
 import asyncio
 import gc
+import subprocess
 import sys
 import time
 from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -45,6 +48,9 @@ from mesos_actor.runtime.store import MemoryStore
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.transport import Deliver, LinkLost, Transport
 from mesos_actor.transport.zmq import ZmqTransport
+
+if TYPE_CHECKING:
+    from mesos_actor.testing import LocalCluster
 
 RESOURCES = Resources.parse("cpus:64;mem:65536;disk:100000;ports:[31000-32000]")
 
@@ -153,33 +159,53 @@ class EmulatedAgent(Actor):
         """Ignore the acknowledgement: updates are not stored."""
 
 
-def _runtime(keys: Keys | None) -> Runtime:
+async def emulate(agents: Sequence[EmulatedAgent], keys: Keys | None) -> None:
+    """Run the agents until standard input ends."""
+
     def transport(deliver: Deliver, lost: LinkLost) -> Transport:
         return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, listen="tcp://127.0.0.1:0")
 
-    return Runtime(transport=transport, store=MemoryStore(), log=Log(level="error"))
+    gc.disable()  # collections would cost more than the agents
+    runtime = Runtime(transport=transport, store=MemoryStore(), log=Log(level="error"))
+    for agent in agents:
 
+        def make(agent: EmulatedAgent = agent) -> EmulatedAgent:
+            return agent
 
-async def emulate(
-    masters: tuple[Address, ...], keys: Keys | None, name: str, agents: int, separate: bool, hold: bool
-) -> None:
-    runtimes = []
-    for group in range(agents if separate else 1):
-        runtime = _runtime(keys)
-        for number in range(1 if separate else agents):
-            one = f"{name}-{group + number}"
+        runtime.spawn(agent.name, make, durable=True)
 
-            def agent(one: str = one) -> EmulatedAgent:
-                return EmulatedAgent(masters, one, agents, hold)
-
-            runtime.spawn(one, agent, durable=True)
-        runtimes.append(runtime)
-    for runtime in runtimes:
-        await runtime.start()
+    await runtime.start()
     await asyncio.to_thread(sys.stdin.read)
     print(f"attempts {EmulatedAgent.attempts}", flush=True)
-    for runtime in runtimes:
-        await runtime.stop()
+    await runtime.stop()
+
+
+def start_agents(
+    cluster: LocalCluster, agents: int, processes: int, hold: bool = False, rack_size: int = 0
+) -> list[subprocess.Popen[str]]:
+    """Start emulated agents, and wait until all have registered. With `hold`, their tasks do not end."""
+    started = []
+    for number in range(processes):
+        part = agents // processes + (number < agents % processes)
+        command = [sys.executable, __file__, cluster.masters, str(cluster.key_dir), f"e{number}", str(part)]
+        command += ["--rack-size", str(rack_size), *(["--hold"] if hold else [])]
+        started.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+
+    for process in started:
+        wait_until_registered(process)
+    return started
+
+
+def wait_until_registered(process: subprocess.Popen[str]) -> None:
+    """Wait until all agents of the process have registered with a leader that they did not know before."""
+    assert process.stdout is not None
+    if not process.stdout.readline().startswith("ready"):
+        sys.exit("the emulated agents did not register")
+
+
+def stop_agents(processes: list[subprocess.Popen[str]]) -> int:
+    """End the emulated agents, and return how many registration requests they have sent."""
+    return sum(int(process.communicate("")[0].split()[-1]) for process in processes)
 
 
 def main() -> None:
@@ -188,14 +214,14 @@ def main() -> None:
     parser.add_argument("key_dir")
     parser.add_argument("name")
     parser.add_argument("agents", type=int)
-    parser.add_argument("--separate", action="store_true")
     parser.add_argument("--hold", action="store_true")
     parser.add_argument("--rack-size", type=int, default=0)
     options = parser.parse_args()
     EmulatedAgent.rack_size = options.rack_size
     masters, keys = credentials(options.masters, options.key_dir)
-    gc.disable()  # collections would cost more than the agents
-    asyncio.run(emulate(tuple(masters), keys, options.name, options.agents, options.separate, options.hold))
+    names = [f"{options.name}-{number}" for number in range(options.agents)]
+    agents = [EmulatedAgent(tuple(masters), name, options.agents, options.hold) for name in names]
+    asyncio.run(emulate(agents, keys))
 
 
 if __name__ == "__main__":

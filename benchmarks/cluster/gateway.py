@@ -24,7 +24,7 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from benchmarks.cluster.control_plane import start_agents, stop_agents
+from benchmarks.cluster.emulated_agents import start_agents, stop_agents
 from benchmarks.cluster.tasks import Trues, throughput
 from benchmarks.measuring import cpu_s, fresh_cluster, memory_mib, pids_of, quiet
 from mesos_actor.features.gateway.shell.credentials import create_secret
@@ -78,7 +78,7 @@ def next_event(stream: http.client.HTTPResponse, kind: str) -> Any:
 @contextlib.contextmanager
 def gateway_with(emulated_agents: int) -> Iterator[Gateway]:
     with fresh_cluster(options=("--http", "on")) as cluster:
-        agents = start_agents(cluster, emulated_agents, 1, separate=False) if emulated_agents else []
+        agents = start_agents(cluster, emulated_agents, 1) if emulated_agents else []
         try:
             yield Gateway(cluster)
         finally:

@@ -21,7 +21,7 @@ from itertools import pairwise
 
 from playwright.async_api import Browser, async_playwright
 
-from benchmarks.cluster.control_plane import start_agents, stop_agents
+from benchmarks.cluster.emulated_agents import start_agents, stop_agents
 from benchmarks.cluster.gateway import Gateway
 from benchmarks.measuring import cpu_s, fresh_cluster, quiet
 from mesos_actor import Framework, Resources, TaskState, command_task
@@ -210,7 +210,7 @@ def main() -> None:
     options = parser.parse_args()
     print(quiet())
     with fresh_cluster(options=("--http", "on")) as cluster:
-        agents = start_agents(cluster, options.agents, 1, separate=False, hold=True, rack_size=250)
+        agents = start_agents(cluster, options.agents, 1, hold=True, rack_size=250)
         try:
             asyncio.run(measure(Gateway(cluster), options))
         finally:

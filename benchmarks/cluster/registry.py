@@ -34,7 +34,7 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.cluster.control_plane import start_agents, stop_agents
+from benchmarks.cluster.emulated_agents import start_agents, stop_agents
 from benchmarks.measuring import cpu_s, cpu_times_s, fresh_cluster, memory_mib, quiet
 from mesos_actor import Command, Framework, Offer, Status, Task, TaskState
 from mesos_actor.actors.actor import Actor, Context, handles
@@ -418,7 +418,7 @@ class Holder(Framework):
 
 async def _reregister(options: argparse.Namespace) -> tuple[float, float, float, float]:
     with fresh_cluster(3) as cluster:
-        agents = start_agents(cluster, options.agents, 4, separate=False, hold=True)
+        agents = start_agents(cluster, options.agents, 4, hold=True)
         holder = Holder(options.tasks)
         async with running(holder, cluster.masters, key_dir=cluster.key_dir):
             await asyncio.wait_for(holder.all_run.wait(), 600)

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 import mesos_actor
-from benchmarks.cluster.control_plane import start_agents, stop_agents
+from benchmarks.cluster.emulated_agents import start_agents, stop_agents
 from benchmarks.measuring import fresh_cluster
 from mesos_actor import Framework, Resources, command_task
 from mesos_actor.protocol.messages.values import Offer
@@ -112,7 +112,7 @@ def showcase() -> Iterator[str]:
     """Run the cluster and `mesos-actor page`, and yield the page's address."""
     with fresh_cluster(masters=3) as cluster, contextlib.ExitStack() as stack:
         print("starting agents ...", file=sys.stderr)
-        stack.callback(stop_agents, start_agents(cluster, 240, 1, separate=False, hold=True, rack_size=30))
+        stack.callback(stop_agents, start_agents(cluster, 240, 1, hold=True, rack_size=30))
         for number in range(1, 6):
             cluster.start_agent(f"lab-{number}", "--attributes", "rack:lab", resources="cpus:7;mem:8192")
         shown = Showcase(cluster)

@@ -225,6 +225,35 @@ def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
         yield str(number), partial(agent_row, view, agent), 1
 
 
+def _kinds_of_agents(view: View, _match: Mapping[str, str], after: int) -> Iterator[Candidate]:
+    """One agent for all that have the same resources and attributes, with their `count`. Gone agents are left out."""
+    cluster = view.cluster
+    kinds: list[tuple[AgentEntry | AgentRecord, int]] = []
+    for members in cluster.host_kinds.groups():
+        kinds.append((cluster.agents[next(iter(members))], len(members)))
+    kinds += ((record, 1) for record in cluster.inactive_agents.values() if record.state != "gone")
+
+    for number, (agent, count) in enumerate(kinds):
+        if number > after:
+            yield str(number), partial(_kind_row, view, agent, count), 1
+
+
+def _kind_row(view: View, agent: AgentEntry | AgentRecord, count: int) -> Mapping[str, Any]:
+    return {**agent_row(view, agent), "count": count}
+
+
+def _named_agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
+    """The agents in any state whose id or host name is `name`, whatever the case of the host name."""
+    name = match.get("name", "")
+    hostname = name.lower()
+    everyone: list[AgentEntry | AgentRecord] = [*view.cluster.agents.values(), *view.cluster.inactive_agents.values()]
+    named = [agent for agent in everyone if agent.agent_id == name or agent.info.hostname.lower() == hostname]
+    for agent in sorted(named, key=lambda agent: id_number(agent.agent_id)):
+        number = id_number(agent.agent_id)
+        if number > after:
+            yield str(number), partial(agent_row, view, agent), 1
+
+
 def may_see_losses(view: View) -> bool:
     """Whether the asker may learn what a removal would destroy, which names other teams' volumes."""
     return view.viewer.sees_all or view.cluster.access.has(view.viewer.principal, "hosts")
@@ -516,6 +545,8 @@ def _offers(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
 
 SOURCES: Sources = {
     "agents": (_agents, number_place),
+    "agents/kinds": (_kinds_of_agents, number_place),
+    "agents/named": (_named_agents, number_place),
     "frameworks": (_frameworks, number_place),
     "tasks": (_tasks, _task_place),
     "offers": (_offers, _offer_place),

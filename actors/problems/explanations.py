@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any, cast
 
 from msgspec.structs import asdict, replace
@@ -57,6 +58,8 @@ MAX_SHAPES = 10
 """Demands of one role that are compared with the agent."""
 MAX_RECENT = 10
 """Events shown with the subject of `why`."""
+MAX_EXPLAINED_HOSTS = 100
+"""`why JOB` looks at so many hosts, unless it is asked for all."""
 MAX_DETAILED = 100
 """Agents for which `why` works out the shortage and its holders."""
 _UNNAMED = {
@@ -328,8 +331,12 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Explanation
     framework = view.cluster.frameworks.get(framework_id)
     removed = view.cluster.removed.get(framework_id)
     if framework is not None:
-        yield _explain_live_job(view, framework)
-        yield from _refusals(view, framework)
+        hosts = _hosts_to_explain(view, match)
+        job = _explain_live_job(view, framework)
+        if hosts is not None:
+            job["unexplained_hosts"] = len(view.cluster.agents) - len(hosts)
+        yield job
+        yield from _refusals(view, framework, hosts)
         yield from _refused_earlier(view, {"framework_id": framework.framework_id})
         yield from _refused(framework)
     elif removed is not None:
@@ -374,9 +381,19 @@ def _explain_job(job: JobRow, text: str, findings: JobFindings) -> ExplainedJob:
     return {"kind": "framework", "text": text, **findings, **job}
 
 
-def _refusals(view: View, framework: FrameworkEntry) -> Iterator[HostRefusal]:
+def _hosts_to_explain(view: View, match: Mapping[str, str]) -> list[AgentId] | None:
+    """In a large cluster, some hosts with free resources and some of each kind stand for all. None: all hosts."""
+    if len(view.cluster.agents) <= MAX_EXPLAINED_HOSTS or "all_hosts" in match:
+        return None
+    with_room = (host.agent_id for host in islice(view.scheduling.state.open, MAX_EXPLAINED_HOSTS // 2))
+    chosen = dict.fromkeys(with_room)
+    chosen |= dict.fromkeys(view.cluster.host_kinds.sample(MAX_EXPLAINED_HOSTS - len(chosen)))
+    return list(chosen)
+
+
+def _refusals(view: View, framework: FrameworkEntry, hosts: list[AgentId] | None) -> Iterator[HostRefusal]:
     detailed = 0
-    for found in view.scheduling.explain(framework.framework_id, view.now_us):
+    for found in view.scheduling.explain(framework.framework_id, view.now_us, hosts):
         refusal = found if view.viewer.sees_all else _without_names(found)
         row: HostRefusal = {
             "kind": "agent",

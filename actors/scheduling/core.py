@@ -134,7 +134,7 @@ class SchedulerCore:
             if pending.demands and pending.is_exact and job.pending is not None:
                 # Its offers never grow, so none would get past the filters from its former demand.
                 for agent in job.pending.answered_with_filter:
-                    self.state.filters.drop_agent([job], agent)
+                    self.state.filters.drop_job_on(job, agent)
             job.pending = pending if pending.demands else None
             self.state.all_dirty = True
             self.state.update_job(job)
@@ -193,7 +193,7 @@ class SchedulerCore:
             for job in self.state.waiting:
                 job.refused_hosts.pop(agent, None)
         self.state.resize(host, total + host.revocable)
-        self.state.filters.drop_agent(self.state.tree.jobs(), agent)
+        self.state.filters.drop_agent(agent)
 
     def add_used(self, agent: AgentId, framework: FrameworkId, role: Role, resources: Resources) -> None:
         """Record more resources as in use, as when a task has come back with an agent that was taken for lost."""
@@ -219,7 +219,7 @@ class SchedulerCore:
         if self.state.book is not None:
             self.state.book.set_idle(agent, ())
             self.state.all_dirty = True  # its tasks no longer count towards limits
-        self.state.filters.drop_agent(self.state.tree.jobs(), agent)
+        self.state.filters.drop_agent(agent)
         self.state.add_total(tuple(map(sub, self.state.kinds.zero, host.total_vector)))
         released = host.release()
         for job, (_, vector) in released.items():
@@ -321,7 +321,7 @@ class SchedulerCore:
         for host, load, victims in plan.hosts:
             is_exact = plan.cause in (Cause.FAIR_SHARE, Cause.RESCUE)
             claims[host] = state.claims[host] = Claim(job, load, is_exact)
-            state.filters.drop_agent([job], host.agent_id)
+            state.filters.drop_job_on(job, host.agent_id)
             for victim in victims:
                 if victim.kind == "kept":
                     state.kept.release(victim.job, host.agent_id)
@@ -446,11 +446,13 @@ class SchedulerCore:
                 counts[role] = counts.get(role, 0) + sum(map(len, job.filters.values()))
         return counts
 
-    def explain(self, framework: FrameworkId, now_us: int) -> Iterator[Refusal]:
-        """Yield why the framework is offered nothing now, for each agent and role."""
+    def explain(self, framework: FrameworkId, now_us: int, among: Iterable[AgentId] | None = None) -> Iterator[Refusal]:
+        """Yield why the framework is offered nothing now, for each agent and role; by default for all agents."""
         self.state.refresh()
         explainers = [Explainer(self.state, job, now_us) for job in self._jobs_in(framework, ())]
-        pairs = product(self.state.hosts.values(), explainers)
+        hosts = self.state.hosts
+        chosen = hosts.values() if among is None else filter(None, map(hosts.get, among))
+        pairs = product(chosen, explainers)
         return (explainer.refusal(host) for host, explainer in pairs)
 
     def find_passed_over(self, framework: FrameworkId, now_us: int) -> str:

@@ -68,6 +68,10 @@ class HostFacts:
         """Whether a task there must stay alone."""
         return False
 
+    def has_suspects(self) -> bool:
+        """Whether `is_suspect` may hold for any host."""
+        return False
+
     def is_suspect(self, job: QueueEntry, agent_id: AgentId) -> bool:
         """Whether the host's last tasks have failed, so that the job should prefer any other."""
         return False

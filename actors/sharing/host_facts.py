@@ -103,6 +103,9 @@ class MasterFacts(HostFacts):
         whole = self._cluster.agents[task.agent_id].info.resources
         return any(0 < whole.scalar(name) <= 2 * task.resources.scalar(name) for name in ("cpus", "mem"))
 
+    def has_suspects(self) -> bool:
+        return bool(self._cluster.suspects)
+
     def is_suspect(self, job: QueueEntry, agent_id: AgentId) -> bool:
         suspect = self._cluster.suspects.get(agent_id)
         if suspect is None or not suspect.streak:

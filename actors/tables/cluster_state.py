@@ -54,6 +54,7 @@ from .entries import (
     update_bytes,
 )
 from .framework_index import FrameworkIndex
+from .host_kinds import HostKinds
 from .key_table import KeyTable
 from .secret_store import SecretStore
 from .suspects import Suspect
@@ -119,6 +120,7 @@ class ClusterState:
         self.scheduling = scheduling
         self.changes = changes or ChangeLog()
         self.agents: dict[AgentId, AgentEntry] = {}
+        self.host_kinds = HostKinds()
         #: unreachable and gone agents
         self.inactive_agents: dict[AgentId, AgentRecord] = {}
         self.gone_agents = GoneAgentsRecord()
@@ -215,6 +217,7 @@ class ClusterState:
 
         entry.info = record.info
         entry.key_id = record.key_id
+        self.host_kinds.put(entry.agent_id, entry.info)
         if entry.info.ephemeral:
             self.ephemeral[entry.agent_id] = entry
         self.apply_schedule(entry)
@@ -312,6 +315,7 @@ class ClusterState:
         self._unbind_agent(entry)
         entry.connected = False
         del self.agents[entry.agent_id]
+        self.host_kinds.drop(entry.agent_id)
         self.take_stopping(entry.agent_id)
         self.firewalled.discard(entry.agent_id)
         self.stopped = {agent_id for agent_id in self.stopped if agent_id in self.inactive_agents} - {entry.agent_id}

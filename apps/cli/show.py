@@ -203,7 +203,7 @@ def why(
 
     Example: mesos-actor why web
     """
-    rows = cluster.ask(lambda client: _explain(client, subject, job))
+    rows = cluster.ask(lambda client: _explain(client, subject, job, in_full))
     if not rows:  # only the history remembers it
         show(subject, job, cluster, as_json)
         return
@@ -227,8 +227,8 @@ def why(
     print_answer(rows, problems, names, in_full)
 
 
-async def _explain(client: Client, subject: str, job: str) -> "Sequence[Explanation]":
-    hosts = [] if job else agents_named(await client.query("agents"), subject)
+async def _explain(client: Client, subject: str, job: str, all_hosts: bool) -> "Sequence[Explanation]":
+    hosts = [] if job else agents_named(await client.query("agents/named", {"name": subject}), subject)
     if hosts:
         return [row for host in hosts for row in await client.query("why", _match(agent_id=host["agent_id"]))]
     try:
@@ -238,6 +238,8 @@ async def _explain(client: Client, subject: str, job: str) -> "Sequence[Explanat
             return rows
         raise NotFound(str(error).replace("no job or task", "no job, task or host")) from None
     of_job = _match(framework_id=target.job["framework_id"])
+    if all_hosts:
+        of_job |= {"all_hosts": ""}
     if not target.part:
         return await client.query("why", of_job)
     tasks = (await tasks_of(client, target))[-MAX_ATTEMPTS:]

@@ -37,6 +37,8 @@ class Host(NamedTuple):
     reason: str = ""
     """Why it takes no jobs, and since when."""
     reason_since_s: int = 0
+    alike: int = 1
+    """The hosts with the same size and attributes for which this one stands, itself included."""
 
     @property
     def partitions(self) -> list[str]:
@@ -48,6 +50,16 @@ def hosts_of(agents: Iterable[HostRow]) -> list[Host]:
     """Return the hosts in the rows of the query `agents`, in the natural order of their names."""
     hosts = [_host(row) for row in agents if row["state"] != "gone"]
     return sorted(hosts, key=lambda host: natural(host.name))
+
+
+def kinds_of(rows: Iterable[Any]) -> list[Host]:
+    """Return one host for each row of the query `agents/kinds`. Only their sizes and attributes hold for all."""
+    return [_host(row)._replace(alike=row["count"]) for row in rows]
+
+
+def count_hosts(hosts: Iterable[Host]) -> int:
+    """Return the number of hosts for which these stand."""
+    return sum(host.alike for host in hosts)
 
 
 def hosts_to_come(pools: Iterable[PoolRow]) -> list[Host]:

@@ -14,7 +14,7 @@ from ...protocol.messages.bounds import MAX_GANG_TASKS
 from ..jobs.specs.fields import parse_indexes
 from . import hostlist
 from .allocation import ARRAY_INDEX, REQUEST
-from .hosts import MAIN, Host, partitions_of
+from .hosts import MAIN, Host, count_hosts, partitions_of
 from .mail import parse_mail_types
 from .options import (
     INVALID_GRES,
@@ -89,10 +89,10 @@ class Shape(NamedTuple):
 
     def fits(self, hosts: Sequence[Host]) -> bool:
         """Whether enough of the hosts are large enough."""
-        is_large = [
-            host.cpus >= self.cpus and host.mem_mib >= self.mem_mib and host.gpus >= self.gpus for host in hosts
-        ]
-        return sum(is_large) >= len(self.layout)
+        large = (
+            host for host in hosts if host.cpus >= self.cpus and host.mem_mib >= self.mem_mib and host.gpus >= self.gpus
+        )
+        return count_hosts(large) >= len(self.layout)
 
 
 class Plan(NamedTuple):
@@ -274,7 +274,7 @@ def _choose_shape(options: Options, hosts: Sequence[Host]) -> Shape:
     if not hosts:
         return _shape(options, min_nodes, hosts)
 
-    max_nodes = max(min_nodes, min(max_nodes, len(hosts)))
+    max_nodes = max(min_nodes, min(max_nodes, count_hosts(hosts)))
     shapes = [_shape(options, nodes, hosts) for nodes in range(min_nodes, max_nodes + 1)]
     shape = next((shape for shape in shapes if shape.fits(hosts)), shapes[0])
 

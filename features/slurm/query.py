@@ -3,7 +3,7 @@
 The leader reads neither request nor log, which come from users; `listing` does that in the client. The keys of `match`:
 `ids`, raw ids with commas; `age_s`, how long ago a job may have ended; `ended_tasks`, present to list those too;
 `queue`, present to add the places of waiting jobs; `no_tasks`, present to list no tasks; `sandboxes`, present to add
-where the tasks' sandboxes are.
+where the tasks' sandboxes are; `own`, present to list only the asker's jobs unless `ids` are given.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ...actors.leader_term import LeaderTerm
 from ...actors.tables.cluster_state import ClusterState
 from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import id_number
+from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.registry import FrameworkRecord
 from .listing import QUERY, Run
 from .request import LABEL
@@ -51,10 +51,12 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
     except ValueError:
         raise InvalidInput("ids and age_s must be whole numbers") from None
 
-    among = None
+    among: Iterable[FrameworkId | None] | None = None
     if raw_ids is not None:
         # An array's tasks have the numbers that follow its own, so an id belongs to the last job at or before it.
         among = map(view.cluster.framework_index.at_or_before, raw_ids)
+    elif "own" in match:
+        among = view.cluster.framework_index.find(view.viewer.principal, ())
 
     completed = {framework.framework_id: framework for framework in view.cluster.completed}
 

@@ -17,6 +17,8 @@ class JobFindings(TypedDict, total=False):
     """The quota that leaves no room for a waiting task."""
     kept_on: list[str]
     """Some of the hosts on which room is kept for a service's copies."""
+    unexplained_hosts: int
+    """In a large cluster: the hosts that were not looked at. `--all` looks at every host."""
 
 
 class ExplainedJob(JobRow, JobFindings):

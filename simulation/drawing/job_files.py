@@ -256,7 +256,7 @@ def cron(dice: Dice, name: str, role: str) -> File:
 
 def _update(dice: Dice) -> File:
     table = {"start_within": "100s"}
-    table |= dice.some("updates", 0.25, parallel=[2, 3])
+    table |= dice.some("updates", 0.25, parallel=[2, "60%"])
     table |= dice.some("updates", 0.12, order=["stop-first"], healthy_after=["10s"], max_failures=[1])
     return table | dice.some("updates", 0.04, canary=[1], auto_rollback=[False])
 

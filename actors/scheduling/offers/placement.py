@@ -28,6 +28,7 @@ from .backfill import Backfill, rest_us
 
 LASTING_PATIENCE_US = 500_000
 """How long new demand waits for a lasting host that is on offer to another job, before it takes an ephemeral one."""
+_FREE_VECTOR = attrgetter("free_vector")
 
 
 class Part(msgspec.Struct, gc=False):
@@ -98,7 +99,7 @@ class Placer:
 
     @cached_property
     def _largest_free(self) -> Vector:
-        return tuple(map(max, zip(*[host.free_vector for host in self._candidates], strict=True)))
+        return tuple(map(max, zip(*set(map(_FREE_VECTOR, self._candidates)), strict=True)))
 
     @cached_property
     def _total_free(self) -> Vector:
@@ -120,7 +121,9 @@ class Placer:
             return ordered
 
         shape = pending.size_of(pending.missing_counts)
-        if pending.is_packed:
+        if pending.is_packed and "gpus" not in state.kinds.index:
+            ordered.sort(key=_FREE_VECTOR)  # the order of `fit_key`, without a call for each of thousands of hosts
+        elif pending.is_packed:
             ordered.sort(key=lambda host: host.fit_key(shape))
         elif "gpus" in state.kinds.index:
             ordered.sort(key=lambda host: host.has_unneeded_gpus(shape))
@@ -129,7 +132,7 @@ class Placer:
         if self._ephemeral:
             ordered.sort(key=lambda host: host.fit_key(shape) if host.agent_id in self._ephemeral else ())
         # A host that fails every task would always have room, and best fit would feed it the whole queue.
-        if pending.is_packed:
+        if pending.is_packed and state.facts.has_suspects():
             ordered.sort(key=lambda host: state.facts.is_suspect(job, host.agent_id))
 
         own = {host.agent_id for host, claim in state.claims.items() if claim.job is job}

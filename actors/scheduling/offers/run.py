@@ -50,7 +50,7 @@ WORKERS_PATIENCE_US = 60_000_000
 PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, jobs that can use none of them are removed from the order."""
 LARGE_RUN_AGENTS = 100
-"""A run with at least this many agents does not shuffle them if no job can use any."""
+"""A run with at least this many agents shuffles them only for a job that has declared no demand."""
 Selection = Callable[[QueueEntry], bool] | None
 _UNRESERVED = frozenset("*")
 
@@ -94,8 +94,7 @@ def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budg
         return []
 
     current = _Run(state, candidates, budget)
-    if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
-        rng.shuffle(candidates)
+    _randomize(state, candidates, rng)
 
     # The loop runs for every agent, so what it needs is looked up once.
     offers = current.offers
@@ -127,6 +126,17 @@ def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budg
             current.visit(host)
     current.finish(candidates)
     return offers
+
+
+def _randomize(state: SchedulingState, candidates: list[Host], rng: random.Random) -> None:
+    """Bring the hosts into a random order, as far as that matters."""
+    if len(candidates) < LARGE_RUN_AGENTS:
+        rng.shuffle(candidates)
+    elif not state.undeclared:  # declared demand sorts the hosts, so their order only breaks ties
+        start = rng.randrange(len(candidates))
+        candidates[:] = candidates[start:] + candidates[:start]
+    elif state.tree.first() is not None:
+        rng.shuffle(candidates)
 
 
 class _Turn(NamedTuple):

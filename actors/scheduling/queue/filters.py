@@ -34,6 +34,8 @@ class FilterBook:
         """Filters by framework, oldest first. Dropped filters stay until they are popped or swept."""
         self._alive: dict[FrameworkId, int] = {}
         """The number of live filters, for each framework that has any."""
+        self._jobs_on: dict[AgentId, dict[QueueEntry, None]] = {}
+        """The jobs that have a live filter, for each agent that has any."""
         self._all_alive = 0
         self._number = 0
 
@@ -52,6 +54,7 @@ class FilterBook:
                 self._drop(oldest)
         made = Filter(job, agent, resources, until_us)
         job.filters.setdefault(agent, []).append(made)
+        self._jobs_on.setdefault(agent, {})[job] = None
         self._ages.setdefault(name, ages).append(made)
         self._number += 1
         heapq.heappush(self._expiries, (until_us, self._number, made))
@@ -65,11 +68,15 @@ class FilterBook:
             for offer_filter in list(filters):
                 self._drop(offer_filter)
 
-    def drop_agent(self, jobs: Iterable[QueueEntry], agent: AgentId) -> None:
+    def drop_agent(self, agent: AgentId) -> None:
         """Drop all filters for an agent that has changed or was removed."""
-        for job in jobs:
-            for offer_filter in list(job.filters.get(agent, ())):
-                self._drop(offer_filter)
+        for job in list(self._jobs_on.get(agent, ())):
+            self.drop_job_on(job, agent)
+
+    def drop_job_on(self, job: QueueEntry, agent: AgentId) -> None:
+        """Drop the filters of one job for one agent."""
+        for offer_filter in list(job.filters.get(agent, ())):
+            self._drop(offer_filter)
 
     def expire(self, now_us: int) -> Iterator[AgentId]:
         """Drop the filters that expire at or before `now_us`, and yield their agents."""
@@ -97,8 +104,10 @@ class FilterBook:
             for agent, filters in job.filters.items():
                 assert filters, f"{job.framework_id} has an empty list of filters on {agent}"
                 assert len(filters) <= MAX_FILTERS_PER_AGENT
+                assert job in self._jobs_on[agent]
                 assert all(f.agent == agent and f.job is job for f in filters)
                 found[job.framework_id] = found.get(job.framework_id, 0) + len(filters)
+        assert all(agent in job.filters for agent, holders in self._jobs_on.items() for job in holders)
         assert found == self._alive, f"filters counted {self._alive}, found {found}"
         assert sum(found.values()) == self._all_alive
         assert sum(not f.is_dropped for _, _, f in self._expiries) == self._all_alive
@@ -114,6 +123,9 @@ class FilterBook:
         filters.remove(offer_filter)
         if not filters:
             del job.filters[offer_filter.agent]
+            del self._jobs_on[offer_filter.agent][job]
+            if not self._jobs_on[offer_filter.agent]:
+                del self._jobs_on[offer_filter.agent]
         job.all_filtered_at = -1
         name = job.framework_id
         self._all_alive -= 1

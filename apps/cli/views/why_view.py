@@ -117,6 +117,8 @@ def _job_sentences(job: ExplainedJob, is_content: bool, quota: str) -> Iterator[
     yield from _progress(job, is_content)
     if hosts := job.get("kept_on"):
         yield f"Room is kept for its copies that are down or being updated, on {_name_hosts(hosts)}."
+    if unexplained := job.get("unexplained_hosts"):
+        yield f"The hosts below are a sample; --all also looks at the other {unexplained:,}."
     if quota:
         yield f"A quota holds it back: {quota}."
     if away := away_text(job):

@@ -51,6 +51,8 @@ from .volumes import ServiceVolumes
 
 SPREAD_WAIT_US = 2_000_000
 """How long missing copies wait for agents that are on offer to other frameworks."""
+MAX_ROUNDS = 8
+"""The successors of a service without relations are placed in at most so many rounds."""
 
 
 class SpreadWait:
@@ -228,8 +230,11 @@ class ServicePlan:
         take = partial(self._take, placement, partial(self._reserve, version))
 
         # Empty slots are placed together. Successors go one at a time, because each ignores the task that it replaces.
+        # But each round ranks all offers, so many successors share a few rounds unless a relation needs exact counts.
         rounds = [[copy for copy in missing.copies if copy.successor is None]]
-        rounds += ([copy] for copy in missing.copies if copy.successor is not None)
+        successors = [copy for copy in missing.copies if copy.successor is not None]
+        size = 1 if placement.relations else 1 + len(successors) // MAX_ROUNDS
+        rounds += (successors[first : first + size] for first in range(0, len(successors), size))
         chosen: dict[int, list[Copy]] = {}
         for copies in filter(None, rounds):
             key = f"{copies[0].index}.0"

@@ -225,7 +225,7 @@ class ServiceState(DesiredService):
         """Return how many more replacements may run at a time, and how many more may begin before promotion."""
         stop_first = not self.replaces_first()
         in_progress = sum(1 for copy in watched if copy.successor and (stop_first or copy.task_id))
-        parallel_left = self.spec.update.parallel - in_progress
+        parallel_left = self.spec.update.parallel_of(self.spec.instances) - in_progress
         if not self.trial.needs_promotion:
             return parallel_left, len(self.behind)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import re
 from typing import Any, ClassVar, Literal
 
 import msgspec
@@ -32,13 +34,15 @@ SHUTDOWN_DELAY_MS = 3_000
 """The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
 START_FIRST = "start-first"
 STOP_FIRST = "stop-first"
+_PERCENTAGE = re.compile(r"([1-9][0-9]?|100)%")
 
 
 class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """How a changed service replaces its copies. (Marathon: upgradeStrategy; the values of `order` are Docker's)"""
 
-    parallel: int = 1
-    """How many copies are replaced at a time."""
+    parallel: int | str = 1
+    """How many copies are replaced at a time: a number, or a percentage of the copies such as `"25%"`, which is rounded
+    up."""
     order: str = START_FIRST
     """`start-first`: a copy is killed once its replacement is healthy, which needs resources for `parallel` extra
     copies. `stop-first`: it is killed first, so `parallel` copies are missing meanwhile. Use `stop-first` if there are
@@ -58,13 +62,23 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     def check(self, where: str) -> None:
         """Raise InvalidInput for the first invalid field."""
-        check_range(self.parallel, 1, MAX_COPIES, f"{where}.parallel")
+        if isinstance(self.parallel, int):
+            check_range(self.parallel, 1, MAX_COPIES, f"{where}.parallel")
+        elif not _PERCENTAGE.fullmatch(self.parallel):
+            raise InvalidInput(f'{where}.parallel: {shown(self.parallel)} is no number, and not from "1%" to "100%"')
         if self.order not in (START_FIRST, STOP_FIRST):
             raise InvalidInput(f"{where}.order: {shown(self.order)} is not one of {START_FIRST}, {STOP_FIRST}")
         check_range(self.max_failures, 1, 1_000, f"{where}.max_failures")
         check_range(self.canary, 0, MAX_COPIES, f"{where}.canary")
         for field in ("healthy_after", "start_within"):
             duration_ms(getattr(self, field), f"{where}.{field}")
+
+    def parallel_of(self, copies: int) -> int:
+        """Return how many of so many copies are replaced at a time; at least one."""
+        if isinstance(self.parallel, int):
+            return self.parallel
+        percent = int(self.parallel.removesuffix("%"))
+        return max(1, math.ceil(copies * percent / 100))
 
 
 class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -156,7 +170,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.min_instances is not None:
             return min(self.min_instances, self.instances)
         if self.update.order == STOP_FIRST:
-            return max(0, self.instances - self.update.parallel)
+            return max(0, self.instances - self.update.parallel_of(self.instances))
         return self.instances
 
     @property

@@ -21,7 +21,7 @@ from ....runtime.connection import Connection
 from ...jobs.shell import orders
 from ...jobs.summary import has_ended, instance_of
 from ..allocation import REQUEST
-from ..hosts import Host, hosts_of, hosts_to_come
+from ..hosts import Host, hosts_of, hosts_to_come, kinds_of
 from ..listing import QUERY, Entry, Job, JobId, is_personal, jobs_of
 from ..options import BadOption
 from ..request import Request
@@ -84,9 +84,13 @@ def belongs_to(job: Job, user: str) -> bool:
     return is_mine(job) if user in own_names() else job.user == user
 
 
-async def read_hosts(client: Client) -> list[Host]:
-    """Return the cluster's hosts, and those that its pools could add."""
-    hosts = hosts_of(await client.query("agents"))
+async def read_hosts(client: Client, by_kind: bool = False) -> list[Host]:
+    """Return the cluster's hosts, and those that its pools could add. With `by_kind`, one host stands for all that are
+    alike, which costs no more in a large cluster than in a small one."""
+    if by_kind:
+        hosts = kinds_of(await client.query("agents/kinds"))
+    else:
+        hosts = hosts_of(await client.query("agents"))
     pools: list[Any] = await client.query("pools/list")
     return hosts + hosts_to_come(pools)
 
@@ -162,9 +166,10 @@ async def read_jobs(
     runs: bool = False,
     places: bool = False,
     sandboxes: bool = False,
+    own: bool = False,
 ) -> list[Job]:
     """Return the jobs, oldest first. `age_s` leaves out those that ended earlier; `runs` asks for ended tasks too,
-    `places` for the queue, and `sandboxes` for the way to their steps."""
+    `places` for the queue, and `sandboxes` for the way to their steps. `own` leaves out the jobs of other keys."""
     match = {}
     if 0 < len(ids) < MAX_QUERIED_IDS:
         match["ids"] = ",".join(str(job_id.number) for job_id in ids)
@@ -176,6 +181,8 @@ async def read_jobs(
         match["sandboxes"] = ""
     if places:
         match["queue"] = ""
+    if own:
+        match["own"] = ""
 
     jobs = list(jobs_of(await client.query(QUERY, match)))
     for job in jobs:

@@ -215,8 +215,9 @@ def main(options: Options, words: list[str]) -> None:
     age_s = cluster.COMPLETING_AGE_S
     if ids or "states" in options:
         age_s = cluster.MIN_JOB_AGE_S
+    is_own = "user" in options and cluster.own_names().issuperset(options["user"].split(","))
     jobs = cluster.connection().ask(
-        lambda client: cluster.read_jobs(client, ids, age_s, runs="states" in options, places=True)
+        lambda client: cluster.read_jobs(client, ids, age_s, runs="states" in options, places=True, own=is_own)
     )
 
     # As in Slurm, an unknown id is an error only if it stands alone.

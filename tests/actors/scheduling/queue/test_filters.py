@@ -259,7 +259,7 @@ def test_the_book_agrees_with_a_list(deeds: list[tuple[str, FrameworkId, AgentId
             assert sorted(a for _, a, _ in gone) == sorted(book.expire(time_us))
         elif deed == "drop_agent":
             model = [f for f in model if f[1] != agent]
-            book.drop_agent(jobs.values(), agent)
+            book.drop_agent(agent)
         else:
             model = [f for f in model if f[0] != name]
             book.drop_job(jobs[name])

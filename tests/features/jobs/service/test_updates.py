@@ -27,8 +27,9 @@ def test_a_copy_is_ended_once_its_replacement_is_healthy() -> None:
     assert len(clock.launched) == 3
 
 
-def test_as_many_are_replaced_at_a_time_as_is_asked() -> None:
-    clock = applied(update={"parallel": 2})
+@pytest.mark.parametrize("parallel", [2, "34%", "66%"])
+def test_as_many_are_replaced_at_a_time_as_is_asked(parallel: int | str) -> None:
+    clock = applied(update={"parallel": parallel})
     clock.step()
     assert clock.launched == ["web.0.2", "web.1.2"]
     clock.step(2)

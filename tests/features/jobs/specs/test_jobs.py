@@ -220,6 +220,9 @@ def test_a_service_is_read_and_a_bad_one_refused() -> None:
         service_spec({"name": "web", "command": ["x"], "update": {"start_withing": 0}})
     with pytest.raises(InvalidInput, match=r"update\.parallel: 0"):
         service_spec({"name": "web", "command": ["x"], "update": {"parallel": 0}})
+    for text in ("0%", "101%", "25", "2.5%", "%"):
+        with pytest.raises(InvalidInput, match=r"update\.parallel: .* is no number"):
+            service_spec({"name": "web", "command": ["x"], "update": {"parallel": text}})
     with pytest.raises(InvalidInput, match=r"instance: unknown key.*did you mean 'instances'"):
         service_spec({"name": "web", "command": ["x"], "instance": 3})
     with pytest.raises(

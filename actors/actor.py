@@ -115,6 +115,8 @@ class Context:
     """The IP address from which a node is connected, for records that people read; empty if unknown."""
     wall_clock: Callable[[], WallClock] = WallClock
     """Converts `now_us` and earlier times for people, in case the host's clock was set since this process began."""
+    backlog_us: Callable[[], int] = lambda: 0
+    """For how long received messages may have waited for this process. A client's own queue does not count."""
     principal: Principal = LOCAL
     cause: str = ""
     effects: list[Effect] = field(default_factory=list)

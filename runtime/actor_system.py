@@ -120,6 +120,10 @@ class ActorSystem(ABC):
         """See Context.origin_of."""
         return ""
 
+    def _backlog_us(self) -> int:
+        """See Context.backlog_us."""
+        return 0
+
     @abstractmethod
     def _now_us(self) -> int: ...
 
@@ -257,6 +261,7 @@ class ActorSystem(ABC):
         rng = self._rng(spec.name, cell.incarnation)
         cell.ctx = Context(spec.name, self._node(), self._now_us(), rng, recovered, self._sometimes(spec.name))
         cell.ctx.origin_of = self._origin_of
+        cell.ctx.backlog_us = self._backlog_us
         cell.ctx.wall_clock = self.wall_clock
         try:
             cell.actor = spec.factory()

@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 from ..actors.leader_search import LeaderSearch
+from ..protocol.backoff import Backoff
 from ..protocol.durations import rounded_up
 from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
 from ..protocol.ids import Address, OperationId, node_of
@@ -56,11 +57,17 @@ Match = dict[str, str] | None
 
 ASK_FIRST_S = 0.3
 ASK_AGAIN_S = 1.0
-"""Timeouts of the first and of later attempts. After a timeout, the same or the next master is tried."""
+MAX_ASK_AGAIN_S = 4.0
+"""Timeouts of the first and of later attempts. After a timeout, the same or the next master is tried. A master that is
+there and stays silent gets ever more time, since each repetition would add to its work."""
 LOOK_AGAIN_S = 0.02
 """The retry delay if a master knows no leader, or names an unresponsive one. An election takes under a second."""
 NOT_NOW = ("deposed", "full", "unavailable")
 """Refusal reasons after which the same request may be retried later."""
+FIRST_BUSY_PAUSE_S = 0.1
+MAX_BUSY_PAUSE_S = 3.0
+BUSY_LIMIT_S = 300.0
+"""The pauses of a submission that the leader puts off, and their sum. Its passed variables are kept twice as long."""
 UPLOAD_BYTES_PER_S = 512 << 10
 """A large job gets additional time at this rate. Sending it again too early would overload the masters."""
 NO_KEY = f"this user has no key: {ASK_FOR_INVITATION}"
@@ -215,7 +222,7 @@ class Client:
 
     async def order(self, message: Order | SubmitJob | ReadJob | Join | ResolveImage) -> OperationResult:
         """Run an operation and return its result. Raises InvalidInput with the reason if it is refused, Unavailable if
-        it may be retried later."""
+        it may be retried later. A submission waits for a leader that is behind."""
         answer = await self._ask_leader(message, message.operation_id)
         if not isinstance(answer, OperationResult):
             raise MesosActorError(f"the master answered an order with {type(answer).__name__}")
@@ -278,6 +285,17 @@ class Client:
 
         with activity("uploading the job" if upload_s else self._waiting_text):
             _, answer = await self.first_answer(ask, upload_s)
+
+        pauses_s = Backoff(FIRST_BUSY_PAUSE_S, MAX_BUSY_PAUSE_S)
+        waited_s = 0.0
+        while _is_put_off(answer) and waited_s < BUSY_LIMIT_S:
+            if waited_s >= MAX_BUSY_PAUSE_S:
+                tell_once(f"the leader is behind, so this submission waits (for up to {rounded_up(BUSY_LIMIT_S)})")
+            pause_s = pauses_s.next()
+            waited_s += pause_s
+            await self.sleep(pause_s)
+            _, answer = await self.first_answer(ask, upload_s)
+
         if isinstance(answer, Refused):
             raise _refusal(answer.reason, answer.text)
         if answer is not None:
@@ -295,10 +313,15 @@ class Client:
         search.current = self._leader
         search.found()
         attempt = 0
+        patiences_s: dict[Address, Backoff[float]] = {}
         self._heard_follower = False
         while (left_s := deadline - time.monotonic()) > 0:
-            wait_s = ASK_FIRST_S if attempt < len(self.masters) else ASK_AGAIN_S
+            patience_s = patiences_s.setdefault(search.current, Backoff(ASK_AGAIN_S, MAX_ASK_AGAIN_S))
+            wait_s = ASK_FIRST_S if attempt < len(self.masters) else patience_s.next()
             answer = await ask(search.current, min(wait_s, left_s))
+            if answer is not None or search.current in self._absent:
+                patience_s.reset()
+
             if answer is None:
                 search.lost()
                 search.advance()
@@ -365,6 +388,11 @@ def _unsendable(message: Message) -> str:
             except UnicodeEncodeError:
                 return f"{key or field}: {shown(text)} is not valid Unicode text; write it in UTF-8"
     return ""
+
+
+def _is_put_off(answer: Message | None) -> bool:
+    """Whether the leader wants a job to be submitted again later."""
+    return isinstance(answer, Refused) and (answer.reason, answer.about) == ("unavailable", "SubmitJob")
 
 
 def _refusal(reason: str, text: str) -> MesosActorError:

@@ -1,8 +1,8 @@
 """The message loop: each turn handles messages, commits their records, and only then sends.
 
-A **turn** handles at most `turn_messages` timers and as many messages, commits all their Persists in one transaction,
-releases the Sends that waited for it, and flushes ports and transport. One sync and one frame per peer thus serve up to
-64 messages, and no state is visible to others before it is durable. See commits.py.
+A **turn** handles at most `turn_messages` timers and as many messages, or fewer if they are slow. It commits all their
+Persists in one transaction, releases the Sends that waited for it, and flushes ports and transport. One sync and one
+frame per peer thus serve up to 64 messages, and no state is visible to others before it is durable. See commits.py.
 """
 
 from __future__ import annotations
@@ -103,6 +103,8 @@ class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     turn_messages: int = 64
     """Timers and messages handled before the next commit (32 gained 11 to 28 % over 1)."""
+    turn_ms: int = 25
+    """After this time a turn takes no further timer or message, because Raft's heartbeats wait for its end."""
     wake_ms: int = 10
     """How long turns run before yielding to sockets, other timers and coroutines."""
     slow_handler_ms: int = 100
@@ -164,6 +166,7 @@ class MessageLoop(ActorSystem):
         self._regulated: Regulated | None = None
         #: a handler that takes longer is logged
         self._long_ns = settings.slow_handler_ms * 1_000_000
+        self._turn_ns = settings.turn_ms * 1_000_000
         self._clock_watch = ClockWatch(self._log_clock_jump)
         #: added to the monotonic clock, it gives a wall clock that never goes back
         self._offset_us = self._clock_watch.origin_us
@@ -171,6 +174,9 @@ class MessageLoop(ActorSystem):
         self._timers = Timers()
         #: (recipient, sender, principal, cause, message); plain tuples, because one is made for every message
         self._inbox: deque[tuple[_Target, Address, Principal, str, Message]] = deque()
+        #: a time, and how many of the messages that were in the inbox then are still there
+        self._marked_ns = 0
+        self._marked_messages = 0
         #: the queue for urgent ports
         self._urgent: deque[tuple[PortCell | LostLink, Address, Principal, str, Message]] = deque()
         #: actor or port name -> its cell
@@ -262,7 +268,10 @@ class MessageLoop(ActorSystem):
             _, mark, cell, name = entry
             before_ns = time.monotonic_ns()
             self._fire(cell, name, mark)
-            self._check_slow(cell, f"timer {name}", time.monotonic_ns() - before_ns)
+            after_ns = time.monotonic_ns()
+            self._check_slow(cell, f"timer {name}", after_ns - before_ns)
+            if after_ns > started_us * 1_000 + self._turn_ns:
+                return
 
     def _turn(self) -> None:
         """Run one turn."""
@@ -283,8 +292,15 @@ class MessageLoop(ActorSystem):
         slow_ns = self._long_ns
         offset_us = self._offset_us
         started_ns = monotonic_ns()
+        deadline_ns = started_ns + self._turn_ns
+        if self._marked_messages <= 0:
+            self._marked_ns = started_ns
+            self._marked_messages = len(inbox)
 
         for _ in range(count):
+            if started_ns > deadline_ns:
+                break
+            self._marked_messages -= 1
             target, sender, principal, cause, message = inbox.popleft()
             if not isinstance(target, Cell):
                 self._handle_rare_entry(target, sender, principal, cause, message)
@@ -419,6 +435,12 @@ class MessageLoop(ActorSystem):
 
     def _now_us(self) -> int:
         return time.monotonic_ns() // 1_000 + self._offset_us
+
+    def _backlog_us(self) -> int:
+        now_ns = time.monotonic_ns()
+        in_inbox_ns = now_ns - self._marked_ns if self._marked_messages > 0 else 0
+        in_transport_us = 0 if self._regulated is None else self._regulated.backlog_us()
+        return max(in_inbox_ns // 1_000, in_transport_us)
 
     def wall_clock(self) -> WallClock:
         return self._clock_watch.look()

@@ -9,14 +9,14 @@ Accounts are served round-robin, so a heavy sender delays only itself. A frame's
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
 import msgspec
 
 from ..protocol.ids import Node, Principal
-from ..protocol.ownership import AGENT_PRINCIPAL
+from ..protocol.ownership import AGENT_PRINCIPAL, SCHEDULERS_PRINCIPAL
 from .codec import Envelope
 from .security import ANONYMOUS, CLUSTER
 
@@ -27,6 +27,9 @@ PORTION = 8
 TRUSTED_PORTION = 64
 """Messages delivered per account and round: for a client (fewer while handling is slow), and for a holder of the
 cluster's key."""
+
+SCHEDULERS_PORTIONS = 8
+"""A scheduler process gets this many clients' portions. It answers what all agents send, and would fall behind them."""
 
 LONG_PARCEL_BYTES = 2 << 20
 """A client's longer parcel is delivered one message at a time, because each may take long to decode."""
@@ -41,6 +44,11 @@ TRUSTED_ROOM = 1_024
 def is_trusted(principal: Principal) -> bool:
     """Whether this is the principal of masters and agents. Without security, every peer is trusted."""
     return principal in (CLUSTER, ANONYMOUS) or principal.startswith(AGENT_PRINCIPAL)
+
+
+def is_daemon(principal: Principal) -> bool:
+    """Whether this is the principal of a master, an agent or a scheduler process, whose programs are no user's."""
+    return is_trusted(principal) or principal.startswith(SCHEDULERS_PRINCIPAL)
 
 
 def room_for(principal: Principal) -> int:
@@ -98,6 +106,13 @@ class Intake:
         #: The part of `cost_bytes` that clients and executors have sent.
         self.clients_bytes = 0
         self._accounts: dict[str, Account] = {}
+        #: Each account of a daemon -> since when it has had parcels queued, the earliest first.
+        self._daemons_since_us: OrderedDict[str, int] = OrderedDict()
+
+    @property
+    def daemons_since_us(self) -> int | None:
+        """Since when some daemon has had parcels queued without a break; None if none has any."""
+        return next(iter(self._daemons_since_us.values()), None)
 
     @property
     def messages(self) -> int:
@@ -113,12 +128,14 @@ class Intake:
         accounts = (account for account in self._accounts.values() if account.is_client or not only_clients)
         return max(accounts, key=lambda account: account.cost_bytes)
 
-    def add(self, name: str, parcel: Parcel) -> Account:
+    def add(self, name: str, parcel: Parcel, now_us: int = 0) -> Account:
         """Append `parcel` to its node's queue."""
         account = self._accounts.get(name)
         if account is None:
             account = self._accounts[name] = Account(name, not is_trusted(parcel.principal))
             self.turns.append(account)
+            if is_daemon(parcel.principal):
+                self._daemons_since_us[name] = now_us
         account.nodes.setdefault(parcel.node, deque()).append(parcel)
         account.messages += parcel.left
         account.costs_bytes[parcel.node] = account.costs_bytes.get(parcel.node, 0) + parcel.cost_bytes
@@ -134,6 +151,8 @@ class Intake:
         node = next(iter(account.nodes))
         parcels = account.nodes.pop(node)
         parcel = parcels[0]
+        if parcel.principal.startswith(SCHEDULERS_PRINCIPAL):
+            portion *= SCHEDULERS_PORTIONS
         portion = 1 if parcel.cost_bytes > LONG_PARCEL_BYTES else portion
         envelopes = parcel.take(TRUSTED_PORTION if is_trusted(parcel.principal) else portion)
         account.messages -= len(envelopes)
@@ -147,7 +166,7 @@ class Intake:
         if account.nodes:
             self.turns.append(account)
         else:
-            del self._accounts[account.name]
+            self._close(account.name)
         return parcel, envelopes
 
     def holds(self, name: str, node: Node) -> bool:
@@ -173,8 +192,12 @@ class Intake:
         del account.costs_bytes[node]
         if not account.nodes:
             self.turns.remove(account)
-            del self._accounts[name]
+            self._close(name)
         return dropped
+
+    def _close(self, name: str) -> None:
+        del self._accounts[name]
+        self._daemons_since_us.pop(name, None)
 
     def _deduct(self, account: Account, parcel: Parcel) -> None:
         account.costs_bytes[parcel.node] -= parcel.cost_bytes

@@ -55,5 +55,9 @@ class Regulated(Protocol):
         """Whether received messages are waiting for delivery."""
         ...
 
+    def backlog_us(self) -> int:
+        """For how long a master, an agent or a scheduler process has had messages waiting here without a break."""
+        ...
+
     def deliver_waiting(self, turn_ns: int = 0) -> None:
         """Deliver some waiting messages if the process has room. `turn_ns` is the duration of its last turn."""

@@ -36,7 +36,7 @@ from .codec import (
     read_envelope,
     read_frame,
 )
-from .intake import PORTION, Account, Intake, Parcel, is_trusted
+from .intake import PORTION, Account, Intake, Parcel, is_daemon, is_trusted
 from .link import FrameVerdict
 from .releases import refuse_frame
 from .security import CLUSTER
@@ -95,6 +95,9 @@ class Receiver:
         self._turns = self.intake.turns
         #: Whether the last read of the listening socket stopped before it was empty.
         self.unread = False
+        #: Since when that has been so, and how many more frames of daemons than of others were read meanwhile.
+        self._unread_since_us = 0
+        self._daemons_lead = 0
         #: Node whose link-loss event is queued behind its messages -> the account that holds them.
         self.unreported: dict[Node, str] = {}
         #: Messages delivered per client and round; fewer while handling is slow.
@@ -115,6 +118,14 @@ class Receiver:
         """See transport.Regulated."""
         self._waiting = waiting
         self._urgent = urgent
+
+    def backlog_us(self) -> int:
+        """See transport.Regulated."""
+        now_us = monotonic_us()
+        since_us = self.intake.daemons_since_us or now_us
+        if self.unread and self._daemons_lead > 0:  # what waits in ZeroMQ is probably like what has come from there
+            since_us = min(since_us, self._unread_since_us)
+        return now_us - since_us
 
     # -- sockets -------------------------------------------------------------------------------------------------------
 
@@ -160,6 +171,10 @@ class Receiver:
             self._read_router()
 
     def _read_router(self) -> None:
+        if not self.unread:
+            self._unread_since_us = monotonic_us()
+            self._daemons_lead = 0
+
         drained = False
         try:
             drained = self.drain_router(self._state.settings.turn_messages)
@@ -189,6 +204,8 @@ class Receiver:
                     socket.recv(NO_WAIT)
                 self._state.count("dropped.undecodable", error="frame in several parts")
                 continue
+            if self.unread:
+                self._daemons_lead += 1 if connection is not None and is_daemon(connection.principal) else -1
             # A long frame takes long to read, also when it holds one message or is dropped.
             budget -= max(self._on_routed_frame(routing_id, connection, part), len(part) // BYTES_PER_MESSAGE)
             if waiting and connection is not None and connection.link is not None and len(part) < SMALL_FRAME_BYTES:
@@ -375,7 +392,7 @@ class Receiver:
         if isinstance(frame, Frame) and self._is_behind(link.account, MAX_DECODED_MESSAGES):
             envelopes = packed(envelopes)
         if envelopes:
-            account = self.intake.add(link.account, Parcel(link.node, principal, envelopes, size_bytes))
+            account = self.intake.add(link.account, Parcel(link.node, principal, envelopes, size_bytes), link.used_us)
             if isinstance(source, Connection):
                 self._enforce_limits(account)
             self._deliver_soon()
@@ -403,7 +420,7 @@ class Receiver:
         """Report a lost link after its queued messages: no message of the old epoch may follow the report."""
         if self.intake.holds(account, node):
             self.unreported[node] = account
-            self.intake.add(account, Parcel(node, CLUSTER))
+            self.intake.add(account, Parcel(node, CLUSTER), monotonic_us())
         else:
             self._on_link_lost(node)
 

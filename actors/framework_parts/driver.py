@@ -14,6 +14,7 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
+from ...protocol.backoff import Backoff
 from ...protocol.errors import ConfigError, LocalError, PeerError
 from ...protocol.ids import Address, Node, OperationId, TaskId, node_of
 from ...protocol.messages.base import Message
@@ -56,8 +57,10 @@ MAX_KEPT_BYTES = 1 << 20
 MAX_KEY_LENGTH = 255
 MAX_OUTCOME_LENGTH = 1_000
 TEARDOWN_RETRY_US = SECOND_US
+MAX_TEARDOWN_RETRY_US = 16 * SECOND_US
 TEARDOWN_LIMIT_US = 10 * SECOND_US
-"""How long `stop` waits for the master to confirm; then the run ends and the failover timeout applies."""
+"""How long `stop` waits for the master to confirm; then the run ends and the failover timeout applies. A hosted
+scheduler waits on, with growing pauses, since it would only be started again."""
 USER_KEY = "user/"
 LOOK_EVERY_US = 2 * SECOND_US
 """Interval at which the driver checks for timeouts, while anything is pending."""
@@ -72,13 +75,23 @@ class FrameworkActor(CallbackActor):
         framework: The instance whose callbacks it calls.
         masters: The masters' mailboxes.
         host: Times the callbacks and wakes the loop in a real process. None: neither is done, as in a test.
+        is_hosted: Whether the leader runs it, and ends it with its term. A silent leader is then only behind.
     """
 
     author: Framework
     """The framework that it runs."""
 
-    def __init__(self, framework: Framework, masters: Sequence[Address], host: CallbackHost | None = None) -> None:
+    def __init__(
+        self,
+        framework: Framework,
+        masters: Sequence[Address],
+        host: CallbackHost | None = None,
+        *,
+        is_hosted: bool = False,
+    ) -> None:
         super().__init__(framework, host)
+        self._is_hosted = is_hosted
+        self._teardown_pauses_us = Backoff(TEARDOWN_RETRY_US, MAX_TEARDOWN_RETRY_US if is_hosted else TEARDOWN_RETRY_US)
         self.kept: dict[str, bytes] = {}
         self.is_check_scheduled = False
         """Whether the timer for the timeout check is set."""
@@ -176,6 +189,7 @@ class FrameworkActor(CallbackActor):
             self.subscription.persist_id(ctx, message.framework_id)
 
         self.author.connected = True
+        self.known.will_reconcile_all = True
         if self.link.teardown is not None:
             ctx.send(self.link.leader, self.link.teardown)
         elif is_same_leader or self.call(ctx, "on_registered", self.link.framework_id):
@@ -396,7 +410,7 @@ class FrameworkActor(CallbackActor):
 
     @timer("heartbeat")
     def on_heartbeat_timer(self, ctx: Context, _rest: str) -> None:
-        if self.link.leader and not self.subscription.check_heartbeat(ctx):
+        if self.link.leader and not self.subscription.check_heartbeat(ctx, is_patient=self._is_hosted):
             self.subscription.search.lost()
             self._disconnect(ctx)
 
@@ -405,7 +419,7 @@ class FrameworkActor(CallbackActor):
         if self.link.teardown is not None:
             if self.link.leader:
                 ctx.send(self.link.leader, self.link.teardown)
-            ctx.set_timer("teardown", TEARDOWN_RETRY_US)
+            ctx.set_timer("teardown", self._teardown_pauses_us.next())
 
     @timer("teardown-limit")
     def on_teardown_limit(self, ctx: Context, _rest: str) -> None:
@@ -488,8 +502,9 @@ class FrameworkActor(CallbackActor):
         self.link.teardown = Teardown(self.link.framework_id, operation, outcome[:MAX_OUTCOME_LENGTH])
         if self.link.leader:
             ctx.send(self.link.leader, self.link.teardown)
-        ctx.set_timer("teardown", TEARDOWN_RETRY_US)
-        ctx.set_timer("teardown-limit", TEARDOWN_LIMIT_US)
+        ctx.set_timer("teardown", self._teardown_pauses_us.next())
+        if not self._is_hosted:
+            ctx.set_timer("teardown-limit", TEARDOWN_LIMIT_US)
 
     def _notify_peers(self, ctx: Context) -> None:
         if self.link.leader:

@@ -21,6 +21,7 @@ from .link import Link
 CHANGE_REPEAT_US = 2 * SECOND_US
 CHANGE_REPEAT_MAX_US = 60 * SECOND_US
 """The first and the longest retry interval of revive, suppress and demand requests."""
+MAX_PROBE_PAUSE_US = 120 * SECOND_US
 DEMAND = Role("")
 """A pseudo-role that represents the demands among the unconfirmed roles."""
 SUBSCRIPTION = "subscription"
@@ -206,16 +207,17 @@ class Subscription:
         self._probed_us = 0
         ctx.set_timer("heartbeat", self.link.heartbeat_us)
 
-    def check_heartbeat(self, ctx: Context) -> bool:
+    def check_heartbeat(self, ctx: Context, *, is_patient: bool = False) -> bool:
         """Probe the leader if it has been silent. Returns False if it did not reply: it may have stepped down, and its
-        notice may have been lost although the link is up."""
-        if self._probed_us and self.heard_us < self._probed_us:
+        notice may have been lost although the link is up. A patient driver probes again instead, ever more rarely."""
+        is_silent = bool(self._probed_us) and self.heard_us < self._probed_us
+        if is_silent and not is_patient:
             ctx.warn("master_silent", master=self.link.leader)
             return False
         self._probed_us = 0
         left_us = self.heard_us + self.link.heartbeat_us - ctx.now_us
         if left_us <= 0:
-            left_us = self.link.heartbeat_us
+            left_us = min(ctx.now_us - self.heard_us, MAX_PROBE_PAUSE_US) if is_silent else self.link.heartbeat_us
             self._probed_us = ctx.now_us
             ctx.send(self.link.leader, Heartbeat(self.link.framework_id))
         ctx.set_timer("heartbeat", left_us)

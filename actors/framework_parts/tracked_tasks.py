@@ -46,6 +46,10 @@ KILL_REPEAT_MAX_US = 300 * SECOND_US
 """The first and the longest retry interval of a kill, which is retried until its task has ended."""
 SILENCE_US = 15 * SECOND_US
 """A task that has had no update this long after its launch is reconciled."""
+LATE_US = 5 * SECOND_US
+MAX_SILENCE_US = 120 * SECOND_US
+"""A first update that takes LATE_US shows a backlog, in which those of other tasks may wait too. Their silence then
+counts from that update, up to MAX_SILENCE_US in all. (RFC 6298, 5.3: new acknowledgements restart the timer)"""
 HEARTBEATS_PER_RECONCILIATION = 60
 """(Mesos docs/reconciliation.md: about every 15 minutes.)"""
 
@@ -81,7 +85,9 @@ class Gangs:
         gang = self.of_task.get(status.task_id)
         if gang is None:
             return
-        if status.state in (TaskState.RUNNING, TaskState.FINISHED):
+        # A restarted scheduler cannot know that an unreachable rank had started. Its wait has a limit of its own.
+        is_found_away = status.state is TaskState.UNREACHABLE and status.reason is Reason.RECONCILIATION
+        if status.state in (TaskState.RUNNING, TaskState.FINISHED) or is_found_away:
             gang.starting.discard(status.task_id)
             if not gang.starting and self._starting.pop(gang.name, None) is not None:
                 ctx.cancel_timer(f"gang:{gang.name}")
@@ -129,11 +135,15 @@ class TrackedTasks:
         self.kill_times: Repeats[TaskId] = Repeats(KILL_REPEAT_US, KILL_REPEAT_MAX_US)
         #: Launched task without an update -> launch time, oldest first.
         self.silent: dict[TaskId, int] = {}
+        #: When the latest first update came that was late.
+        self._late_us = 0
         #: Task whose end is known only from reconciliation -> its container. Older updates may still arrive.
         self.over: dict[TaskId, ContainerId] = {}
         self.deliveries = Deliveries()
         #: Task that is being reconciled -> its agent; empty if unknown.
         self.reconciling: dict[TaskId, AgentId] = {}
+        #: Whether `reconcile_all` follows this callback, so that a question now would be asked twice.
+        self.will_reconcile_all = False
         self._pauses_us = Backoff(FIRST_PAUSE_US, MAX_PAUSE_US)
         self.gangs = Gangs(link, lambda task_id: self.kill(task_id, AgentId(""), -1, OperationId("")))
 
@@ -185,9 +195,16 @@ class TrackedTasks:
         self._reconcile(self.link.ctx, tasks)
 
     def _reconcile(self, ctx: Context, tasks: Mapping[TaskId, AgentId]) -> None:
+        """Ask about these tasks. Questions that are open already keep their back-off."""
+        has_others = not self.reconciling.keys() <= tasks.keys()
         self.reconciling.update(tasks)
-        self._pauses_us.reset()
-        self.send_reconciliation(ctx)
+        if self.will_reconcile_all:
+            return
+        if not has_others:
+            self._pauses_us.reset()
+            self.send_reconciliation(ctx)
+        elif self.link.leader:
+            self._ask(ctx, tuple(tasks.items()))
 
     @timer("reconcile")
     def send_reconciliation(self, ctx: Context, _rest: str = "") -> None:
@@ -206,8 +223,10 @@ class TrackedTasks:
 
     def reconcile_silent(self, ctx: Context) -> None:
         """Reconcile the tasks that have had no update for SILENCE_US since their launch."""
+        has_backlog = ctx.now_us < self._late_us + SILENCE_US
+        before_us = ctx.now_us - (MAX_SILENCE_US if has_backlog else SILENCE_US)
         asked = {}
-        for task_id in list(takewhile(lambda task_id: self.silent[task_id] + SILENCE_US <= ctx.now_us, self.silent)):
+        for task_id in list(takewhile(lambda task_id: self.silent[task_id] <= before_us, self.silent)):
             del self.silent[task_id]
             if (known := self.tasks.get(task_id)) is not None and known.state is TaskState.STAGING:
                 asked[task_id] = known.agent_id
@@ -216,8 +235,9 @@ class TrackedTasks:
 
     def reconcile_staging(self, ctx: Context) -> None:
         """Reconcile all launched tasks without an update now: an Accept may have been lost or refused."""
-        silent = {t: known.agent_id for t, known in self.tasks.items() if known.state is TaskState.STAGING}
-        self._reconcile(ctx, silent)
+        staging = (task_id for task_id, known in self.tasks.items() if known.state is TaskState.STAGING)
+        unasked = {task_id: self.tasks[task_id].agent_id for task_id in staging if task_id not in self.reconciling}
+        self._reconcile(ctx, unasked)
 
     @handles(Update, sender=Sender.LEADER)
     def on_update(self, ctx: Context, sender: Address, message: Update) -> None:
@@ -247,6 +267,7 @@ class TrackedTasks:
         if status.update_id and not self.deliveries.is_new(status.update_id):
             return self.deliveries.is_acknowledged(status.update_id)
         if not self._is_stale(status):
+            self.link.ctx = ctx
             self.note_status(status)
             if self.gangs.of_task:
                 self.gangs.note(ctx, status)
@@ -269,7 +290,10 @@ class TrackedTasks:
 
     def note_status(self, status: Status) -> None:
         self.reconciling.pop(status.task_id, None)
-        self.silent.pop(status.task_id, None)
+        launched_us = self.silent.pop(status.task_id, None)
+        if launched_us is not None and launched_us + LATE_US <= self.link.ctx.now_us:
+            self._late_us = self.link.ctx.now_us
+
         if status.state in TERMINAL or status.state is TaskState.UNKNOWN:
             self.tasks.pop(status.task_id, None)
             if self.kills.pop(status.task_id, None) is not None:
@@ -291,8 +315,11 @@ class TrackedTasks:
 
     def reconcile_all(self, ctx: Context) -> None:
         """Start reconciling all non-terminal tasks, and schedule the next run."""
+        self.will_reconcile_all = False
         self.reconciling = {name: agent for name, agent in self.reconciling.items() if name not in self.tasks}
-        self._reconcile(ctx, {task_id: known.agent_id for task_id, known in self.tasks.items()})
+        self.reconciling |= {task_id: known.agent_id for task_id, known in self.tasks.items()}
+        self._pauses_us.reset()
+        self.send_reconciliation(ctx)
         interval_us = HEARTBEATS_PER_RECONCILIATION * self.link.heartbeat_us
         ctx.set_timer("reconcile-all", SECOND_US if ctx.sometimes("framework-reconciles-soon") else interval_us)
 

@@ -91,6 +91,8 @@ class View(msgspec.Struct, frozen=True):
     outage_until_us: int = 0
     """Until then the leader gives up no agent, because most have fallen silent at once."""
     wall_clock: WallClock = WallClock()
+    behind_since_us: int = 0
+    """Since when the leader has been behind with its messages; 0: it keeps up."""
 
     def possible_hosts(self) -> list[PossibleHosts]:
         return [] if self.supply is None else self.supply.possible_hosts()
@@ -387,7 +389,7 @@ def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
     does. None for other frameworks, and until an instance has ended."""
     progress = framework.progress
     first_us, ended_then = framework.first_report
-    if progress is None or framework.job is None or not framework.connected:
+    if progress is None or framework.job is None or not framework.is_active:
         return None
     if not framework.job.properties.runs_to_completion:
         return None

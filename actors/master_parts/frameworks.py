@@ -159,7 +159,7 @@ class Frameworks(TermPart):
         if problem := self.cluster.access.framework_error(owner, info):
             return problem
         problem = self._size_error(subject, replace(info, principal=owner)) or self._parent_error(owner, info)
-        return None if problem and self._is_admitted(owner, operation_id) else problem
+        return None if problem and self.is_admitted(owner, operation_id) else problem
 
     def _parent_error(self, owner: Principal, info: FrameworkInfo) -> str | None:
         parent_id = FrameworkId(info.labels.get(PARENT_LABEL, ""))
@@ -177,7 +177,8 @@ class Frameworks(TermPart):
 
         return items_error(self.cluster, info, pending(), old)
 
-    def _is_admitted(self, owner: Principal, operation_id: str) -> bool:
+    def is_admitted(self, owner: Principal, operation_id: str) -> bool:
+        """Whether this operation has created a framework that still exists."""
         own = self.cluster.frameworks_of.get(owner, ())
         return bool(operation_id) and any(status.operation_id == operation_id for status in own)
 
@@ -203,7 +204,7 @@ class Frameworks(TermPart):
         commands = (operation.command for operation in pending.all())
         batches = sum(isinstance(command, CreateJob) and is_batch(command.job) for command in commands)
         count += batches if for_batch else admissions - batches
-        if count < limit or pending.about(subject) is not None or self._is_admitted(owner, operation_id):
+        if count < limit or pending.about(subject) is not None or self.is_admitted(owner, operation_id):
             return None
         shown = "jobs besides batches" if what == "frameworks" else what
         return f"This cluster has {count} {shown}, its limit (max_{what}): cancel one, or raise the limit"

@@ -46,6 +46,8 @@ MAX_CLAIMANTS = 10_000
 """A batch stops after checking this many unanswered offers or competing frameworks; the next one continues."""
 BACKOFF_TURN_US = 1_000_000
 """Offer timeout for a framework in doubt (scheduling/offers/backoff.py). For others, see `offer_patience_ms`."""
+EXTENDED_CHECK_US = 1_000_000
+"""Interval of the checks of offers whose timeout is extended, because the leader has been behind."""
 MAX_CHECKED_AGENTS = 100
 """Agents on offer that are compared with a framework's constraints. The rest count as suitable."""
 WITHHELD_US = 1_000_000
@@ -406,10 +408,24 @@ class Offers(TermPart):
     @timer("offers")
     def expire_offers(self, ctx: Context, _rest: str) -> None:
         """Rescind offers that timed out. Their frameworks are not offered the same resources again at once."""
-        self._rescind_unanswered(ctx, self.outstanding.expired(ctx.now_us, DECLINES_PER_TURN))
+        due = filter(None, map(self.outstanding.get, self.outstanding.expired(ctx.now_us, DECLINES_PER_TURN)))
+        timeout_us = self.outstanding.timeout_us
+        expired = [entry.offer.offer_id for entry in due if self._is_unanswered_for(ctx, entry, timeout_us)]
+        self._rescind_unanswered(ctx, expired)
+
         next_us = self.outstanding.next_expiry_us()
         if next_us is not None:
-            self.timers.arm(ctx, "offers", max(0, next_us - ctx.now_us))
+            is_extended = next_us <= ctx.now_us and not expired
+            self.timers.arm(ctx, "offers", EXTENDED_CHECK_US if is_extended else max(0, next_us - ctx.now_us))
+
+    def _is_unanswered_for(self, ctx: Context, outstanding: Outstanding, timeout_us: int) -> bool:
+        """Whether the offer is this old, and its answer cannot be waiting in this leader's backlog."""
+        offered_us = outstanding.expires_us - self.outstanding.timeout_us
+        if self.cluster.frameworks[outstanding.framework_id].job is not None:
+            return self.lag.has_passed(ctx, offered_us, timeout_us)
+
+        # A client has a queue of its own, and must not hoard offers by keeping the leader busy.
+        return self.lag.has_passed(ctx, offered_us, timeout_us, extension_us=timeout_us)
 
     def _rescind_wanted(self, ctx: Context) -> None:
         """Rescind long-unanswered offers whose resources another framework is waiting for."""
@@ -436,15 +452,14 @@ class Offers(TermPart):
             return False
         holder = self.cluster.frameworks[outstanding.framework_id]
         if self.backoff.is_backed_off(holder.framework_id, holder.info.principal):
-            return True
+            return self._is_unanswered_for(ctx, outstanding, BACKOFF_TURN_US)
         if holder.is_dormant or ctx.now_us < holder.reregistered_us + self.settings.offer_patience_ms * 1_000:
             return False  # the time until its scheduler has the offer does not count
         return any(self._waiting_frameworks(ctx, outstanding, self.settings.offer_patience_ms))
 
     def _waiting_frameworks(self, ctx: Context, outstanding: Outstanding, patience_ms: int) -> Iterator[FrameworkEntry]:
         """The frameworks without any offer that wait for this offer's resources, once it is `patience_ms` old."""
-        offered_us = outstanding.expires_us - self.outstanding.timeout_us
-        if ctx.now_us < offered_us + patience_ms * 1_000:
+        if not self._is_unanswered_for(ctx, outstanding, patience_ms * 1_000):
             return
 
         for other in self.scheduling.claimants(outstanding.offer.agent_id, outstanding.offer.resources):

@@ -191,6 +191,7 @@ class Operators(TermPart):
             supply=self.supply,
             outage_until_us=self.failures.outage_until_us,
             wall_clock=ctx.wall_clock(),
+            behind_since_us=self.lag.lasting_since_us(ctx),
         )
 
     @handles(Query, sender=Sender.ANYBODY)

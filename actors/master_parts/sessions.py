@@ -33,6 +33,7 @@ from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import timer
+from ..tables.cluster_state import MAX_MAILED_STATUSES
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.term_tables import TermPart, TermTables
 from .portions import PortionedWork
@@ -214,11 +215,13 @@ class Sessions(TermPart):
             ctx.send(framework.address, message)
 
     def send_status(self, ctx: Context, task: TaskEntry, status: Status) -> None:
-        """Send a master-generated update once to the task's framework, if that is connected."""
+        """Send a master-generated update once to the task's framework, if that is connected or dormant."""
         task.forwarded = status.state
         framework = self.cluster.frameworks.get(task.framework_id)
         if framework is not None and framework.connected:
             ctx.send(framework.address, Update(task.framework_id, status))
+        elif framework is not None and framework.is_dormant:
+            self.cluster.post(framework, Update(task.framework_id, status), MAX_MAILED_STATUSES)
 
     def postpone_rest(self, ctx: Context, framework: FrameworkEntry, rest: Message) -> None:
         """Postpone the rest of a large message to a later turn, so that other messages are handled in between."""

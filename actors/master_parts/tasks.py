@@ -77,9 +77,11 @@ class Tasks(TermPart):
         framework = self.cluster.frameworks.get(message.framework_id)
         if framework is not None and framework.connected:
             ctx.send(framework.address, replace(message, agent_address=agent.info.address))
-        elif framework is not None and framework.is_dormant and not framework.tasks:
-            # An acknowledgement was lost. Updates of known tasks are replayed at the subscription.
-            self.cluster.post(framework, replace(message, agent_address=agent.info.address))
+        elif framework is not None and framework.is_dormant:
+            # The updates of known tasks are replayed at the subscription.
+            is_replayed = isinstance(message, Update) and message.status.task_id in framework.tasks
+            if not is_replayed:
+                self.cluster.post(framework, replace(message, agent_address=agent.info.address))
 
     def _record(self, ctx: Context, agent: AgentEntry, message: Update, ran_us: int | None = None) -> Status | None:
         """Apply an agent's update, and return what to forward. `ran_us`: how long the task has run without a report."""
@@ -107,6 +109,7 @@ class Tasks(TermPart):
             return None
 
         self.valid[Update] += 1
+        self.cluster.wake(framework)
         if ran_us is not None and task.state is TaskState.STAGING:
             since_us = max(task.updated_us, ctx.now_us - max(0, ran_us))
             note(task.history, since_us, TaskState.RUNNING, Reason.NONE, "")

@@ -132,7 +132,9 @@ def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool)
 
 
 def of_masters(view: View) -> Iterator[Problem]:
-    """Yield a problem for each condition that the leader's registry reports, and for a jump of its clock."""
+    """Yield a problem for each condition that the leader's registry reports, for its backlog, and for its clock."""
+    if view.behind_since_us:
+        yield _of_backlog(view)
     if abs(view.wall_clock.ahead_us) >= MIN_STEP_US:
         yield _of_clock_jump(view)
     for condition in view.conditions:
@@ -150,6 +152,18 @@ def of_masters(view: View) -> Iterator[Problem]:
             command=command("masters"),
             since_us=condition.since_us,
         )
+
+
+def _of_backlog(view: View) -> Problem:
+    return Problem(
+        kind="master-behind",
+        severity="warning",
+        title="The leading master is behind",
+        text="Messages come faster than it handles them. Running tasks go on, but submissions and starts are slower.",
+        remedy="If this lasts, give the master a core of its own, or combine short jobs into arrays.",
+        command=command("masters"),
+        since_us=view.behind_since_us,
+    )
 
 
 def _of_clock_jump(view: View) -> Problem:
@@ -638,7 +652,7 @@ def _without_repeats(frameworks: Iterable[FrameworkEntry]) -> Iterator[Framework
     counts: dict[object, int] = {}
     for framework in frameworks:
         if framework.is_dormant:
-            key = (framework.info.principal, framework.demands, framework.suppressed)
+            key = (framework.info.principal, framework.demands, framework.suppressed, bool(framework.tasks))
             count = counts.get(key, 0)
             if count >= MAX_EQUAL_JOBS:
                 continue

@@ -25,9 +25,11 @@ from ...protocol.ids import (
     Role,
     TaskId,
     id_error,
+    is_sidecar,
     node_of,
 )
 from ...protocol.messages.base import Message
+from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.hosts import MachineId, Maintenance
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, claimed_properties, is_batch
 from ...protocol.messages.quotas import Quota
@@ -67,6 +69,8 @@ MAX_KILLS = 10_000
 """Limit on pending kills of still unknown tasks on a silent agent. Further ones are dropped: the framework retries."""
 MAX_MAIL = 4
 """Messages that wait for the scheduler of a dormant job. The senders of further ones repeat them."""
+MAX_MAILED_STATUSES = 2 * MAX_FEW
+"""The same for the master's own news of tasks. Reconciliation tells the rest, but without their causes."""
 ENTRY_BYTES = 1_000
 """The memory of a plain task or a refused launch."""
 Key = tuple[FrameworkId, AgentId, Role]
@@ -307,6 +311,7 @@ class ClusterState:
     def forget_agent(self, entry: AgentEntry, record: AgentRecord | None) -> None:
         """Remove an agent that is unreachable or gone (`record`), or has left. Its tasks must be removed first."""
         assert not entry.tasks
+        self.wake_for_missing_tasks(entry)
         self._unbind_agent(entry)
         entry.connected = False
         del self.agents[entry.agent_id]
@@ -437,16 +442,24 @@ class ClusterState:
         self.on_framework_state(entry.framework_id)
 
     def wake(self, entry: FrameworkEntry) -> None:
-        """Ask for the scheduler of a dormant job."""
-        self.changed_frameworks[entry] = None
+        """Ask for the job's scheduler, if the job is dormant."""
+        if entry.is_dormant:
+            self.changed_frameworks[entry] = None
 
-    def post(self, entry: FrameworkEntry, message: Message) -> bool:
+    def post(self, entry: FrameworkEntry, message: Message, max_mail: int = MAX_MAIL) -> bool:
         """Wake a dormant job, and keep a message for its scheduler. Returns False if there is no room for that."""
         self.wake(entry)
-        if len(entry.mail) >= MAX_MAIL:
+        if len(entry.mail) >= max_mail:
             return False
         entry.mail += (message,)
         return True
+
+    def wake_for_missing_tasks(self, agent: AgentEntry) -> None:
+        """Wake the jobs whose tasks the agent was to report. Call this when it has reported all, or never will."""
+        for framework_id, _ in agent.expected_tasks:
+            if framework_id in self.frameworks:
+                self.wake(self.frameworks[framework_id])
+        agent.expected_tasks.clear()
 
     def take_stopping(self, agent_id: AgentId) -> set[FrameworkId]:
         """Remove and return an agent's entry in `stopping`."""
@@ -511,8 +524,8 @@ class ClusterState:
         self.task_count += task.task_id not in framework.tasks
         framework.tasks[task.task_id] = task
         agent.tasks[task] = None
-        if framework.is_dormant:  # a lost agent has returned with it
-            self.wake(framework)
+        if framework.is_dormant or agent.expected_tasks:
+            self._wake_unless_expected(framework, agent, task)
         if task.summary.unlisted_ports:
             agent.port_holders[task] = None
         if EXCLUSIVE_LABEL in task.summary.labels:
@@ -525,6 +538,14 @@ class ClusterState:
         if framework.usage is not None:
             framework.usage.tasks += 1
             framework.usage.measure(task)
+
+    def _wake_unless_expected(self, framework: FrameworkEntry, agent: AgentEntry, task: TaskEntry) -> None:
+        """A task that a dormant job does not expect is from a lost agent, or is newer than a restored backup."""
+        key = (task.framework_id, task.task_id)
+        is_expected = key in agent.expected_tasks or is_sidecar(task.task_id)
+        agent.expected_tasks.pop(key, None)
+        if not is_expected or task.state is not TaskState.RUNNING:
+            self.wake(framework)
 
     def hold(self, agent: AgentEntry, framework: FrameworkId, role: Role, resources: Resources) -> None:
         """Count `resources` as used. The caller marks the tasks and executors that use them as `held`."""
@@ -586,6 +607,8 @@ class ClusterState:
         task.state = state
         note(task.history, now_us, state, reason, message)
         self.changes.note(task)
+        if task.framework_id in self.frameworks:
+            self.wake(self.frameworks[task.framework_id])
         if not task.held:
             return False
         if state not in TERMINAL and state is not TaskState.UNREACHABLE:

@@ -275,6 +275,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     clashed_us: int = 0
     #: the frameworks that have asked about a task there, and get no answer until it registers or is given up
     awaited_by: dict[FrameworkId, None] = {}
+    #: the tasks of dormant jobs that it ran under an earlier leader, and has yet to report
+    expected_tasks: dict[tuple[FrameworkId, TaskId], None] = {}
     #: it was unreachable: frameworks must be notified of each task that is back
     returns: bool = False
     tasks: dict[TaskEntry, None] = {}
@@ -504,7 +506,7 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     scheduler_problem: str = ""
     #: whether the job itself is to blame for that. Otherwise its failover timeout does not end it.
     is_at_fault: bool = False
-    #: Whether the master keeps the place of a job that only waits. This lasts until its next scheduler has subscribed,
+    #: Whether the master keeps the place of a job without a scheduler. This lasts until the next one has subscribed,
     #: which then gets the job's outstanding offers and `mail`.
     is_dormant: bool = False
     mail: tuple[Message, ...] = ()

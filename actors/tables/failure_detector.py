@@ -54,10 +54,14 @@ class FailureDetector:
         at = self._slice_of.get(agent)
         return at is not None and self._slices[at][agent] > 1
 
-    def tick(self) -> tuple[list[AgentId], list[AgentId]]:
-        """Return (agents to ping now, agents that missed too many pings). The latter recur until forgotten."""
+    def tick(self, *, counts: bool = True) -> tuple[list[AgentId], list[AgentId]]:
+        """Return (agents to ping now, agents that missed too many pings). The latter recur until forgotten. A tick that
+        does not count holds nothing against any agent."""
         current = self._slices[self._next_slice]
         self._next_slice = (self._next_slice + 1) % SLICES
+        if not counts:
+            return list(current), []
+
         lost = [agent for agent, missed in current.items() if missed >= self.max_missed]
         for agent in current:
             current[agent] += 1

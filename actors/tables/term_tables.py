@@ -17,6 +17,7 @@ from .change_log import ChangeLog
 from .cluster_state import ClusterState
 from .event_journal import EventJournal
 from .failure_detector import FailureDetector
+from .lag import Lag
 from .offer_table import OfferTable
 from .timers import Timers
 
@@ -79,6 +80,7 @@ class TermTables:
         self.outstanding = OfferTable(settings.offer_timeout_ms * 1_000, term.master_id, self.changes)
         self.backoff = OfferBackoff()
         self.liveness = FailureDetector(settings.max_missed_pings)
+        self.lag = Lag()
         self.journal = EventJournal(term.number, self.cluster, self.timers)
 
     def use_settings(self, _ctx: Context, settings: MasterSettings) -> None:
@@ -99,6 +101,7 @@ class TermPart:
         self.outstanding = tables.outstanding
         self.backoff = tables.backoff
         self.liveness = tables.liveness
+        self.lag = tables.lag
         self.journal = tables.journal
         self.timers = tables.timers
         self.replies = tables.replies

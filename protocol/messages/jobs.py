@@ -1,8 +1,8 @@
 """Messages about jobs: the batches, services, cron jobs and namespaces of actors whose schedulers the cluster runs.
 
 A job is a framework with a log in its registry record. The log is a sequence of chunks, which the masters do not
-interpret. The leading master runs the schedulers in a few child processes. A batch that only waits has none: it is
-*dormant*, and the master keeps its place in the queue.
+interpret. The leading master runs the schedulers in a few child processes. A batch that only waits, or whose tasks
+only run, has none: it is *dormant*, and the master keeps its place in the queue and watches its tasks.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from ..ids import FrameworkId, OperationId, Principal
+from ..ids import AgentId, FrameworkId, OperationId, Principal, TaskId
 from ..resources.bundle import Resources
 from .base import Message, Value
 from .bounds import Data, Few, Id, Many
@@ -362,10 +362,12 @@ class JobWait(Value, frozen=True):
     """When it needs its scheduler again; 0: at no set time."""
     awaited: Few[Id[FrameworkId]] = ()
     """It also does when one of these has ended."""
+    running: Few[tuple[Id[TaskId], Id[AgentId]]] = ()
+    """Its tasks and their agents, without sidecars. It needs its scheduler when one of them no longer simply runs."""
 
 
 class ReportWait(Message, frozen=True):
-    """From the scheduler of a job that runs nothing. If the master agrees, it stops the scheduler. There is no
+    """From the scheduler of a job that has nothing to do. If the master agrees, it stops the scheduler. There is no
     answer."""
 
     framework_id: Id[FrameworkId]

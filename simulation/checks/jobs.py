@@ -15,7 +15,7 @@ from ...features.jobs.hosting.log import JobLog
 from ...features.jobs.hosting.processes import SchedulerProcesses
 from ...features.jobs.hosting.submission import read_state
 from ...features.jobs.summary import CRON_LABEL
-from ...protocol.ids import ContainerId, FrameworkId
+from ...protocol.ids import AgentId, ContainerId, FrameworkId, TaskId, is_sidecar
 from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import KillContainer, LaunchContainer, TaskSampled
@@ -232,14 +232,28 @@ class DormantJobsMissNothing(ClusterInvariant):
         wait = term.extensions.get(DormantJobs).waits.get(framework_id)
         if wait is None or not framework.is_dormant:
             return "it is not dormant"
-        if framework.tasks or term.tables.outstanding.count_of(framework_id):
-            return "it has a task or an offer"
+        if term.tables.outstanding.count_of(framework_id):
+            return "it has an offer"
+        if news := self._news_of_tasks(term, framework, dict(wait.running)):
+            return news
         if term.operators.instructions.get(framework_id):
             return "it has an instruction"
         if not term.cluster.frameworks.keys() >= set(wait.awaited):
             return "a job that it awaits has ended"
         if wait.until_us and not term.tables.timers.is_armed(f"wake:{framework_id}"):
             return "nothing will wake it at its start time"
+        return ""
+
+    def _news_of_tasks(self, term: LeaderTerm, framework: FrameworkEntry, running: dict[TaskId, AgentId]) -> str:
+        for task_id, task in framework.tasks.items():
+            if task.state is not TaskState.RUNNING or task.waiting:
+                return f"its task {task_id} is {task.state.value}, with {len(task.waiting)} unacknowledged updates"
+            if running.get(task_id) != task.agent_id and not is_sidecar(task_id):
+                return f"it does not know of its task {task_id} on {task.agent_id}"
+
+        for task_id, agent_id in running.items():
+            if task_id not in framework.tasks and agent_id not in term.cluster.not_reregistered:
+                return f"{agent_id} does not have its task {task_id}"
         return ""
 
 

@@ -9,13 +9,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Leader, QueryResult
 from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, SubmitJob
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.client import BUSY_LIMIT_S, Client
 
 A, B, C = (Address(f"tcp://10.0.0.{n}:5050/master") for n in (1, 2, 3))
 ANSWER = Leader(address=C)
@@ -51,6 +52,18 @@ def test_a_leader_that_is_silent_is_passed_over_though_others_name_it() -> None:
     asked_by(client, {A: ANSWER})
 
     assert asked_by(client, {A: None, B: refers_to(A), C: ANSWER}) == ([A, B, C], ANSWER)
+
+
+def test_a_silent_master_is_asked_ever_more_rarely() -> None:
+    waits_s: list[float] = []
+
+    async def ask(_master: Address, wait_s: float) -> Message | None:
+        waits_s.append(wait_s)
+        return ANSWER if len(waits_s) == 5 else None
+
+    asyncio.run(Client((A,), None, timeout_s=1_000).first_answer(ask))
+
+    assert waits_s == [0.3, 1, 2, 4, 4]
 
 
 def test_the_leader_may_stand_in_no_list() -> None:
@@ -89,6 +102,34 @@ def test_a_large_job_is_uploaded_once_and_only_to_the_leader(monkeypatch: pytest
     asyncio.run(Client((A, B, C), None).order(job))
 
     assert uploads == [C]
+
+
+@pytest.mark.parametrize("refusals", [10, 1_000])
+def test_a_submission_waits_for_a_leader_that_is_behind(monkeypatch: pytest.MonkeyPatch, refusals: int) -> None:
+    told: list[str] = []
+    pauses_s: list[float] = []
+
+    async def ask(_self: Client, _to: Address, _message: Message, name: OperationId, _wait_s: float) -> Message:
+        if len(pauses_s) < refusals:
+            return Refused("unavailable", "The leader is behind", operation_id=name, about="SubmitJob")
+        return OperationResult(name, ok=True)
+
+    async def sleep(_self: Client, seconds: float) -> None:
+        pauses_s.append(seconds)
+
+    monkeypatch.setattr(Client, "ask", ask)
+    monkeypatch.setattr(Client, "sleep", sleep)
+    monkeypatch.setattr("mesos_actor.runtime.client.tell_once", told.append)
+    submitting = Client((A,), None).order(SubmitJob(OperationId("o"), "batch", FrameworkInfo("b"), (b"",), "digest"))
+
+    if refusals == 10:
+        assert asyncio.run(submitting).ok
+        assert "the leader is behind" in told[0]
+    else:
+        with pytest.raises(Unavailable, match="is behind"):
+            asyncio.run(submitting)
+        assert sum(pauses_s) == pytest.approx(BUSY_LIMIT_S, abs=5)
+    assert pauses_s[:3] == [0.1, 0.2, 0.4]
 
 
 @pytest.mark.parametrize("cause", ["handshakes_failed", "refused.by-peer"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -27,6 +28,7 @@ from tests.patience import PATIENCE_S
 from tests.runtime.wire import PEER, Wire, ping
 
 CLUSTER = Principal("cluster")
+ENDLESS_MS = 1_000_000
 
 
 def run(what: Coroutine[Any, Any, None]) -> None:
@@ -83,7 +85,8 @@ def test_a_turn_is_one_commit_then_its_sends_then_one_flush() -> None:
     async def scenario() -> None:
         story: list[object] = []
         wire = Wire(story)
-        runtime = Runtime(transport=wire, store=Disk(story), log=MemoryLog())
+        settings = RuntimeSettings(turn_ms=ENDLESS_MS)
+        runtime = Runtime(transport=wire, store=Disk(story), log=MemoryLog(), settings=settings)
         runtime.spawn("forwarder", Forwarder, durable=True)
         async with runtime:
             story.clear()
@@ -96,20 +99,42 @@ def test_a_turn_is_one_commit_then_its_sends_then_one_flush() -> None:
     run(scenario())
 
 
-def test_a_turn_is_bounded() -> None:
+@pytest.mark.parametrize(("turn_ms", "turns"), [(ENDLESS_MS, 3), (0, 25)])
+def test_a_turn_is_bounded_in_messages_and_in_time(turn_ms: int, turns: int) -> None:
     async def scenario() -> None:
         story: list[object] = []
         wire = Wire(story)
-        settings = RuntimeSettings(turn_messages=10)
+        settings = RuntimeSettings(turn_messages=10, turn_ms=turn_ms)
         runtime = Runtime(transport=wire, store=Disk(story), log=MemoryLog(), settings=settings)
         runtime.spawn("forwarder", Forwarder, durable=True)
         async with runtime:
             for number in range(100, 125):
                 wire.deliver("forwarder", PEER, CLUSTER, "", ping(number))
-            await until(lambda: len(story) >= 30)
-            assert story.count("commit") == 3
+            await until(lambda: (PEER, "forwarder", ping(124)) in story)
+            assert story.count("commit") == turns
 
     run(scenario())
+
+
+def test_an_actor_learns_how_long_messages_have_waited() -> None:
+    backlogs_us: list[int] = []
+
+    class Slow(Actor):
+        def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+            time.sleep(0.01)
+            backlogs_us.append(ctx.backlog_us())
+
+    async def scenario() -> None:
+        runtime = Runtime(log=MemoryLog())
+        runtime.spawn("slow", Slow)
+        async with runtime:
+            for number in range(6):
+                runtime.post("slow", ping(number))
+            await until(lambda: len(backlogs_us) == 6)
+
+    run(scenario())
+    assert backlogs_us[-2] >= 50_000
+    assert backlogs_us[-1] == 0
 
 
 def test_a_broken_disk_stops_the_process_and_nothing_unsafe_is_shown() -> None:

@@ -9,8 +9,9 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import Node, Principal, Term
 from mesos_actor.protocol.messages.agents import Ping
+from mesos_actor.protocol.ownership import SCHEDULERS_PRINCIPAL
 from mesos_actor.transport.codec import Envelope
-from mesos_actor.transport.intake import LONG_PARCEL_BYTES, PORTION, Intake, Parcel
+from mesos_actor.transport.intake import LONG_PARCEL_BYTES, PORTION, SCHEDULERS_PORTIONS, Intake, Parcel
 
 BOB = Principal("bob")
 
@@ -56,6 +57,23 @@ def test_news_of_a_lost_link_come_behind_its_messages_and_are_never_dropped() ->
     assert news.is_link_loss and none == []
     assert (other.node, numbers([*messages])) == ("peer:2", [3])
     assert not intake.turns
+
+
+def test_only_the_queues_of_daemons_are_the_backlog_of_the_process() -> None:
+    intake = Intake()
+    envelopes = [Envelope("master", "a", "", Ping(Term(1)))] * (SCHEDULERS_PORTIONS * PORTION + 1)
+    intake.add("bob", parcel("peer:b", 0, 1_000), now_us=1)
+    backlogs = [intake.daemons_since_us]
+
+    intake.add("schedulers", Parcel(Node("peer:s"), Principal(f"{SCHEDULERS_PRINCIPAL}1"), envelopes), now_us=2)
+    intake.add("agent", Parcel(Node("peer:a"), Principal("cluster"), envelopes * 3), now_us=3)
+    for _ in range(2):
+        for _ in range(3):
+            intake.take()
+        backlogs.append(intake.daemons_since_us)
+    intake.drop("agent", Node("peer:a"))
+
+    assert [*backlogs, intake.daemons_since_us] == [None, 2, 3, None]
 
 
 STEPS = st.lists(

@@ -153,16 +153,22 @@ class AgentFailures(TermPart):
     @timer("ping")
     def ping(self, ctx: Context, _rest: str) -> None:
         """Ping one slice of the agents. Mark those unreachable that missed too many pings or their deadline."""
-        self.timers.arm(ctx, "ping", self.settings.ping_interval_ms * 1_000 // SLICES)
-        due, lost = self.liveness.tick()
+        may_blame = self.lag.may_blame(ctx)
+        tick_us = self.settings.ping_interval_ms * 1_000 // SLICES
+        self.timers.arm(ctx, "ping", tick_us)
+        self.lag.tick(ctx, tick_us)
+
+        due, lost = self.liveness.tick(counts=may_blame)
         here = Ping(self.term.number, connected=True, recovery_ms=self._recovery_ms(), followers=self._followers)
         away = Ping(self.term.number, connected=False)
         for agent_id in due:
             entry = self.cluster.agents[agent_id]
             if entry.address:
                 ctx.send(entry.address, here if entry.connected else away)
-            if entry.connected and (entry.tasks or entry.executors):
+            if may_blame and entry.connected and (entry.tasks or entry.executors):
                 self._repeat_unconfirmed(ctx, entry)
+        if not may_blame:
+            return
 
         agents = self.cluster.agents
         self._expected = [
@@ -213,7 +219,7 @@ class AgentFailures(TermPart):
         are_most_back = 2 * len(self._expected) <= len(cluster.agents)
         if not are_most_back or self._outage.since_us is not None:
             return []
-        if ctx.now_us < self.term.since_us + self._return_us():
+        if not self.lag.has_passed(ctx, self.term.since_us, self._return_us()):
             return []
 
         # After a restore or an upgrade, an operator may still have to visit the hosts.

@@ -513,6 +513,7 @@ class Agents(TermPart):
                 ctx = yield
             find_missing(joined, self.cluster, entry, known[at : at + size])
         self._add_used(ctx, entry, take_rest(joined, self.cluster, entry, message.executors, ctx.now_us))
+        self.cluster.wake_for_missing_tasks(entry)
         if entry.address != sender:
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
         if other := self._disconnect_other(ctx, sender, entry):  # again: one may have registered between portions

@@ -154,7 +154,7 @@ class Drains(TermPart):
         if not agent.drained or self.failures.is_busy(agent.agent_id):
             return
         awaited = (task.framework_id for task in agent.tasks)
-        if any(not drain.force or self.cluster.frameworks[framework_id].connected for framework_id in awaited):
+        if any(not drain.force or self.cluster.frameworks[framework_id].is_active for framework_id in awaited):
             return
         if agent.down:
             ctx.send(agent.address, ShutdownAgent(MACHINE_DOWN, end_tasks=True))

@@ -13,9 +13,11 @@ from msgspec.structs import replace
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, TaskId, id_number
+from ....protocol.messages.bounds import MAX_FEW
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.values import Demand, FrameworkInfo, Status
 from ....protocol.priorities import NICE_LABEL
+from ....protocol.task_state import TaskState
 from ..specs.conversion import convert
 from ..specs.fields import Duration
 from ..specs.jobs import BatchSpec, TaskSpec
@@ -107,7 +109,8 @@ class Batch(Engine):
 
         self.priority = self.spec.priority
         self.state = self._make_state(self.kept)
-        if CHANGES in self.kept:
+        _, of_groups = _read_changes(self.kept)
+        if "time_limit" in of_groups:
             self._outdated = list(self.state.running)
         if OUTCOME in self.kept:
             self.state.outcome = self.kept[OUTCOME].decode()
@@ -223,9 +226,13 @@ class Batch(Engine):
         self._proceed()
 
     def idle_demands(self, now_s: float) -> list[Demand] | None:
-        """Return the demands if the batch only waits, and a new scheduler would know as much; otherwise None."""
+        """Return the demands if the batch only waits or runs, and a new scheduler would know as much; else None."""
         state = self.state
-        if state.outcome or state.running or state.lost or self._homes or self._host_ports.avoids_any(now_s):
+        if state.outcome or state.lost or self._homes or self._host_ports.avoids_any(now_s):
+            return None
+        if len(state.running) > MAX_FEW or not all(map(self._only_runs, state.running)):
+            return None
+        if any(task_id in state.running for task_id in self._outdated):  # no agent confirms a new time limit
             return None
 
         waiting = state.waiting()
@@ -233,6 +240,10 @@ class Batch(Engine):
         if waiting and not demands:  # it has too many shapes to declare, and must see every offer
             return None
         return demands
+
+    def _only_runs(self, task_id: TaskId) -> bool:
+        known = self.tasks.get(task_id)
+        return known is not None and known.state is TaskState.RUNNING and task_id not in self.state.killed
 
     def pause_reason(self) -> str:
         """Why the batch starts nothing now, if that is its own wish."""

@@ -1,8 +1,9 @@
-"""Dormant jobs: a batch that only waits is a record, and gets a scheduler when there is something for one to do.
+"""Dormant jobs: a batch that only waits or runs is a record, and gets a scheduler when there is something to do.
 
-Its demand stays in the core. An offer, an instruction, a returning task, its start time or the end of a job that
+Its demand stays in the core. An offer, an instruction, any news of a task, its start time or the end of a job that
 it awaits wakes it. What it waits for follows from its log, so the copy in the registry only saves the next leader from
-starting a scheduler to find out.
+starting a scheduler to find out. That leader expects each of the job's tasks from its agent, and wakes the job if the
+agent comes without the task or is given up.
 """
 
 from __future__ import annotations
@@ -15,10 +16,11 @@ from ....actors.leader_term import LeaderTerm
 from ....actors.master_parts.offers import constraints_error
 from ....actors.registry_client import Operation
 from ....actors.tables.entries import FrameworkEntry
-from ....protocol.ids import FrameworkId
+from ....protocol.ids import FrameworkId, is_sidecar
 from ....protocol.messages.jobs import JobWait, ReportWait, is_batch
 from ....protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, SetJobWait
 from ....protocol.senders import Sender
+from ....protocol.task_state import TaskState
 from ....protocol.validation.rules import demands_error
 from .processes import SchedulerProcesses
 from .requests import Jobs
@@ -29,6 +31,14 @@ RETRY_US = 60 * SECOND_US
 """The pause after the registry has refused a wait, as it does until all masters are upgraded."""
 MAX_TIMER_US = 30 * 86_400 * SECOND_US
 """A job with a later start time is woken in between."""
+
+
+def _runs_as_reported(framework: FrameworkEntry, wait: JobWait) -> bool:
+    """Whether the job has just the tasks that its scheduler knows of, which all run and have no update on its way."""
+    tasks = framework.tasks.values()
+    if any(task.state is not TaskState.RUNNING or task.waiting for task in tasks):
+        return False
+    return set(wait.running) == {(task.task_id, task.agent_id) for task in tasks if not is_sidecar(task.task_id)}
 
 
 class DormantJobs:
@@ -55,14 +65,19 @@ class DormantJobs:
         if job is None or not job.is_complete:
             return
 
-        if job.wait is not None and self._is_unmet(ctx, framework, job.wait):
+        if job.wait is not None and self._is_unmet(ctx, framework, job.wait) and self._has_its_agents(job.wait):
             self._make_dormant(ctx, framework, job.wait)
+            for task_id, agent_id in job.wait.running:
+                self._cluster.agents[agent_id].expected_tasks[framework.framework_id, task_id] = None
             return
 
         self._processes.add(ctx, framework)
         # A batch must not lose its turn to the jobs behind it, nor a service the rooms of its copies that are down.
         if is_batch(job) or job.properties.has_copies:
             self._term.offers.await_demand(ctx, framework)
+
+    def _has_its_agents(self, wait: JobWait) -> bool:
+        return all(agent_id in self._cluster.agents for _, agent_id in wait.running)
 
     @handles(ReportWait, sender=Sender.FRAMEWORK)
     def on_report_wait(self, ctx: Context, framework: FrameworkEntry, message: ReportWait) -> None:
@@ -74,6 +89,8 @@ class DormantJobs:
             return
         if message.next_index != job.next_index or self._is_busy(framework) or not self._is_unmet(ctx, framework, wait):
             return
+        if not _runs_as_reported(framework, wait):
+            return
 
         self._processes.remove(ctx, framework)
         self._make_dormant(ctx, framework, wait)
@@ -84,8 +101,7 @@ class DormantJobs:
     def _is_busy(self, framework: FrameworkEntry) -> bool:
         framework_id = framework.framework_id
         return bool(
-            framework.tasks
-            or self._term.tables.outstanding.count_of(framework_id)
+            self._term.tables.outstanding.count_of(framework_id)
             or self._term.operators.instructions.get(framework_id)
             or framework_id in self._term.sessions.postponed
             or self._registry.pending.about(("job", framework_id))

@@ -18,6 +18,7 @@ from ....actors.actor import SECOND_US, Actor, Context, Effect, Persist, Send, S
 from ....actors.framework import Framework
 from ....actors.framework_parts.driver import USER_KEY, FrameworkActor
 from ....actors.framework_parts.subscription import SUBSCRIPTION
+from ....protocol.backoff import Backoff
 from ....protocol.errors import MesosActorError, Unavailable
 from ....protocol.ids import Address, FrameworkId, Node, OperationId
 from ....protocol.messages.base import Message
@@ -72,10 +73,10 @@ def progress_of(scheduler: Framework, now_us: int) -> Progress:
     """Return the progress of a built-in scheduler; of any other, an empty one."""
     if isinstance(scheduler, Service):
         return _service_progress(scheduler, now_us)
-    if isinstance(scheduler, ReportsProgress):
-        return scheduler.progress(now_us / 1e6)
     if isinstance(scheduler, Batch):
         return _batch_progress(scheduler)
+    if isinstance(scheduler, ReportsProgress):
+        return scheduler.progress(now_us / 1e6)
     if isinstance(scheduler, Cron):
         return _cron_progress(scheduler, now_us)
     return Progress()
@@ -202,6 +203,8 @@ def _texts(constraints: tuple[object, ...]) -> tuple[str, ...]:
 
 
 RETRY_US = SECOND_US
+MAX_RETRY_US = 16 * SECOND_US
+"""The first and the longest pause before a request that has no answer is repeated."""
 LINGER_US = 10_000
 """How long a write for which only acknowledgements wait is delayed, in case a launch follows."""
 MAX_HELD = 500_000
@@ -218,6 +221,9 @@ REPORT_AGAIN_US = 10 * SECOND_US
 IDLE_PER_GROUP_US = 1_000
 IDLE_PER_INSTANCE_US = 10
 """A batch becomes dormant after REPORT_DELAY_US without work, and a large one later, since its restart costs more."""
+RUNNING_IDLE_US = 10 * SECOND_US
+IDLE_PER_TASK_US = 500_000
+"""One with tasks waits longer still: the end of any task restarts its scheduler, which then asks about them all."""
 _RETRY = "log-retry"
 _FLUSH = "log-flush"
 _REQUEST = "log-"
@@ -226,6 +232,15 @@ _IDLE = "job-idle"
 
 MakeScheduler = Callable[[Submission], Framework]
 """Returns the scheduler for a submission. Raises InvalidInput."""
+
+
+def _least_idle_us(batch: Batch) -> int:
+    """How long the batch must have had nothing to do before it becomes dormant."""
+    state = batch.state
+    idle_us = len(state.groups) * IDLE_PER_GROUP_US + state.size * IDLE_PER_INSTANCE_US
+    if state.running:
+        idle_us += RUNNING_IDLE_US + len(state.running) * IDLE_PER_TASK_US
+    return max(REPORT_DELAY_US, idle_us)
 
 
 class HostedScheduler(Actor):
@@ -245,6 +260,7 @@ class HostedScheduler(Actor):
         #: Requests to the master, of which the first is in flight, and the messages that wait for all of them.
         self._requests: deque[ReadJob | WriteJob] = deque()
         self._held: list[Send] = []
+        self._retries_us = Backoff(RETRY_US, MAX_RETRY_US)
         #: The next transaction, and the messages that wait for it.
         self._changes: dict[str, bytes | None] = {}
         self._held_next: list[Send] = []
@@ -303,7 +319,7 @@ class HostedScheduler(Actor):
     def _start_driver(self, ctx: Context) -> None:
         self._submission, kept = read_state(self._log.state)
         self._instructions = msgspec.json.decode(self._log.state.get(INSTRUCTIONS, b"[]"), type=list[str])
-        self.driver = FrameworkActor(self._make(self._submission), (self._master,))
+        self.driver = FrameworkActor(self._make(self._submission), (self._master,), is_hosted=True)
         records = {USER_KEY + key: UserRecord(data) for key, data in kept.items()}
 
         # The driver finds its records where a restart from a state directory would have put them.
@@ -386,18 +402,18 @@ class HostedScheduler(Actor):
             ctx.set_timer(_REPORT, REPORT_AGAIN_US)
 
     def _report_wait(self, ctx: Context) -> None:
-        """If the batch has only waited for a while, tell the master what for, until that stops this scheduler."""
+        """If the batch has had nothing to do for a while, tell the master what for, until that stops this scheduler."""
         assert self.driver is not None
         batch = self.driver.author
         assert isinstance(batch, Batch)
         demands = batch.idle_demands(ctx.now_us / 1e6)
-        if demands is None or not batch.connected:
+        if demands is None or not batch.connected or self.driver.known.kills:
             return
 
         idle_us = ctx.now_us - self._busy_us
-        restart_us = len(batch.state.groups) * IDLE_PER_GROUP_US + batch.state.size * IDLE_PER_INSTANCE_US
-        ctx.set_timer(_IDLE, max(REPORT_DELAY_US, idle_us))
-        if idle_us < max(REPORT_DELAY_US, restart_us) or self._requests or self._changes:
+        left_us = _least_idle_us(batch) - idle_us
+        ctx.set_timer(_IDLE, max(REPORT_DELAY_US, left_us if left_us > 0 else idle_us))
+        if left_us > 0 or self._requests or self._changes:
             return
 
         awaited = tuple(batch.state.awaited())
@@ -405,7 +421,7 @@ class HostedScheduler(Actor):
         if batch.state.is_paused and not batch.spec.hold:
             until_us = batch.spec.start_at * SECOND_US
         if len(awaited) <= MAX_FEW:
-            wait = JobWait(_batch_progress(batch), tuple(demands), until_us, awaited)
+            wait = JobWait(_batch_progress(batch), tuple(demands), until_us, awaited, tuple(batch.state.launched()))
             ctx.send(self._master, ReportWait(self.framework_id, self._next_index, wait))
 
     def _send(self, ctx: Context, send: Send) -> None:
@@ -462,9 +478,10 @@ class HostedScheduler(Actor):
 
     def _send_request(self, ctx: Context) -> None:
         ctx.send(self._master, self._requests[0])
-        ctx.set_timer(_RETRY, RETRY_US)
+        ctx.set_timer(_RETRY, self._retries_us.next())
 
     def _on_answer(self, ctx: Context, answer: OperationResult | Refused) -> None:
+        self._retries_us.reset()
         if isinstance(answer, Refused):
             if answer.reason != "unavailable":
                 self._end(ctx, answer.text, was_refused=True)

@@ -14,6 +14,7 @@ import hashlib
 from collections import OrderedDict
 from dataclasses import dataclass, field
 from itertools import cycle
+from typing import NamedTuple
 
 from ....actors.actor import SECOND_US, Context, handles
 from ....actors.composition import on_event, timer
@@ -52,6 +53,13 @@ MISSED_SHARED_POLLS = 10
 IDLE_LIMIT_US = 90 * SECOND_US
 """A process without jobs is stopped after this time, which is longer than the shortest period of a cron job."""
 MAX_RESTART_DELAY_US = 60 * SECOND_US
+
+
+class Unstarted(NamedTuple):
+    """How many jobs wait for their schedulers in one process."""
+
+    of_owner: int
+    of_all: int
 
 
 @dataclass(slots=True)
@@ -176,10 +184,22 @@ class SchedulerProcesses:
             if job.process.queues:
                 self._check_in(ctx, job.process, 0)
 
+    def unstarted(self, kind: JobKind, owner: Principal) -> Unstarted:
+        """Count the jobs that wait for a scheduler in the owner's process. None do while that process is down."""
+        process = self._homes.get(self._home_key(kind, owner))
+        if process is None or not process.address:
+            return Unstarted(0, 0)
+
+        own = len(process.queues.get(owner, ())) + sum(job.owner == owner for job in process.starting)
+        return Unstarted(own, len(process.starting) + sum(map(len, process.queues.values())))
+
+    def _home_key(self, kind: JobKind, owner: Principal) -> tuple[JobKind, Principal | int]:
+        if (kind, owner) in self._homes or owner in TRUSTED:
+            return kind, owner
+        return kind, hashlib.blake2b(owner.encode()).digest()[0] % SHARED_PROCESSES
+
     def _home_of(self, kind: JobKind, owner: Principal) -> SchedulerProcess:
-        key: tuple[JobKind, Principal | int] = (kind, owner)
-        if key not in self._homes and owner not in TRUSTED:
-            key = (kind, hashlib.blake2b(owner.encode()).digest()[0] % SHARED_PROCESSES)
+        key = self._home_key(kind, owner)
         if key not in self._homes:
             self._homes[key] = self._new_process(kind, owner)
         return self._homes[key]
@@ -327,7 +347,7 @@ class SchedulerProcesses:
             if epoch in process.running:
                 self._restart_later(ctx, process.running[epoch], text, is_at_fault=epoch not in message.refused)
         for job, since_us in list(process.starting.items()):
-            if ctx.now_us - since_us > START_LIMIT_US:
+            if self.tables.lag.has_passed(ctx, since_us, START_LIMIT_US):
                 del process.starting[job]
                 self._give_up_place(ctx, job)
 
@@ -348,7 +368,8 @@ class SchedulerProcesses:
         process = self.processes[int(number)]
         silent_us = ctx.now_us - process.polled_us
         interval_us = process.poll_interval_ms * 1_000
-        if len(process.owners()) <= 1 and silent_us < MISSED_POLLS * interval_us:
+        polls = MISSED_POLLS if len(process.owners()) <= 1 else MISSED_SHARED_POLLS
+        if not self.tables.lag.has_passed(ctx, process.polled_us, polls * interval_us):
             self.timers.arm(ctx, f"process-silent:{number}", interval_us)
             return
 

@@ -24,6 +24,10 @@ MAX_PENDING_BYTES = 32 << 20
 """The size of one principal's submissions that wait for the registry."""
 SMALL_BYTES = 8 << 10
 """Smaller submissions are limited by the number of pending operations only, which is cheaper to check."""
+MAX_UNSTARTED_OF_OWNER = 64
+"""While this many batches of one owner wait for their schedulers, that owner's next submission has to wait."""
+MAX_UNSTARTED = 256
+"""With this many of all owners in one process, or if the leader is behind, each owner may have only one."""
 
 
 class Jobs:
@@ -40,7 +44,7 @@ class Jobs:
     @handles(SubmitJob, sender=Sender.ANYBODY)
     def on_submit(self, ctx: Context, sender: Address, message: SubmitJob) -> None:
         request = request_of(ctx, sender, message)
-        refusal = self._refusal(request, message)
+        refusal = self._refusal(ctx, request, message)
         if refusal:
             self.replies.refuse(ctx, sender, message, *refusal)
             return
@@ -67,7 +71,7 @@ class Jobs:
         command = CreateJob(admit, job, _size_bytes(message))
         self.registry.propose(ctx, _subject(request, message), command, request)
 
-    def _refusal(self, request: Request, message: SubmitJob) -> tuple[str, str] | None:
+    def _refusal(self, ctx: Context, request: Request, message: SubmitJob) -> tuple[str, str] | None:
         """Return the reason and text with which the submission is refused, or None."""
         if request.principal.startswith("executor:"):
             return "unauthorized", "An executor's key does not let it submit a job"
@@ -91,7 +95,24 @@ class Jobs:
             return "full", problem
         if _size_bytes(message) > SMALL_BYTES and self._pending_bytes(request.principal) > MAX_PENDING_BYTES:
             return "full", f"Over {MAX_PENDING_BYTES} bytes of jobs of '{request.principal}' wait; submit again later"
+        if for_batch and self._must_wait(ctx, request, message):
+            return "unavailable", "The leader is behind with starting the jobs that it has; submit again later"
         return None
+
+    def _must_wait(self, ctx: Context, request: Request, message: SubmitJob) -> bool:
+        """Whether the owner submits faster than schedulers start. That never delays an owner who has none waiting."""
+        unstarted = self.processes.unstarted(message.kind, request.principal)
+        is_overloaded = unstarted.of_all >= MAX_UNSTARTED or self.tables.lag.is_behind(ctx)
+        if unstarted.of_owner < (1 if is_overloaded else MAX_UNSTARTED_OF_OWNER):
+            return False
+
+        sender = self.cluster.framework_at.get(request.sender)
+        if sender is not None and sender.job is not None:  # the run of a cron job is due now
+            return False
+
+        # The sender of a repetition must learn that its job exists.
+        is_pending = self.registry.pending.about(_subject(request, message)) is not None
+        return not (is_pending or self.frameworks.is_admitted(request.principal, message.operation_id))
 
     def _pending_bytes(self, principal: Principal) -> int:
         team = self.cluster.access.teammates(principal)

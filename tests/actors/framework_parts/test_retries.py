@@ -65,6 +65,18 @@ def test_a_task_of_which_something_was_heard_is_not() -> None:
     assert later(bench, 10 * SILENCE_US) == []
 
 
+def test_tasks_are_not_reconciled_while_the_updates_of_others_come_late() -> None:
+    bench = Bench()
+    bench.register()
+    bench.get(Offers((offer(),)))
+    bench.acting(lambda f: f.accept(offer(), [task(), task("t2")]))
+    later(bench, SILENCE_US - SECOND_US)
+    bench.get(update())
+
+    assert sent(later(bench, SILENCE_US - SECOND_US), Reconcile) == []
+    assert sent(later(bench, 2 * SECOND_US), Reconcile) == [Reconcile(FRAMEWORK, ((TaskId("t2"), AGENT),))]
+
+
 def test_a_kill_is_repeated_until_its_task_has_ended() -> None:
     bench = with_task()
     bench.get(update())

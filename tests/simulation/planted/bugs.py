@@ -428,6 +428,22 @@ SIGHTED = (
         old="ReportCondition(HEALTH_CHECK, problem, blocks_launches=True)",
         new="ReportCondition(HEALTH_CHECK, problem)",
     ),
+    Bug(
+        "lost-host-wakes-no-job",
+        "jobs",
+        "A batch whose tasks only ran is not told that their host is lost, and never runs them again.",
+        "actors.tables.cluster_state",
+        old="if entry.is_dormant:\n",
+        new="if entry.is_dormant and all(task.state is not TaskState.UNREACHABLE for task in entry.tasks.values()):\n",
+    ),
+    Bug(
+        "missing-task-wakes-no-job",
+        "jobs",
+        "A host dies with the leader or returns empty, and the batch that only ran there runs for ever.",
+        "actors.tables.cluster_state",
+        old="        for framework_id, _ in agent.expected_tasks:\n",
+        new="        for framework_id, _ in ():\n",
+    ),
 )
 """Written by people who knew the search."""
 

@@ -64,7 +64,7 @@ def test_a_job_that_ends_its_process_is_set_apart(fault: str) -> None:
     sim.run(1)
 
     assert list(assignment.process.jobs) == [assignment]
-    assert all(sim.leader.cluster.frameworks[job].connected for job in others)
+    assert all(sim.leader.cluster.frameworks[job].is_active for job in others)
     others.append(submit(sim, "batch", BATCH, "user0"))
     sim.until(lambda: bool(sim.leader.cluster.frameworks[others[-1]].tasks), 2)
 

@@ -15,6 +15,8 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any, ClassVar
 
+from msgspec.structs import replace
+
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
 from ....protocol.errors import InvalidInput
@@ -31,10 +33,16 @@ from ..specs.sidecars import launches
 from .group import Group
 from .pending import PendingQueue
 from .records import Instance
-from .state import BatchState
+from .state import MAX_UNCONFIRMED, BatchState
 
 DECLARE = "declare"
 """The timer that declares the demand."""
+PACED = "paced"
+PACED_S = 5.0
+"""A batch that fills half of its launch window is paced, until the timer of this name fires so much later. It then asks
+only for what the window holds, since the offers of a whole large cluster would come and go for each few launches."""
+MIN_WINDOW = MAX_UNCONFIRMED // 4
+"""A paced batch asks for more when its window has opened by this much."""
 RECONCILE = "reconcile/"
 """Followed by a task's id: the timer that asks about it again, after an answer that decided nothing."""
 RECONCILE_AGAIN_S = 10.0
@@ -69,6 +77,8 @@ class Engine(Framework):
         self._declared: tuple[tuple[PendingQueue, ...], int] | None = None
         self._will_declare = False
         self._needs_revive = False
+        #: While the batch is paced, how much of its launch window it has asked for and not used; otherwise None.
+        self._asked_window: int | None = None
         self._host_ports = HostPorts()
         self._has_fixed_ports = any(group.fixed_ports() for group in spec.task)
 
@@ -89,6 +99,11 @@ class Engine(Framework):
 
     def on_timer(self, name: str) -> None:
         if name == DECLARE:
+            self._declare_demand()
+            return
+        if name == PACED:
+            self._asked_window = None
+            self._declared = None
             self._declare_demand()
             return
         if name.startswith(PATIENCE):
@@ -115,7 +130,13 @@ class Engine(Framework):
             self._launch_instances(offers)
 
     def _launch_instances(self, offers: Sequence[Offer]) -> None:
+        window = self.state.launch_window()
+        surplus = []
         for offer, shares in zip(offers, self.state.shares(offers), strict=True):
+            if not self.state.launch_window():
+                surplus.append(offer)
+                continue
+
             tasks = self.state.place(offer, shares)
             self._persist_changes()
             if not tasks:
@@ -125,6 +146,23 @@ class Engine(Framework):
             ((_, operations),) = self._prepare_launches([(offer, self.state.operations(tasks))])
             self.accept(offer, operations=operations, refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
             self.state.observer.tasks_launched(tasks, offer)
+
+        self._pace(launched=window - self.state.launch_window())
+        if surplus:
+            self._declared = None
+            self._declare_demand()  # first, or the same offers would come again
+            self.decline(surplus, refuse_s=0)
+
+    def _pace(self, launched: int) -> None:
+        if self._asked_window is not None:
+            self._asked_window = max(0, self._asked_window - launched)
+        if 2 * self.state.launch_window() > MAX_UNCONFIRMED:
+            return
+
+        self.set_timer(PACED, PACED_S)
+        if self._asked_window is None:
+            self._asked_window = 0
+            self._declared = None
 
     def _launch_gang(self, group: Group, offers: Sequence[Offer]) -> None:
         shares = self.state.gang_shares(offers)
@@ -164,8 +202,14 @@ class Engine(Framework):
         declared demand, so an instance that must run again has to be declared again.)"""
         self._will_declare = False
         waiting = self.state.waiting()
+        window = self.state.launch_window()
+        is_paced = self._asked_window is not None and not any(queue.head.spec.gang for queue in waiting)
+        if is_paced and not window:
+            waiting = ()
+
         arrivals = self.state.opened + self.state.returned if waiting else 0
-        if (waiting, arrivals) == self._declared:
+        has_opened = is_paced and bool(waiting) and window - (self._asked_window or 0) >= MIN_WINDOW
+        if (waiting, arrivals) == self._declared and not has_opened:
             return
         self._declared = (waiting, arrivals)
 
@@ -174,7 +218,11 @@ class Engine(Framework):
             self._needs_revive = True
             return
 
-        self.request_demand(self._demands_of(waiting))
+        demands = self._demands_of(waiting)
+        if is_paced:
+            self._asked_window = window
+            demands = [_at_most(demand, window) for demand in demands]
+        self.request_demand(demands)
         if self._needs_revive:
             self.revive()
             self._needs_revive = False
@@ -318,6 +366,10 @@ class Engine(Framework):
         name, index = instance
         cancelled = f"the gang {name}" if self.state.groups[name].spec.gang else f"{name}[{index}]"
         return json.dumps({"instance": cancelled, "state": self.state.instances[instance].state}).encode()
+
+
+def _at_most(demand: Demand, count: int) -> Demand:
+    return demand if demand.gang else replace(demand, count=min(demand.count, count + demand.spare))
 
 
 def find_instance(state: BatchState, task_id: TaskId) -> Instance:

@@ -17,6 +17,8 @@ from ....protocol.validation.task_queue import MAX_QUEUED_INDEXES
 
 QUEUE_S = 0.5
 """The intended time for a task and its queue, after which their resources are offered again."""
+MAX_BEYOND_SLOTS = 6_000
+"""In all queues together. More would end faster than one scheduler can follow, and only add to its backlog."""
 LAST_QUEUE_S = 0.05
 """A queue this short may take all of the waiting work: another offer would cost more than an idle slot."""
 SHORT_TASK_S = 0.1
@@ -65,7 +67,7 @@ class QueueSizer:
             return 0
         share = max(waiting / (2 * all_slots), LAST_QUEUE_S / self._task_s)
         count = min(waiting, int(slots * min(share, QUEUE_S / self._task_s)))
-        return max(0, min(MAX_QUEUED_INDEXES, count - slots))
+        return max(0, min(MAX_QUEUED_INDEXES, count - slots, MAX_BEYOND_SLOTS - self.beyond_slots))
 
     def size(self, offer: Offer, slots: int, waiting: int) -> int:
         """Like `array_size`, for the queue behind each task."""
@@ -75,7 +77,8 @@ class QueueSizer:
         """Like `size`, for tasks that depend on one another. No other slot could take a share of those."""
         if not self._are_tasks_short(slots + self._busy_slots):
             return 0
-        return max(0, min(offer.max_queued, int(QUEUE_S / self._task_s) - 1))
+        room = (MAX_BEYOND_SLOTS - self.beyond_slots) // max(1, slots)
+        return max(0, min(offer.max_queued, int(QUEUE_S / self._task_s) - 1, room))
 
     def _are_tasks_short(self, all_slots: int) -> bool:
         return self._task_s < max(SHORT_TASK_S, all_slots / BUSY_TASKS_PER_S)

@@ -50,6 +50,9 @@ _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GON
 
 MAX_LOST = 10_000
 """Limit on tasks remembered in case their lost agents return; beyond it the oldest is evicted."""
+MAX_UNCONFIRMED = 2_000
+"""Tasks that were launched to start at once, and of which nothing has been heard. Further ones wait, so a batch starts
+tasks no faster than the leader and its scheduler follow them. A gang is launched whole."""
 T = TypeVar("T")
 
 
@@ -98,6 +101,8 @@ class BatchState(BatchOrder):
         self.lost: dict[TaskId, Instance] = {}
         #: The attempts in `running` that the batch is killing. It does not wait for their hosts.
         self.killed: set[TaskId] = set()
+        #: The attempts that count towards MAX_UNCONFIRMED.
+        self._unconfirmed: set[TaskId] = set()
         #: Whether the last `place` stopped at a limit of its own, so that the rest of the offer is still useful.
         self.cut_short = False
         #: Those of its tasks that travel as ranges.
@@ -212,12 +217,20 @@ class BatchState(BatchOrder):
                 most = min(most, shares.get(queue, 0))
             elif queue.head.spec.gang or queue.head.refusal(offer) is not None:
                 continue
+            if most > self.launch_window() and not queue.head.spec.gang:
+                most = self.launch_window()
 
             bundles, available = queue.head.fill(available, most)
             if bundles and not self._place_queue(queue, offer, bundles, tasks):
                 self.cut_short = True
                 break
+
+        self.cut_short |= not self.launch_window()
         return tasks
+
+    def launch_window(self) -> int:
+        """How many more tasks may be launched before some are confirmed; see MAX_UNCONFIRMED."""
+        return MAX_UNCONFIRMED - len(self._unconfirmed)
 
     def _place_queue(self, queue: PendingQueue, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
         """Add to `tasks` an instance on each bundle, and those queued behind it. Returns whether more may follow."""
@@ -271,6 +284,8 @@ class BatchState(BatchOrder):
             return False
 
         self._mark_launched(group, group.ready.popleft(), task, record)
+        if not (queued or group.spec.gang):
+            self._unconfirmed.add(task.task_id)
         if not group.ready:  # the next group of a shared queue becomes its head
             self.pending.update(group)
         return True
@@ -415,6 +430,7 @@ class BatchState(BatchOrder):
             self._forgive_agent_loss(status)
             return False
 
+        self._unconfirmed.discard(status.task_id)
         group = self.group_of(status.task_id)
         if status.state is TaskState.UNREACHABLE and self._may_await(group, status):
             self._mark_away(group, status)
@@ -489,6 +505,7 @@ class BatchState(BatchOrder):
             remember(self.lost, task_id, instance)
 
         self.killed.discard(task_id)
+        self._unconfirmed.discard(task_id)
         group.running -= 1
         group.placement.remove(task_id)
 

@@ -1,7 +1,25 @@
 """`python -m mesos_actor.slurm COMMAND...` runs one of Slurm's commands, or a step's part on a node. Do not rename
-this module: installed commands and other hosts use its name."""
+this module or its functions: installed commands and other hosts use their names."""
 
-from mesos_actor.features.slurm.shell.main import main
+import sys
+
+
+def hand_over() -> None:
+    """Let the resident run the command, and exit. Returns if there is none. Works without `site`."""
+    from mesos_actor.apps.resident import front
+
+    front.hand_over("slurm")
+
+
+def main() -> None:
+    """Run the command that the first argument names, and exit."""
+    if not sys.flags.no_site:  # the files of `slurm install` start without it, and have tried already
+        hand_over()
+
+    from mesos_actor.features.slurm.shell.main import main as run_here
+
+    run_here()
+
 
 if __name__ == "__main__":
     main()

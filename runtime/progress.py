@@ -65,6 +65,7 @@ class _Line:
         self.is_drawn = False
         self.is_busy = False
         """Whether other output is being written, or has left the cursor within a line."""
+        self.is_in_foreground: Callable[[], bool] = lambda: os.tcgetpgrp(2) == os.getpgrp()
 
     def draw(self, _signal: int, frame: FrameType | None) -> None:
         if _is_importing(frame):
@@ -72,7 +73,7 @@ class _Line:
         now_s = monotonic()
         due = [waiting for waiting in self.activities if now_s - waiting.began_s >= SHOW_AFTER_S]
         with contextlib.suppress(OSError):  # the terminal has closed, or is not ours
-            if due and not self.is_busy and os.tcgetpgrp(2) == os.getpgrp():
+            if due and not self.is_busy and self.is_in_foreground():
                 self.is_drawn = True
                 os.write(2, ERASE + due[-1].line(now_s, os.get_terminal_size(2).columns or 80).encode())
 
@@ -107,6 +108,11 @@ def enable() -> None:
         if stream.isatty():
             raw: Any = getattr(stream.buffer, "raw", stream.buffer)
             raw.write = _line.after_erasing(raw.write)
+
+
+def draw_for(is_in_foreground: Callable[[], bool]) -> None:
+    """In a process that works for another: draw while that one has the terminal. The function may raise OSError."""
+    _line.is_in_foreground = is_in_foreground
 
 
 def tell_once(text: str) -> None:

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 import signal
+from collections.abc import Iterator
 from pathlib import Path
 
 import hypothesis
 import pytest
 
+from mesos_actor.apps.resident.front import OFF_VARIABLE
 from mesos_actor.isolation.selection import possible_here
 from tests import no_literals
+from tests.residents import residents_at
 
 ROOT = Path(__file__).resolve().parents[1]
 SHELL = (
@@ -81,3 +85,13 @@ def _own_home(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPath
     for name in list(os.environ):
         if name.startswith("MESOS_ACTOR_"):
             monkeypatch.delenv(name)
+    monkeypatch.setenv(OFF_VARIABLE, "1")  # a test takes the path through a resident process only if it asks for that
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _no_resident_is_left(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """A cluster ends its own. This is for tests that make up their commands' environment."""
+    yield
+    for pid in residents_at(tmp_path_factory.getbasetemp()):
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)

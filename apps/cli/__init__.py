@@ -1,19 +1,25 @@
 """The command `mesos-actor`. Each group of commands is a module, loaded only when one of them is called."""
 
-from __future__ import annotations
-
 import gc
 import sys
 
-from ...runtime.standard_streams import OutputLost, prepare
+from ..resident.front import hand_over
 
 GC_AFTER = 100_000
 """New objects between two garbage collections. A start makes fewer, and nearly all of them stay in use."""
 
 
 def main() -> None:
-    """The entry point. Exits with a status of `Exit`. Lost output is reported in one line, and changes the
+    """The entry point. Exits with a status of `Exit`."""
+    hand_over("mesos-actor")
+    run_here()
+
+
+def run_here() -> None:
+    """Run the command of `sys.argv` in this process, and exit. Lost output is reported in one line, and changes the
     status only for commands whose sole job is to print."""
+    from ...runtime.standard_streams import OutputLost, prepare
+
     gc.set_threshold(GC_AFTER)
     prepare()
     try:
@@ -40,13 +46,13 @@ def _run(arguments: list[str]) -> None:
     from ...runtime import progress
 
     progress.enable()
-    _import_msgspec()
+    import_msgspec()
     from .app import run
 
     run(arguments)
 
 
-def _import_msgspec() -> None:
+def import_msgspec() -> None:
     """Keep msgspec from importing its optional `typing_extensions`, which loads `inspect`: a tenth of a question."""
     if "typing_extensions" not in sys.modules:
         sys.modules["typing_extensions"] = None  # type: ignore[assignment]

@@ -8,14 +8,18 @@ from collections.abc import Sequence
 from functools import partial
 
 from ...protocol.errors import ConfigError
+from ..resident.front import OFF_VARIABLE
 from ..terminal.parameters import BadParameter, parameters_of, read_words
 from .commands import COMMANDS, command_of
 from .exit_status import Exit, exit_on_error
 from .options import COMPLETE_VARIABLE, Group, HelpWanted, with_connection_options
 from .output import fail
 
-CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"}
-"""The variables that options.py reads."""
+CLIENT_VARIABLES = {
+    *("MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"),
+    OFF_VARIABLE,
+}
+"""The variables that options.py and the resident's front read."""
 
 
 def well_formed(words: Sequence[str]) -> partial[None] | None:

@@ -2,11 +2,13 @@
 
     python -m benchmarks.peers.against_peers --install                 # once; takes Debian, and micromamba for Nomad
     python -m benchmarks.peers.against_peers [--before OTHER/bin/mesos-actor] [--rounds 3]
+    python -m benchmarks.peers.against_peers --rows status jobs submit run --only mesos-actor single nomad
     python -m benchmarks.peers.against_peers --rows array graph --only mesos-actor xargs make --scale 0.1
 
 mesos-actor is the one beside this Python. Peers are looked for in `--peers` and on the PATH, and those that are missing
 are left out. Each round starts fresh clusters, and the systems take turns at each row. The table has the medians of the
 rounds; a round takes about five minutes. Slow peers get fewer tasks, as the notes under the table say.
+Commands are repeated, so the resident process serves ours. The column `single` has it switched off.
 """
 
 from __future__ import annotations
@@ -38,12 +40,13 @@ from benchmarks.peers.contestants import (
     Nomad,
     Parallel,
     Slurm,
+    WithoutResident,
     Xargs,
 )
 from benchmarks.peers.real_slurm import PACKAGES, find_slurm, unpack
 
 REPEATS = 7
-"""Of a single command; the median counts."""
+"""Of a command; the median counts."""
 SETTLE_S, IDLE_S = 6, 10
 THREE_MASTERS = 0
 """In place of a number of slots."""
@@ -100,6 +103,7 @@ def find_entrants(peers: Path, before: Path | None) -> dict[str, Entrant]:
     path = f"{peers}/nomad/bin:{peers}/debs/usr/bin:{os.environ['PATH']}"
     found: dict[str, tuple[type[Contestant], str | Path | None]] = {
         "mesos-actor": (MesosActor, shutil.which(Path(sys.executable).with_name("mesos-actor"))),
+        "single": (WithoutResident, shutil.which(Path(sys.executable).with_name("mesos-actor"))),
         "user": (InvitedUser, shutil.which(Path(sys.executable).with_name("mesos-actor"))),
         "before": (MesosActor, before),
         "nomad": (Nomad, shutil.which("nomad", path=path)),
@@ -170,6 +174,8 @@ def one_round(
                 if any(can_do(kind, row) for row in together)
             }
             started_s = {name: start(system, slots) for name, system in systems.items()}
+            for system in systems.values():
+                system.warm_up()
             for row in together:
                 known = started_s if row == "start" else idle_percents(systems) if row == "idle" else None
                 for name, system in systems.items():

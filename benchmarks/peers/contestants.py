@@ -24,6 +24,7 @@ from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, 
 TRUE = "/bin/true"
 LIMIT_S = 300
 """For one command, or one wait."""
+RESIDENT_START_S = 3
 Graph = list[list[int]]
 """For each task, the earlier tasks that it waits for."""
 
@@ -47,6 +48,9 @@ class Contestant(ExitStack):
     def start(self, slots: int) -> None:
         """Return when tasks can be submitted."""
         self.slots = slots
+
+    def warm_up(self) -> None:
+        """Return when a command is as fast as it is when a script repeats it."""
 
     def cpu_s(self) -> float:
         """The CPU time so far of its living processes."""
@@ -103,6 +107,11 @@ class MesosActor(Contestant):
         self._start(3, "--initialize")
         self.status()
 
+    def warm_up(self) -> None:
+        for _ in range(2):  # the second starts the resident process
+            self.status()
+        time.sleep(RESIDENT_START_S)
+
     def status(self) -> None:
         self._cli("status")
 
@@ -124,6 +133,14 @@ class MesosActor(Contestant):
     def graph(self, graph: Graph) -> None:
         tasks = [{"name": f"t{n}", "command": [TRUE], "after": [f"t{m}" for m in on]} for n, on in enumerate(graph)]
         self._cli("wait", self._cli("submit", self._file("graph.json", json.dumps({"name": "g", "task": tasks}))))
+
+
+class WithoutResident(MesosActor):
+    note = "mesos-actor without its resident process, as for a single command"
+
+    def __init__(self, directory: Path, program: Path) -> None:
+        super().__init__(directory, program)
+        self.env["MESOS_ACTOR_NO_RESIDENT"] = "1"
 
 
 class InvitedUser(MesosActor):

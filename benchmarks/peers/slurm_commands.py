@@ -86,6 +86,7 @@ def main() -> None:
         rate, real_rate = (1_000 * options.tasks / took_ms for took_ms in medians_ms([*arrays], options.rounds))
         print(f"{options.tasks:,} tasks: {rate:.0f} a second, Slurm {real_rate:.1f}: {rate / real_rate:.1f} times")
         ours.fill(options.waiting)
+        ours.warm_up()
         status_ms, *squeue_ms = medians_ms([ours.status, ours.squeue, partial(ours.squeue, "-r")], REPEATS)
         for name, took_ms in zip(("squeue", "squeue -r"), squeue_ms, strict=True):
             print(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -59,7 +60,22 @@ def cluster(bare: Cluster) -> Cluster:
 @pytest.fixture(scope="session")
 def shared(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterator[Cluster]:
     """A master with two agents, `h1` in rack r1 and `h2` in rack r2, for tests that leave it as they found it."""
-    cluster = Cluster(tmp_path_factory.mktemp("shared") / "cluster", cluster_keys)
+    with _two_racks(tmp_path_factory.mktemp("shared"), cluster_keys) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def shared_with_resident(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterator[Cluster]:
+    """Like `shared`, but a resident process runs its commands."""
+    with _two_racks(tmp_path_factory.mktemp("resident"), cluster_keys) as cluster:
+        cluster.uses_resident = True
+        cluster.ok("hosts")
+        yield cluster
+
+
+@contextlib.contextmanager
+def _two_racks(directory: Path, keys: Path) -> Iterator[Cluster]:
+    cluster = Cluster(directory / "cluster", keys)
     try:
         cluster.start_master()
         cluster.start_agent("h1")

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
+from mesos_actor.apps.resident.front import OFF_VARIABLE, SERVED
 from mesos_actor.isolation.selection import possible_here
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.clients import Instruct
@@ -20,6 +21,7 @@ from mesos_actor.runtime.local_processes import QUICK, ClusterProcesses, Ended, 
 from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster, LocalMember
 from tests.cluster.in_process import Executed, run_command
 from tests.patience import PATIENCE_S
+from tests.residents import SERVED_ONLY
 
 LIMIT_S: float = PATIENCE_S
 LOOK_AGAIN_S = 2.0 if os.environ.get("MESOS_ACTOR_IN_VM") else 0.02
@@ -88,9 +90,12 @@ class Cluster(LocalCluster):
         self.spawned = 0
         self.user_env: dict[str, str] = {}
         """The variables of the user who runs the commands; empty for the operator."""
+        self.uses_resident = False
+        """Whether commands may start and use a resident process. `cli` then insists on it."""
 
     def environment(self) -> dict[str, str]:
-        return super().environment() | self.user_env
+        switch = {} if self.uses_resident else {OFF_VARIABLE: "1"}
+        return super().environment() | switch | self.user_env
 
     @property
     def master(self) -> LocalMember:
@@ -148,6 +153,10 @@ class Cluster(LocalCluster):
     def cli(self, *arguments: str, env: Mapping[str, str] | None = None, limit_s: float = LIMIT_S) -> Ended:
         """Run a command to its end, in this process. Where its process matters, use `spawn_cli(...).ended()`."""
         self.spawned += 1
+        if self.uses_resident and arguments and arguments[0] in SERVED["mesos-actor"]:
+            command = [*SERVED_ONLY, "mesos-actor", *arguments]
+            return self.spawn_program(f"command-{self.spawned}", command, env).ended(limit_s)
+
         out, err = (self.directory / f"command-{self.spawned}.{name}" for name in ("out", "err"))
         status = run_command(arguments, self.environment() | dict(env or {}), self.directory, out, err, limit_s)
         return Ended(status, out.read_text(errors="replace"), err.read_text(errors="replace"))

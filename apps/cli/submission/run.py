@@ -57,6 +57,9 @@ if TYPE_CHECKING:
     from .output_files import Part
     from .task_terminal import TaskTerminal
 
+SAME_SIGTERM_S = 1.0
+"""A second SIGTERM within this time is not the user's wish to leave at once. One that is sent to all processes of a
+task or a service arrives twice at a worker of the resident: directly, and through its front."""
 NO_MASTER = "no-master"
 """Timer that aborts the run if no master registers the framework."""
 NOTHING_FITS = "nothing-fits"
@@ -480,7 +483,15 @@ def _connect_input(batch: Foreground, own_input: TaskInput) -> None:
 
 @contextlib.contextmanager
 def _posting_interrupts(batch: Foreground) -> Iterator[None]:
-    def interrupt(_number: int, _frame: FrameType | None) -> None:
+    terminated_s: float | None = None
+
+    def interrupt(number: int, _frame: FrameType | None) -> None:
+        nonlocal terminated_s
+        if number == signal.SIGTERM:
+            if terminated_s is not None and time.monotonic() - terminated_s < SAME_SIGTERM_S:
+                return
+            terminated_s = time.monotonic()
+
         try:
             batch.post(INTERRUPT)
         except LocalError:  # the run is over

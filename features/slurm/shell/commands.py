@@ -28,6 +28,25 @@ SLURM_VERSION = "22.05.8"
 _MARK = b"# One of Slurm's commands, for mesos-actor.\n"
 _MAX_LINE_BYTES = 127
 """Of a `#!` line, before Linux 5.1."""
+_PROGRAM = b"""import sys
+%(name)b
+sys.path.append(%(packages)a)
+try:
+    from mesos_actor.slurm import hand_over
+except ImportError:
+    pass
+else:
+    hand_over()
+sys.path.pop()
+for module in [module for module in sys.modules if module.startswith("mesos_actor")]:
+    del sys.modules[module]
+import site
+site.main()
+from mesos_actor.slurm import main
+main()
+"""
+"""A command first tries the resident, without `site`, which would take a third of that time. The installation may have
+moved since the file was written, so the command forgets what it has imported before it runs by itself."""
 
 
 class UnknownJob(NotFound):
@@ -48,17 +67,18 @@ def is_ours(path: str) -> bool:
 
 def shared_wrapper_script() -> bytes:
     """Return the content of a file that is each command whose name a hard link gives it."""
-    return _wrapper_script(b"os.path.basename(os.path.realpath(sys.argv[0]))", b'"${0##*/}"')
+    in_python = b"import os\nsys.argv.insert(1, os.path.basename(os.path.realpath(sys.argv[0])))"
+    return _wrapper_script(in_python, b'"${0##*/}"')
 
 
 def _wrapper_script(name_in_python: bytes, name_in_shell: bytes) -> bytes:
-    """Return the content of a command's file, given the expressions for its name."""
+    """Return the content of a command's file, given the code that makes its name the first argument."""
     python = os.fsencode(sys.executable)
-    shebang = b"#!%b -EP\n" % python  # -E: a job's PYTHONPATH and PYTHONHOME are meant for its own Python
+    shebang = b"#!%b -EPS\n" % python  # -E: a job's PYTHONPATH and PYTHONHOME are meant for its own Python
     has_spaces = len(python.split()) != 1
     if len(shebang) <= _MAX_LINE_BYTES and not has_spaces:
-        program = b"import os, sys\nfrom mesos_actor.slurm import main\nsys.argv[1:1] = [%b]\nmain()\n" % name_in_python
-        return shebang + _MARK + program
+        packages = __file__.rsplit("/", __name__.count(".") + 1)[0]  # the directory that holds `mesos_actor`
+        return shebang + _MARK + _PROGRAM % {b"name": name_in_python, b"packages": packages}
 
     # A shell is the last resort, because dash drops exported functions, such as `module`, from the environment.
     quoted = python.replace(b"'", b"'\\''")
@@ -75,4 +95,4 @@ def write_commands(directory: str) -> None:
 
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o777)
         with open(descriptor, "wb") as file:
-            file.write(_wrapper_script(repr(name).encode(), name.encode()))
+            file.write(_wrapper_script(b"sys.argv.insert(1, %a)" % name, name.encode()))

@@ -46,6 +46,11 @@ def main() -> None:
 
 
 def _run_and_exit(name: str, *words: str) -> None:
+    os._exit(run(name, *words))  # the interpreter's own exit takes a tenth of a command's time
+
+
+def run(name: str, *words: str) -> int:
+    """Run a command or an internal program, and return its exit status. No output is left to flush."""
     try:
         if name in INTERNAL:
             status = _run_internal(name)
@@ -53,12 +58,12 @@ def _run_and_exit(name: str, *words: str) -> None:
             status = _run_command(name, list(words))
         sys.stdout.flush()
     except BrokenPipeError:
-        os._exit(141)  # what a shell reports for SIGPIPE
+        return 141  # what a shell reports for SIGPIPE
     except (MesosActorError, OSError) as error:
         status = report_error(name, error)
 
     sys.stderr.flush()
-    os._exit(status)  # the interpreter's own exit takes a tenth of a command's time
+    return status
 
 
 def report_error(name: str, error: Exception) -> int:

@@ -92,6 +92,7 @@ def start_ours(cluster: Cluster) -> dict[str, str]:
     for name in ("n1", "n2"):
         cluster.start_agent(name, resources=f"cpus:{CPUS};mem:{MEMORY_MIB};disk:8192")
     cluster.ok("slurm", "install", str(cluster.directory / "bin"))
+    cluster.uses_resident = True  # scripts repeat their commands, so most of them take that path
     env = cluster.environment()
     env["PATH"] = f"{cluster.directory}/bin:{env['PATH']}"
     use_up_ids = f"scancel $(sbatch --parsable --hold --array=1-{FIRST_ID - 1} --wrap true)"

@@ -1,0 +1,33 @@
+"""The resident's process, as `start.start` runs it. Its argument is the directory of the front's `mesos_actor`."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import time
+from pathlib import Path
+
+
+def main() -> None:
+    started_ns = time.time_ns()
+    os.chdir("/")  # the front's directory may be unmounted
+
+    from . import address
+
+    if not Path(sys.argv[1]).samefile(address.PACKAGE):
+        sys.exit("the front belongs to another installation")
+
+    from .server import Resident
+    from .start import LISTENER
+    from .worker import work
+
+    os.set_inheritable(LISTENER, False)
+    resident = Resident(socket.socket(fileno=LISTENER), started_ns)
+    link = resident.serve()
+    if link is not None:
+        work(link, resident.circumstances)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,197 @@
+"""Hands a command to the resident, and stands in for it until it ends. `request` has the conversation."""
+
+import posix
+import sys
+
+from . import address, peers
+from .request import GO, READY, Request, send_request
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import signal
+    from _socket import socket
+    from typing import NoReturn
+else:
+    import _signal as signal
+
+OFF_VARIABLE = "MESOS_ACTOR_NO_RESIDENT"
+SERVED = {
+    "mesos-actor": (
+        *("run", "submit", "wait", "cancel", "kill", "hold", "release", "update", "requeue"),
+        *("status", "jobs", "tasks", "show", "logs", "why", "history", "hosts", "agents", "endpoints"),
+    ),
+    "slurm": ("sbatch", "squeue", "sacct", "scancel", "scontrol", "sinfo", "seff", "sprio", "sshare", "sstat"),
+}
+"""Program -> the commands that scripts repeat. None of them starts a program of the user's on this host."""
+FORWARDED = (
+    *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT),
+    *(signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGWINCH),
+)
+"""The signals that a command may handle. Any other that ends the front ends the worker too, through the lifeline."""
+_MAX_STATUS_BYTES = 16
+
+
+def hand_over(program: str) -> None:
+    """Run the command of `sys.argv` in the resident, and end this process as that command ends.
+
+    Returns if the caller has to run the command, which has then had no effect and read no input. If commands follow
+    each other, a resident has been started for the next ones.
+    """
+    words = sys.argv[1:]
+    if not words or words[0] not in SERVED[program] or posix.environ.get(OFF_VARIABLE.encode()):
+        return
+    if not address.can_be_reproduced():
+        return
+
+    try:
+        inherited = _open_descriptors()
+        with peers.own_process() as own:
+            if inherited[:3] != [0, 1, 2] or _needs_own_process(words, own):
+                return
+            circumstances = own.circumstances()
+        found = _find_worker(circumstances, inherited)
+        if found is None:
+            return
+        link, worker = found
+        _prepare_worker(link, worker, _describe(program, inherited))
+    except (OSError, ImportError):
+        return  # a resident only saves time, so no trouble with it is the user's
+
+    _stand_in(link, worker)
+
+
+def _open_descriptors() -> list[int]:
+    found = []
+    for number in sorted(map(int, posix.listdir("/proc/self/fd"))):
+        try:
+            posix.fstat(number)
+        except OSError:
+            continue  # the listing's own
+        found.append(number)
+    return found
+
+
+def _needs_own_process(words: list[str], own: peers.Process) -> bool:
+    """Whether a debugger watches, or the command may need a controlling terminal, which a worker lacks."""
+    if b"\nTracerPid:\t0\n" not in own.read("status") or any("/dev/tty" in word for word in words):
+        return True
+
+    short_options = "".join(word for word in words if word.startswith("-") and not word.startswith("--"))
+    is_watching = "--watch" in words or "w" in short_options
+    if is_watching and posix.isatty(1):
+        return True
+    if not posix.isatty(0):
+        return False
+    is_typed = words[0] == "run" or words in (["sbatch"], ["scontrol"])
+    return is_typed or not own.is_in_foreground()  # the terminal could not stop a worker that reads in the background
+
+
+def _describe(program: str, inherited: list[int]) -> Request:
+    request = Request()
+    request.program = program
+    request.argv = sys.argv
+    request.environment = posix.environ
+    request.umask = posix.umask(0o077)  # no call only reads it
+    posix.umask(request.umask)
+    request.inherited = inherited
+    request.ignored_signals = [number for number in FORWARDED if signal.getsignal(number) == signal.SIG_IGN]
+    request.encoding = sys.stdout.encoding
+    request.encoding_errors = sys.stdout.errors or "strict"
+    request.is_unbuffered = getattr(sys.stdout, "write_through", False)
+    request.may_write_bytecode = not sys.dont_write_bytecode
+    request.has_default_hooks = sys.excepthook is sys.__excepthook__
+    return request
+
+
+def _find_worker(circumstances: list[object], inherited: list[int]) -> "tuple[socket, peers.Process] | None":
+    """Return a connection and its authenticated worker; None if no resident listens. Raises OSError."""
+    name = address.socket_name(circumstances)
+    link = peers.new_socket()
+    try:
+        link.settimeout(peers.ANSWER_S)
+        link.connect(name)
+        if not peers.seems_equal(link, circumstances):
+            raise PermissionError("a stranger has taken the resident's name")
+        return link, peers.authenticate(link, circumstances)
+    except ConnectionRefusedError:
+        link.close()
+    except OSError:
+        link.close()
+        raise
+
+    from .start import start_if_repeated
+
+    start_if_repeated(name, inherited)
+    return None
+
+
+def _prepare_worker(link: "socket", worker: peers.Process, request: Request) -> None:
+    """Return when the worker waits for GO. Raises OSError, and has then closed `link` and `worker`."""
+    opened: list[int] = []
+    try:
+        opened.append(posix.open("/proc/self/cwd", posix.O_PATH))
+        opened += posix.pipe()
+        directory, lifeline, _ = opened  # the kernel kills the worker when the lifeline's writing end closes
+        send_request(link, request, [directory, lifeline, *request.inherited])
+        if link.recv(len(READY)) != READY:
+            raise ConnectionError("the worker has ended")
+    except OSError:
+        link.close()
+        worker.close()
+        for descriptor in opened:
+            posix.close(descriptor)
+        raise
+
+
+def _stand_in(link: "socket", worker: peers.Process) -> "NoReturn":
+    """Let the command run, pass our signals on, and end as it has."""
+    received: list[int] = []
+
+    def forward(number: int, _frame: object) -> None:
+        received.append(number)
+        _send_signal(worker, number)
+
+    def suspend(number: int, _frame: object) -> None:
+        _send_signal(worker, signal.SIGSTOP)  # the kernel discards SIGTSTP for a process that no shell controls
+        signal.signal(number, signal.SIG_DFL)
+        signal.raise_signal(number)
+        signal.signal(number, suspend)
+        _send_signal(worker, signal.SIGCONT)
+
+    for number in FORWARDED:
+        signal.signal(number, forward)
+    if signal.getsignal(signal.SIGTSTP) == signal.SIG_DFL:
+        signal.signal(signal.SIGTSTP, suspend)
+
+    try:
+        link.settimeout(None)
+        link.send(GO)
+        status = link.recv(_MAX_STATUS_BYTES)
+    except OSError:
+        status = b""
+
+    if status:
+        _exit_with(int(status))
+    # A signal has ended the worker and the resident. If it went to all processes, as at a task's end, we got it too.
+    fatal = [number for number in received if number != signal.SIGWINCH]
+    _exit_with(-(fatal[-1] if fatal else signal.SIGKILL))
+
+
+def _send_signal(worker: peers.Process, number: int) -> None:
+    try:
+        worker.read("stat")  # fails if the pid is no longer the worker's
+        posix.kill(worker.pid, number)
+    except OSError:
+        return  # the worker has ended, and its status is on its way
+
+
+def _exit_with(status: int) -> "NoReturn":
+    """End with an exit status or, if that is negative, by that signal."""
+    if status >= 0:
+        posix._exit(status)
+
+    number = -status
+    if number != signal.SIGKILL:
+        signal.signal(number, signal.SIG_DFL)
+    posix.kill(posix.getpid(), number)
+    posix._exit(128 + number)  # process 1 of a namespace cannot signal itself

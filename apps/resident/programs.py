@@ -1,0 +1,104 @@
+"""Loads and runs the commands that the resident serves.
+
+Loading must not look at the environment, the directory, the keys, the clock or a source of randomness, because every
+worker inherits what it has found. A test checks that.
+"""
+
+from __future__ import annotations
+
+import atexit
+import sys
+import threading
+
+from ...features.optional import has_feature
+from .. import cli
+from .front import SERVED
+
+
+def load() -> None:
+    """Import all that the served commands would, and fill the caches that depend on nothing but the code."""
+    cli.import_msgspec()
+
+    from ...transport import codec
+    from ..cli.commands import COMMANDS, command_of
+    from ..cli.options import Group, with_connection_options
+    from ..terminal.parameters import parameters_of
+
+    for name in SERVED["mesos-actor"]:
+        command = command_of(COMMANDS[name])
+        if not isinstance(command, Group):
+            parameters_of(with_connection_options(command))
+    _import_late_modules()
+    codec.build_frame_decoder()
+    _rehearse()
+    if has_feature("slurm"):
+        _load_slurm()
+        _rehearse_slurm()
+
+
+def _import_late_modules() -> None:
+    """These are imported by the commands while they run."""
+    from ...runtime import client, credentials, progress  # noqa: F401
+    from ...runtime.channels import blocking, looped  # noqa: F401
+    from ..cli import app  # noqa: F401
+    from ..cli.views import job_view, queue_view, why_view  # noqa: F401
+
+
+def _rehearse() -> None:
+    """Regular expressions and msgspec's plans for types are made at their first use, which is half of a `submit`."""
+    from ...features.jobs.specs.jobs import batch_spec
+    from ...runtime.config_values import master_addresses
+
+    master_addresses("127.0.0.1:5050")
+    batch_spec({"name": "sample", "task": [{"name": "sample", "command": ["true"], "time_limit": "1h"}]})
+
+
+def _rehearse_slurm() -> None:
+    import msgspec
+
+    from ...features.slurm import hosts, listing, options
+    from ...features.slurm.request import Request
+    from ...features.slurm.shell import inherited
+
+    msgspec.json.Decoder(Request)
+    for struct in msgspec.Struct.__subclasses__():
+        if struct.__module__ == listing.__name__:
+            msgspec.json.Decoder(struct)
+
+    hosts.natural("node1")
+    listing.parse_ids("1")
+    options.parse_time_limit("1")
+    options.read_mem_mib({}, "mem")
+    inherited.exported({}, {})
+
+
+def _load_slurm() -> None:
+    from ...features.slurm import environment  # noqa: F401
+    from ...features.slurm.shell import moments  # noqa: F401
+    from ...features.slurm.shell.main import load_command
+
+    for name in SERVED["slurm"]:
+        load_command(name)
+
+
+def run(program: str) -> int:
+    """Run the command of `sys.argv`, and return its exit status. Its output has been flushed."""
+    if program == "slurm":
+        from ...features.slurm.shell import main as slurm
+
+        return slurm.run(*sys.argv[1:])
+
+    try:
+        cli.run_here()
+        status = 0
+    except SystemExit as ended:
+        if not isinstance(ended.code, int):
+            raise
+        status = int(ended.code)
+
+    # What the interpreter does at its exit, without taking all objects apart, which would copy every shared page.
+    threading._shutdown()  # type: ignore[attr-defined]
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    return status

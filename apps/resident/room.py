@@ -1,0 +1,71 @@
+"""Whether the limits of our cgroup, such as a task's, leave room for a resident, which must not get work killed."""
+
+from __future__ import annotations
+
+import resource
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+
+class Room(NamedTuple):
+    """What must be free below every limit."""
+
+    memory_bytes: int
+    processes: int
+
+
+TO_START = Room(memory_bytes=96 << 20, processes=24)
+"""For the resident, which takes about 35 MiB, and for TO_STAY."""
+TO_STAY = Room(memory_bytes=48 << 20, processes=16)
+"""For the next command, and for what the other processes may take before the resident looks again."""
+UNLIMITED = Room(memory_bytes=1 << 60, processes=1_000)
+"""Tells a cgroup in which room may soon be short from others. systemd limits the processes of every login."""
+_LEAST_ADDRESS_SPACE_BYTES = 1 << 30
+"""A worker has the modules of all commands, so it would fail at a tight `ulimit -v` that its command alone can meet."""
+_OWN_CGROUPS = Path("/proc/self/cgroup")
+_MOUNT = Path("/sys/fs/cgroup")
+
+
+def has_room(needed: Room) -> bool:
+    """Whether that much is free. Raises OSError."""
+    for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
+        soft_bytes, _ = resource.getrlimit(kind)
+        if 0 <= soft_bytes < _LEAST_ADDRESS_SPACE_BYTES:
+            return False
+    return all(_has_room_in(cgroup, needed) for cgroup in _cgroups())
+
+
+def _cgroups() -> Iterator[Path]:
+    """Yield our cgroup of v2, and those above it."""
+    for line in _OWN_CGROUPS.read_text(errors="surrogateescape").splitlines():
+        if line.startswith("0::/"):
+            own = Path(line.removeprefix("0::/"))
+            yield from (_MOUNT / path for path in (own, *own.parents))
+
+
+def _has_room_in(cgroup: Path, needed: Room) -> bool:
+    max_processes = _read_limit(cgroup / "pids.max")
+    if max_processes is not None and max_processes - int((cgroup / "pids.current").read_text()) < needed.processes:
+        return False
+
+    for name in ("memory.max", "memory.high"):
+        max_bytes = _read_limit(cgroup / name)
+        if max_bytes is not None and max_bytes - _held_bytes(cgroup) < needed.memory_bytes:
+            return False
+    return True
+
+
+def _read_limit(path: Path) -> int | None:
+    try:
+        text = path.read_text().strip()
+    except (FileNotFoundError, PermissionError):  # the controller is off, or a cgroup above a task is hidden from it
+        return None
+    return None if text == "max" else int(text)
+
+
+def _held_bytes(cgroup: Path) -> int:
+    """The memory in use, without the cache of files, which the kernel takes back before it kills."""
+    counters = dict(line.split() for line in (cgroup / "memory.stat").read_text().splitlines())
+    cache_bytes = int(counters["active_file"]) + int(counters["inactive_file"])
+    return int((cgroup / "memory.current").read_text()) - cache_bytes

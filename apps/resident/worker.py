@@ -1,0 +1,107 @@
+"""A worker takes the place of a front, and runs its command."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import io
+import os
+import signal
+import socket
+import sys
+import time
+from typing import NoReturn
+
+from ...runtime import progress
+from . import peers, programs
+from .front import FORWARDED
+from .request import GO, READY, Request, receive_request
+
+
+def work(link: socket.socket, circumstances: list[object]) -> NoReturn:
+    """Serve the front at `link`, and exit. An unexpected error of the command is left to the interpreter, and the
+    resident then reports the status."""
+    try:
+        front_pid = _authenticate(link, circumstances)
+        request, descriptors = receive_request(link)
+        link = _take_descriptors(link, request, descriptors)
+        _take_settings(request, peers.Process(front_pid))
+        link.send(READY)
+        link.settimeout(None)
+        may_run = link.recv(len(GO)) == GO
+    except (OSError, ValueError):
+        may_run = False  # the front runs the command itself
+    if not may_run:
+        os._exit(1)
+
+    status = programs.run(request.program) & 0xFF
+
+    # Whoever has started the front may expect its pipes and locks to be free as soon as the front has ended.
+    for number in request.inherited:
+        with contextlib.suppress(OSError):
+            os.close(number)
+    with contextlib.suppress(OSError):
+        link.send(b"%d" % status)
+    os._exit(status)
+
+
+def _authenticate(link: socket.socket, circumstances: list[object]) -> int:
+    with peers.authenticate(link, circumstances) as front:
+        return front.pid
+
+
+def _take_descriptors(link: socket.socket, request: Request, descriptors: list[int]) -> socket.socket:
+    """Take the front's directory, and give its descriptors the numbers that they have there, because an argument may
+    name one, as `<(…)` does. Returns the connection, which has made way for them."""
+    lowest_free = max(request.inherited) + 1
+    connection, directory, lifeline, *inherited = (
+        _move(descriptor, lowest_free) for descriptor in (link.detach(), *descriptors)
+    )
+    for descriptor, number in zip(inherited, request.inherited, strict=True):
+        os.dup2(descriptor, number)
+        os.close(descriptor)
+    os.fchdir(directory)
+    os.close(directory)
+
+    # Nobody writes to the lifeline, so its only event is the front's end. That kills us even within a system call.
+    fcntl.fcntl(lifeline, fcntl.F_SETOWN, os.getpid())
+    fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
+    fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
+    return socket.socket(fileno=connection)
+
+
+def _move(descriptor: int, lowest: int) -> int:
+    moved = fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, lowest)
+    os.close(descriptor)
+    return moved
+
+
+def _take_settings(request: Request, front: peers.Process) -> None:
+    os.setsid()  # away from the terminal and the session at which the resident was started
+    os.umask(request.umask)
+    os.environb.clear()
+    os.environb.update(request.environment)
+    time.tzset()
+    sys.argv[:] = request.argv
+    sys.dont_write_bytecode = not request.may_write_bytecode
+    if request.has_default_hooks:
+        sys.excepthook = sys.__excepthook__
+        sys.unraisablehook = sys.__unraisablehook__
+
+    for number in FORWARDED:
+        if number in request.ignored_signals:
+            signal.signal(number, signal.SIG_IGN)
+
+    sys.stdin = open(0, encoding=request.encoding, errors=request.encoding_errors, newline="\n", closefd=False)  # noqa: SIM115
+    sys.stdout = _open_output(1, request, request.encoding_errors)
+    sys.stderr = _open_output(2, request, "backslashreplace")
+    progress.draw_for(front.is_in_foreground)
+
+
+def _open_output(number: int, request: Request, errors: str) -> io.TextIOWrapper:
+    """As CPython's `create_stdio` does."""
+    raw = io.FileIO(number, "w", closefd=False)
+    if request.is_unbuffered:
+        return io.TextIOWrapper(raw, request.encoding, errors, "\n", write_through=True)
+    by_lines = number == 2 or raw.isatty()
+    return io.TextIOWrapper(io.BufferedWriter(raw), request.encoding, errors, "\n", line_buffering=by_lines)

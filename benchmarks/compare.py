@@ -214,6 +214,7 @@ def main() -> None:
             clusters.enter_context(version)
             version.start(SLOTS)
             version.array(SLOTS)  # the first job starts the schedulers' process
+            version.warm_up()
 
         order = list(versions)
         for number in range(options.rounds):

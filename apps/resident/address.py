@@ -65,10 +65,10 @@ def _not_in_proc(circumstances: list[object]) -> list[int]:
     if numbers is None or b"Seccomp:\t0" not in circumstances:  # a filter may punish these calls with death
         return []
 
-    from _ctypes import call_function, dlopen, dlsym  # type: ignore[attr-defined]
+    from _ctypes import call_function, dlopen, dlsym
 
     keyctl, ioprio_get = numbers
-    syscall = dlsym(dlopen(None), "syscall")
+    syscall = dlsym(dlopen(None), "syscall")  # type: ignore[arg-type]
     keyring = call_function(syscall, (keyctl, _KEYCTL_GET_KEYRING_ID, _SESSION_KEYRING, 0))
     disk_priority = call_function(syscall, (ioprio_get, _IOPRIO_WHO_PROCESS, 0))
     return [keyring, disk_priority]

@@ -74,7 +74,8 @@ def _note_command(name: bytes) -> bool:
             last_command_s = last_start_s = 0.0
 
         now_s = time.time()
-        is_due = abs(now_s - last_command_s) <= REPEATED_WITHIN_S and abs(now_s - last_start_s) >= START_PAUSE_S
+        is_repeated = abs(now_s - last_command_s) <= REPEATED_WITHIN_S  # the clock may have been set back
+        is_due: bool = is_repeated and abs(now_s - last_start_s) >= START_PAUSE_S
         os.pwrite(file, _RECORD.pack(key, now_s, now_s if is_due else last_start_s), offset_bytes)
         return is_due
     finally:

@@ -31,8 +31,11 @@ class User:
         self._processes.end()
 
     def run(self, *command: str, **options: Any) -> subprocess.CompletedProcess[str]:
-        options = {"env": self.env, "cwd": self.directory, "input": ""} | options
-        return subprocess.run(command, capture_output=True, text=True, timeout=4 * PATIENCE_S, check=False, **options)
+        options.setdefault("env", self.env)
+        options.setdefault("cwd", self.directory)
+        return subprocess.run(
+            command, input="", capture_output=True, text=True, timeout=4 * PATIENCE_S, check=False, **options
+        )
 
     def start_resident(self, prefix: Sequence[str] = ()) -> int:
         """Return the pid of the resident that serves commands which are started through `prefix`."""

@@ -84,6 +84,17 @@ def test_installed_commands_outlast_a_resident_that_hangs_or_dies_and_an_install
     assert user.run(str(command), *HELLO[1:]).stdout == "hello\n"
 
 
+def test_the_front_loads_no_module_of_the_standard_library_that_is_written_in_python() -> None:
+    program = (
+        f"import sys; sys.path.append({str(Path(address.PACKAGE).parent)!r}); before = set(sys.modules);"
+        "import mesos_actor.slurm, mesos_actor.apps.cli; print(*set(sys.modules) - before)"
+    )
+
+    loaded = subprocess.check_output([sys.executable, "-IS", "-c", program], text=True).split()
+
+    assert {name for name in loaded if not name.startswith("mesos_actor")} == {"_socket", "gc"}
+
+
 LOAD_IN_THE_DARK = """
 import builtins, os, sys, time
 

@@ -6,8 +6,11 @@ import json
 import subprocess
 import sys
 
+import pytest
+
 from tests.cluster.real_cluster import Cluster
 
+pytestmark = pytest.mark.parametrize("shared", ["direct"], indirect=True)
 PROGRAM = (
     "import atexit, sys; atexit.register(lambda: print('\\n', *sys.modules, file=sys.stderr));"
     "from mesos_actor.apps.cli import main; main()"
@@ -16,6 +19,8 @@ NEVER = {"typer", "pydantic", "rich", "psutil", "tarfile", "tomllib", "mesos_act
 NEVER |= {"mesos_actor.apps.cli.guidance", "mesos_actor.apps.cli.submission.apply"}
 ONLY_FOR_RUN = {"asyncio", "logging", "subprocess", "sqlite3", "mesos_actor.runtime.loop"}
 MOST_OF_OURS = {"status": 60, "jobs": 70, "tasks": 70, "wait": 85, "submit": 160, "run": 210}
+FRONT = {f"mesos_actor.apps.resident{module}" for module in ("", ".front", ".address", ".peers", ".request")}
+"""What every command loads to look for a resident process."""
 
 
 def run(cluster: Cluster, *words: str) -> tuple[str, set[str]]:
@@ -32,7 +37,7 @@ def test_everyday_commands_load_few_modules(shared: Cluster) -> None:
 
     for name, loaded in ({"submit": of_submit} | {line[0]: run(shared, *line)[1] for line in lines}).items():
         assert loaded & (NEVER if name == "run" else NEVER | ONLY_FOR_RUN) == set(), name
-        assert sum(one.startswith("mesos_actor") for one in loaded) <= MOST_OF_OURS[name], name
+        assert sum(one.startswith("mesos_actor") for one in loaded - FRONT) <= MOST_OF_OURS[name], name
 
 
 def test_a_name_needs_no_full_transport_and_a_dead_master_does(shared: Cluster) -> None:

@@ -28,11 +28,10 @@ def work(link: socket.socket, circumstances: list[object]) -> NoReturn:
         _take_settings(request, peers.Process(front_pid))
         link.send(READY)
         link.settimeout(None)
-        may_run = link.recv(len(GO)) == GO
+        if link.recv(len(GO)) != GO:
+            raise ConnectionError("the front has given up")
     except (OSError, ValueError):
-        may_run = False  # the front runs the command itself
-    if not may_run:
-        os._exit(1)
+        os._exit(1)  # the front runs the command itself
 
     status = programs.run(request.program) & 0xFF
 

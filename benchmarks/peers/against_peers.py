@@ -2,7 +2,7 @@
 
     python -m benchmarks.peers.against_peers --install                 # once; takes Debian, and micromamba for Nomad
     python -m benchmarks.peers.against_peers [--before OTHER/bin/mesos-actor] [--rounds 3]
-    python -m benchmarks.peers.against_peers --rows status jobs submit run --only mesos-actor single nomad
+    python -m benchmarks.peers.against_peers --rows status jobs submit run --only single nomad mesos-actor
     python -m benchmarks.peers.against_peers --rows array graph --only mesos-actor xargs make --scale 0.1
 
 mesos-actor is the one beside this Python. Peers are looked for in `--peers` and on the PATH, and those that are missing

@@ -136,7 +136,7 @@ class MesosActor(Contestant):
 
 
 class WithoutResident(MesosActor):
-    note = "mesos-actor without its resident process, as for a single command"
+    note = "has the resident process switched off, so its times are those of a single command"
 
     def __init__(self, directory: Path, program: Path) -> None:
         super().__init__(directory, program)

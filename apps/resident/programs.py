@@ -48,7 +48,9 @@ def _rehearse() -> None:
     """Regular expressions and msgspec's plans for types are made at their first use, which is half of a `submit`."""
     from ...features.jobs.specs.jobs import batch_spec
     from ...runtime.config_values import master_addresses
+    from ..terminal.table import Column
 
+    _ = Column("SAMPLE", "sample").name
     master_addresses("127.0.0.1:5050")
     batch_spec({"name": "sample", "task": [{"name": "sample", "command": ["true"], "time_limit": "1h"}]})
 

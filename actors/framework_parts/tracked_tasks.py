@@ -61,11 +61,13 @@ class _Gang(msgspec.Struct, eq=False):
 
 
 class Gangs:
-    """The gangs that have a task which has not ended. `kill` kills one task."""
+    """The gangs that have a task which has not ended. `kill` kills one task, and `is_asked_about` tells whether the
+    leader still owes the answer to a task's reconciliation."""
 
-    def __init__(self, link: Link, kill: Callable[[TaskId], None]) -> None:
+    def __init__(self, link: Link, kill: Callable[[TaskId], None], is_asked_about: Callable[[TaskId], bool]) -> None:
         self._link = link
         self._kill = kill
+        self._is_asked_about = is_asked_about
         self.of_task: dict[TaskId, _Gang] = {}
         self._starting: dict[str, _Gang] = {}
         self._count = 0
@@ -99,9 +101,15 @@ class Gangs:
 
     @timer("gang")
     def start_timed_out(self, ctx: Context, name: str) -> None:
-        if name in self._starting and not self._link.leader:  # it may have started unheard
+        gang = self._starting.get(name)
+        if gang is None:
+            return
+
+        if not self._link.leader:  # it may have started unheard
             ctx.set_timer(f"gang:{name}", MAX_PAUSE_US)
-        elif (gang := self._starting.get(name)) is not None:
+        elif all(map(self._is_asked_about, gang.starting)):  # a new leader answers when the host is back or given up
+            ctx.set_timer(f"gang:{name}", FIRST_PAUSE_US)
+        else:
             ctx.warn("gang_start_timed_out", tasks=len(gang.live), not_started=min(gang.starting))
             self._break(ctx, gang)
 
@@ -145,7 +153,11 @@ class TrackedTasks:
         #: Whether `reconcile_all` follows this callback, so that a question now would be asked twice.
         self.will_reconcile_all = False
         self._pauses_us = Backoff(FIRST_PAUSE_US, MAX_PAUSE_US)
-        self.gangs = Gangs(link, lambda task_id: self.kill(task_id, AgentId(""), -1, OperationId("")))
+        self.gangs = Gangs(
+            link,
+            kill=lambda task_id: self.kill(task_id, AgentId(""), -1, OperationId("")),
+            is_asked_about=lambda task_id: task_id in self.reconciling,
+        )
 
     def kill(self, task_id: TaskId, agent_id: AgentId, grace_ms: int, operation_id: OperationId) -> None:
         self.link.check_running()

@@ -173,6 +173,17 @@ def test_a_gang_that_wakes_for_a_lost_host_is_not_taken_for_one_that_never_start
 
 
 @pytest.mark.slow
+def test_a_gang_that_wakes_while_a_new_leader_awaits_its_host_is_not_taken_for_one_that_never_started() -> None:
+    def host_returns_late(running: Running) -> None:
+        running.restart_leader(running.agent.crash)
+        instruct(running.sim, running.job, "update", nice=1)
+        running.sim.run(20)
+        running.agent.start()
+
+    assert effect_of(host_returns_late, Running(gang=True, start_timeout=5)) == Effect("finished", starts=2)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [{}, {"instances": 3}, {"cpus": 2, "sidecar": [{"name": "s", "shell": "sleep 999"}]}])
 def test_a_new_leader_starts_no_scheduler_for_tasks_that_only_run(keys: dict[str, Any]) -> None:
     running = Running(**keys)

@@ -67,7 +67,7 @@ NOT_NOW = ("deposed", "full", "unavailable")
 FIRST_BUSY_PAUSE_S = 0.1
 MAX_BUSY_PAUSE_S = 3.0
 BUSY_LIMIT_S = 300.0
-"""The pauses of a submission that the leader puts off, and their sum. Its passed variables are kept twice as long."""
+"""The pauses of a submission that the leader puts off, and its whole wait. Passed variables are kept twice as long."""
 UPLOAD_BYTES_PER_S = 512 << 10
 """A large job gets additional time at this rate. Sending it again too early would overload the masters."""
 NO_KEY = f"this user has no key: {ASK_FOR_INVITATION}"
@@ -287,13 +287,11 @@ class Client:
             _, answer = await self.first_answer(ask, upload_s)
 
         pauses_s = Backoff(FIRST_BUSY_PAUSE_S, MAX_BUSY_PAUSE_S)
-        waited_s = 0.0
-        while _is_put_off(answer) and waited_s < BUSY_LIMIT_S:
+        put_off_s = time.monotonic()
+        while _is_put_off(answer) and (waited_s := time.monotonic() - put_off_s) < BUSY_LIMIT_S:
             if waited_s >= MAX_BUSY_PAUSE_S:
                 tell_once(f"the leader is behind, so this submission waits (for up to {rounded_up(BUSY_LIMIT_S)})")
-            pause_s = pauses_s.next()
-            waited_s += pause_s
-            await self.sleep(pause_s)
+            await self.sleep(pauses_s.next())
             _, answer = await self.first_answer(ask, upload_s)
 
         if isinstance(answer, Refused):

@@ -104,10 +104,16 @@ def test_a_large_job_is_uploaded_once_and_only_to_the_leader(monkeypatch: pytest
     assert uploads == [C]
 
 
+@pytest.mark.parametrize("answer_s", [0, 4])
 @pytest.mark.parametrize("refusals", [10, 1_000])
-def test_a_submission_waits_for_a_leader_that_is_behind(monkeypatch: pytest.MonkeyPatch, refusals: int) -> None:
+def test_a_submission_waits_for_a_leader_that_is_behind(
+    monkeypatch: pytest.MonkeyPatch, refusals: int, answer_s: float
+) -> None:
     told: list[str] = []
     pauses_s: list[float] = []
+
+    def now_s() -> float:
+        return sum(pauses_s) + answer_s * len(pauses_s)
 
     async def ask(_self: Client, _to: Address, _message: Message, name: OperationId, _wait_s: float) -> Message:
         if len(pauses_s) < refusals:
@@ -120,6 +126,7 @@ def test_a_submission_waits_for_a_leader_that_is_behind(monkeypatch: pytest.Monk
     monkeypatch.setattr(Client, "ask", ask)
     monkeypatch.setattr(Client, "sleep", sleep)
     monkeypatch.setattr("mesos_actor.runtime.client.tell_once", told.append)
+    monkeypatch.setattr("mesos_actor.runtime.client.time", SimpleNamespace(monotonic=now_s))
     submitting = Client((A,), None).order(SubmitJob(OperationId("o"), "batch", FrameworkInfo("b"), (b"",), "digest"))
 
     if refusals == 10:
@@ -128,7 +135,7 @@ def test_a_submission_waits_for_a_leader_that_is_behind(monkeypatch: pytest.Monk
     else:
         with pytest.raises(Unavailable, match="is behind"):
             asyncio.run(submitting)
-        assert sum(pauses_s) == pytest.approx(BUSY_LIMIT_S, abs=5)
+        assert now_s() == pytest.approx(BUSY_LIMIT_S, abs=5 + answer_s)
     assert pauses_s[:3] == [0.1, 0.2, 0.4]
 
 

@@ -30,7 +30,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import psutil
 
@@ -39,6 +38,7 @@ from benchmarks.cluster.job_hosts import CPUS
 from benchmarks.measuring import cpu_s, fresh_cluster, memory_mib, quiet
 from mesos_actor.features.slurm.shell import inherited, sbatch
 from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.rows.cluster import StatusRow
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.testing import LocalCluster
@@ -86,7 +86,7 @@ class Site:
         finally:
             stop_agents([process])
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> StatusRow:
         (row,) = self.operator.query("status")
         return row
 

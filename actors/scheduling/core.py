@@ -246,8 +246,11 @@ class SchedulerCore:
         role: Role,
         resources: Resources,
         refuse_until_us: int = 0,
+        *,
+        were_used: bool = False,
     ) -> None:
-        """Free these resources. With `refuse_until_us`, the framework is offered no part of them before then.
+        """Free these resources. With `refuse_until_us`, the framework is offered no part of them before then. With
+        `were_used` they come from tasks that have ended, so the framework's offers on that agent remain unanswered.
 
         An unknown agent is ignored. Raises InternalError if the resources were not allocated: an accounting mismatch.
         """
@@ -264,7 +267,8 @@ class SchedulerCore:
             job.pending.answered_with_filter[agent] = None
             if agent in job.pending.offered_counts:
                 job.pending.declined_until_us[agent] = refuse_until_us + DECLINED_US
-        self.state.answered(job, agent, vector)
+        if not were_used:
+            self.state.answered(job, agent, vector)
         if refuse_until_us > 0 and role in state.roles:
             self.state.filters.add(job, agent, resources, refuse_until_us)
         self.state.mark_changed(host)

@@ -608,7 +608,7 @@ class ClusterState:
             released = bundles[0] if len(bundles) == 1 else total(bundles)
             recovered = agent.give_back((framework_id, role), released)
             if recovered:
-                self.scheduling.recover(framework_id, agent_id, role, recovered)
+                self.scheduling.recover(framework_id, agent_id, role, recovered, were_used=True)
 
     def change(self, task: TaskEntry, state: TaskState, now_us: int, reason: str, message: str) -> bool:
         """Apply a valid state transition. Returns True if the task just became terminal or unreachable, which frees its

@@ -68,6 +68,20 @@ def test_no_more_agents_are_offered_than_the_demand_takes() -> None:
     assert {"demand"} == {reason for _, reason in reasons(core, F1)}
 
 
+def test_the_end_of_a_task_does_not_answer_the_offer_on_its_host() -> None:
+    core = cluster("cpus:3")
+    core.set_demand(F1, [Demand(ENG, parse("cpus:1"), 3, pack=True)])
+    core.accepted(F1, A1, ENG, run(core)[0].resources)
+    core.set_demand(F1, [Demand(ENG, parse("cpus:1"), 1, pack=True)])
+
+    offers = []
+    for _ in range(3):
+        core.recover(F1, A1, ENG, parse("cpus:1"), were_used=True)
+        offers += run(core)
+
+    assert len(offers) == 1
+
+
 def test_tasks_that_spread_are_offered_an_agent_each() -> None:
     core = cluster(BIG, BIG, BIG, BIG)
     core.set_demand(F1, [demand("cpus:1", 3, spread=True)])

@@ -14,6 +14,9 @@ from .record import NEVER, EndedBy, Job, Process, TroubleKind
 MAX_LIVES = 3
 """A task that so many hosts have not lasted for will not finish on the next one. Its user may ask for more tries,
 with `retries` and `requeues`."""
+REMOVAL_S = 80
+"""An ephemeral host that is silent for this long may have been removed: it is unreachable after 20 s at the earliest,
+"and is removed a minute later" (docs/operate/ephemeral.md)."""
 QUEUE_S = 2
 """Short tasks that are queued at a host may start this long after an order to stop starting."""
 
@@ -99,6 +102,9 @@ def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
     troubles = facts.troubles(earlier.host, earlier.start_s, later.start_s)
     is_only_away = all(trouble.kind is TroubleKind.AWAY and not trouble.is_power_cut for trouble in troubles)
     is_back = all(trouble.end_s < later.start_s for trouble in troubles)
+    away_s = sum(trouble.end_s - trouble.start_s for trouble in troubles)
+    if facts.hosts[earlier.host].is_ephemeral and away_s >= REMOVAL_S:
+        return False
     return bool(troubles) and is_only_away and is_back and earlier.end_s <= later.start_s
 
 

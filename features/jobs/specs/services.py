@@ -34,7 +34,7 @@ SHUTDOWN_DELAY_MS = 3_000
 """The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
 START_FIRST = "start-first"
 STOP_FIRST = "stop-first"
-_PERCENTAGE = re.compile(r"([1-9][0-9]?|100)%")
+PERCENTAGE = re.compile(r"([1-9][0-9]?|100)%")
 
 
 class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -64,7 +64,7 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         """Raise InvalidInput for the first invalid field."""
         if isinstance(self.parallel, int):
             check_range(self.parallel, 1, MAX_COPIES, f"{where}.parallel")
-        elif not _PERCENTAGE.fullmatch(self.parallel):
+        elif not PERCENTAGE.fullmatch(self.parallel):
             raise InvalidInput(f'{where}.parallel: {shown(self.parallel)} is no number, and not from "1%" to "100%"')
         if self.order not in (START_FIRST, STOP_FIRST):
             raise InvalidInput(f"{where}.order: {shown(self.order)} is not one of {START_FIRST}, {STOP_FIRST}")

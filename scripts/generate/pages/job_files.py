@@ -17,7 +17,7 @@ from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, 
 from mesos_actor.features.jobs.specs.fields import MAX_COPIES, MAX_INSTANCES
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.scale import ScaleTable
-from mesos_actor.features.jobs.specs.services import ServiceSpec, UpdateSpec
+from mesos_actor.features.jobs.specs.services import PERCENTAGE, ServiceSpec, UpdateSpec
 from mesos_actor.features.jobs.specs.sidecars import OF_THE_MAIN_TASK, GroupShape, InitSpec, SidecarSpec
 from mesos_actor.features.jobs.specs.tables import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
 from mesos_actor.features.jobs.specs.templates import TemplateTable
@@ -408,6 +408,8 @@ def _definition(kind: Struct) -> dict[str, Any]:
             found["enum"] = list(choices)
         if limits := key.look_up(RANGES):
             found["minimum"], found["maximum"] = limits
+        if key.name == "parallel":
+            found["pattern"] = f"^{PERCENTAGE.pattern}$"
         if key.name == "limits":
             found["propertyNames"] = {"enum": list(LIMIT_NAMES)}
         if _has_default(key):

@@ -447,7 +447,7 @@ def test_a_query_does_not_look_at_another_teams_frameworks_and_roles(what: str) 
 )
 def test_a_query_does_not_read_the_info_of_another_teams_framework(what: str) -> None:
     cluster = (sim := teams()).leader.cluster
-    ctx = Mock(now_us=0, principal="wendy", wall_clock=WallClock)
+    ctx = Mock(now_us=0, principal="wendy", wall_clock=WallClock, backlog_us=int)
     others = [one for one in cluster.frameworks.values() if one.info.principal != "wendy"]
     for one in others:
         del one.info  # reading it raises AttributeError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
@@ -45,6 +45,9 @@ SUSPICIOUS_FRAMEWORKS = 3
 SHOWN_US = 600 * SECOND_US
 """How long a streak is reported after its last failure, if no measure is in force."""
 MAX_EQUAL_JOBS = 10
+MAX_REPEATED_JOBS = 200
+"""Of other users' dormant jobs, so many are examined although an earlier one wants the same. Each costs about 0.1 ms,
+and a leader that stands still for a second is voted out."""
 MAX_SUSPECTS = 20
 """Hosts that get a problem each, the longest streaks first."""
 DRAIN_GRACE_US = 600 * SECOND_US
@@ -669,7 +672,7 @@ def problems(view: View) -> list[Problem]:
     found += of_newer_copies(view.cluster, live)
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
     finder = ObstacleFinder(view)
-    for framework in _without_repeats(live):
+    for framework in _without_repeats(live, view.viewer.principal):
         if framework.framework_id in view.cluster.orphans:
             found.append(of_orphan(framework))
         elif framework.is_active and _waits_for_driver(view, framework):
@@ -689,16 +692,23 @@ def _waits_for_driver(view: View, framework: FrameworkEntry) -> bool:
     return driver is None or not driver.tasks
 
 
-def _without_repeats(frameworks: Iterable[FrameworkEntry]) -> Iterator[FrameworkEntry]:
-    """Leave out a user's dormant jobs after MAX_EQUAL_JOBS that want the same, and so have the same problems."""
-    counts: dict[object, int] = {}
+def _without_repeats(frameworks: Iterable[FrameworkEntry], asker: str) -> Iterator[FrameworkEntry]:
+    """Leave out dormant jobs that want the same as earlier ones, and so have the same problems: those of a user after
+    MAX_EQUAL_JOBS, and those of all users but the asker after MAX_REPEATED_JOBS."""
+    counts: dict[object, Counter[str]] = defaultdict(Counter)
+    repeats = 0
     for framework in frameworks:
-        if framework.is_dormant:
-            key = (framework.info.principal, framework.demands, framework.suppressed, bool(framework.tasks))
-            count = counts.get(key, 0)
-            if count >= MAX_EQUAL_JOBS:
+        if framework.is_dormant and (framework.demands or framework.faults_since_us or framework.lost_roles):
+            faults = (*framework.faults_since_us, framework.time_refusal, bool(framework.lost_roles))
+            equal = counts[framework.demands, framework.suppressed, bool(framework.tasks), faults]
+            owner = framework.info.principal
+            if equal[owner] >= MAX_EQUAL_JOBS:
                 continue
-            counts[key] = count + 1
+            if equal and owner != asker:
+                repeats += 1
+                if repeats > MAX_REPEATED_JOBS:
+                    continue
+            equal[owner] += 1
         yield framework
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.problems import explanations
+from mesos_actor.actors.problems import explanations, listing
 from mesos_actor.features.slurm.hosts import count_hosts, kinds_of
 from mesos_actor.features.slurm.listing import QUERY, jobs_of
 from mesos_actor.testing import SimCluster
@@ -66,3 +66,17 @@ def test_squeue_can_ask_for_the_jobs_of_its_own_key_alone() -> None:
 
     assert [job.owner for job in jobs_of(rows(sim, QUERY, "ann", own=""))] == ["ann", "ann"]
     assert len(list(jobs_of(rows(sim, QUERY, "ann")))) == 3
+
+
+def test_status_examines_few_of_many_equal_waiting_jobs_and_misses_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(listing, "MAX_REPEATED_JOBS", 2)
+    sim = hosts("cpus:1")
+    waiting = [batch(5 + number, f"waiting{number}", 10, user=f"user{number}") for number in range(6)]
+    sim.play([batch(0, "long", 1_000), *waiting, batch(15, "unfit", 10, user="zoe", cpus=8)])
+    sim.run(150)
+
+    def named_to(asker: str) -> set[str]:
+        return {row["title"].split()[0] for row in rows(sim, "problems", asker) if row.get("framework_id")}
+
+    assert named_to("cluster") == {"waiting0", "waiting1", "waiting2", "unfit"}
+    assert "waiting5" in named_to("user5")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -84,8 +85,13 @@ def test_a_check_that_cannot_be_killed_makes_the_host_sick_and_is_not_started_tw
 
 
 def test_noexec_is_found_also_for_a_directory_that_does_not_exist_yet(tmp_path: Path) -> None:
-    if not os.statvfs("/proc").f_flag & os.ST_NOEXEC:
-        pytest.skip("no file system with noexec is known here")
+    # Not every host has a mount with noexec, so a child makes one in namespaces of its own.
+    script = 'mount -t tmpfs -o noexec tmpfs "$0" && echo mounted && read -r _'
+    command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, str(tmp_path)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        assert child.stdout is not None
+        if not child.stdout.readline():
+            pytest.skip("needs user namespaces")
 
-    assert check_noexec(Path("/proc/work/agent")).blocks_launches
+        assert check_noexec(Path(f"/proc/{child.pid}/root{tmp_path}/work/agent")).blocks_launches
     assert check_noexec(tmp_path / "agent").text == ""

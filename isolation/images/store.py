@@ -1,6 +1,6 @@
 """The local image stores: layers keyed by content digest and unpacked once, and the images that containers use.
 
-    lock  unpack.lock        `lock` is held briefly, `unpack.lock` during a whole unpack. Both use flock, which works
+    lock  unpack.lock        `lock` is held briefly. All unpacks share `unpack.lock`. Both use flock, which works
                              across processes and threads and is released when the holder dies
     layers/ALGORITHM-HEX/    fs/ (the files) and layer.json (metadata, see unpack.Unpacked)
     s/NUMBER                 a short symlink to a layer's fs/, because mount options must fit in one page
@@ -8,12 +8,15 @@
     names/DIGEST.json        reference -> image
     holds/CONTAINER          the image that a container uses
     staging/                 unfinished work; emptied at startup
+    staging/NAME/needs       the layers of an image that is being added, which no collection may remove
 
 Everything under its final name is complete, because it was synced before the rename.
 
 An agent has a store for each team, and one for all work without a team. Teams share no store. A layer is found by its
-digest alone, so a team could name another's private layer in an image of its own; and a store has one lock for
-unpacking, which a slow registry holds for as long as it likes.
+digest alone, so a team could name another's private layer in an image of its own.
+
+Images of one **origin**, a registry or a path, are unpacked one after another, so a layer that they share is read once.
+An origin can hang for any time, so neither another origin nor a collection ever waits for it.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TypeVar
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -102,6 +106,7 @@ MAX_NAMES = 100_000
 _MAGIC = b"mactimg\n"
 _VERSION = 1
 _UNPACKING = "unpack.lock"
+_NEEDS = "needs"
 T = TypeVar("T")
 
 
@@ -132,8 +137,6 @@ class Collected(msgspec.Struct, frozen=True):
     images: tuple[str, ...]
     freed_bytes: int
     left_bytes: int
-    busy: bool = False
-    """The collection was skipped because an unpack was in progress."""
 
 
 class ImageStore:
@@ -154,6 +157,7 @@ class ImageStore:
         self._root = root.absolute()
         self._limits = limits or UnpackLimits()
         self._max_image_bytes = max_image_bytes
+        self._origin_locks: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()
 
     def open(self) -> None:
         """Create missing directories and remove leftovers of a crash. Raises ImageError."""
@@ -162,7 +166,8 @@ class ImageStore:
             self._root.chmod(0o700)  # the store contains setuid files, so keep other users out
             for name in ("layers", "s", "images", "names", "holds", "staging"):
                 (self._root / name).mkdir(mode=0o700, exist_ok=True)
-            with contextlib.suppress(BlockingIOError), self._locked(_UNPACKING, waits=False), self._locked():
+            if_unused = fcntl.LOCK_EX | fcntl.LOCK_NB
+            with contextlib.suppress(BlockingIOError), self._locked(_UNPACKING, if_unused), self._locked():
                 for left in (self._root / "staging").iterdir():
                     remove_all(left)
                 for link in (self._root / "s").iterdir():
@@ -174,11 +179,15 @@ class ImageStore:
     # -- locks ------------------------------------------------------------------------------------------------------
 
     @contextlib.contextmanager
-    def _locked(self, name: str = "lock", waits: bool = True) -> Iterator[None]:
-        """Hold the lock `name`. Unless it `waits`, raises BlockingIOError while another holds it."""
+    def _locked(self, name: str = "lock", operation: int = fcntl.LOCK_EX) -> Iterator[None]:
+        """Hold the lock `name`. With LOCK_NB, raises BlockingIOError while another holds it."""
         with closed_after(os.open(self._root / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)) as descriptor:
-            fcntl.flock(descriptor, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(descriptor, operation)
             yield
+
+    def _lock_of(self, origin: str) -> threading.Lock:
+        with self._locked():
+            return self._origin_locks.setdefault(origin, threading.Lock())
 
     # -- finding ----------------------------------------------------------------------------------------------------
 
@@ -223,14 +232,18 @@ class ImageStore:
 
     # -- adding -----------------------------------------------------------------------------------------------------
 
-    def add(self, source: ImageSource, reference: str, key: str = "") -> StoredImage:
+    def add(self, source: ImageSource, reference: str, key: str = "", origin: str = "") -> StoredImage:
         """Store the image from `source` as `reference` followed by `key`, skipping layers that are already stored.
 
-        Waits for any concurrent `add`. Raises ImageError, leaving the store unchanged.
+        Waits for any concurrent `add` from the same `origin`. Raises ImageError, leaving the store unchanged.
         """
         try:
             found = source.resolve()
-            with self._locked(_UNPACKING), self._staging() as staging:
+            diff_ids = tuple(checked_digest(layer.diff_id, "layer") for layer in found.layers)
+            with self._lock_of(origin), self._staging() as staging:
+                with self._locked():
+                    (staging / _NEEDS).write_text(" ".join(diff_ids))
+
                 new: dict[str, Unpacked] = {}
                 size_bytes = record_bytes = 0
                 for layer in found.layers:
@@ -242,7 +255,6 @@ class ImageStore:
                     record_bytes = checked_record_bytes(unpacked, f"image {reference!r}", record_bytes)
                     if size_bytes > self._max_image_bytes:
                         raise ImageError(f"image {reference!r}: more than {self._max_image_bytes} bytes, the bound")
-                diff_ids = tuple(layer.diff_id for layer in found.layers)
                 image = StoredImage(found.image_id, found.config, diff_ids, size_bytes)
                 with self._locked():
                     self._commit(staging, new, image, reference + key)
@@ -257,11 +269,12 @@ class ImageStore:
 
     @contextlib.contextmanager
     def _staging(self) -> Iterator[Path]:
-        staging = Path(tempfile.mkdtemp(dir=self._root / "staging"))
-        try:
-            yield staging
-        finally:
-            remove_all(staging)
+        with self._locked(_UNPACKING, fcntl.LOCK_SH):
+            staging = Path(tempfile.mkdtemp(dir=self._root / "staging"))
+            try:
+                yield staging
+            finally:
+                remove_all(staging)
 
     def _unpack(self, source: ImageSource, layer: LayerBlob, staging: Path, reference: str) -> Unpacked:
         what = f"image {reference!r}: layer {layer.diff_id[:19]}"
@@ -282,6 +295,9 @@ class ImageStore:
         """Rename the staged files to their final names, dependencies first."""
         if not self._name_path(reference).exists() and sum(1 for _ in (self._root / "names").iterdir()) >= MAX_NAMES:
             raise ImageError(f"image store {self._root}: {MAX_NAMES} names, its bound; collect what is not used")
+
+        # A layer that another origin has delivered meanwhile may be mounted already, and must stay.
+        new = {diff_id: unpacked for diff_id, unpacked in new.items() if self._layer(diff_id) is None}
         number = 0
         for link in (self._root / "s").iterdir():
             number = max(number, int(link.name))
@@ -351,18 +367,19 @@ class ImageStore:
 
     def collect(self, max_bytes: int) -> Collected:
         """Evict least recently used images, except held ones, until the total is at most `max_bytes`. Always removes
-        unreferenced layers. Does nothing during an unpack."""
-        try:
-            with self._locked(_UNPACKING, waits=False), self._staging() as staging, self._locked():
-                return self._collect(max_bytes, staging)
-        except BlockingIOError:
-            with self._locked():
-                return Collected((), 0, sum(self._facts()[1].values()), busy=True)
+        unreferenced layers. The layers of an image that is being added count as held."""
+        with self._staging() as staging, self._locked():
+            return self._collect(max_bytes, staging)
+
+    def _unfinished_images(self) -> Iterator[ImageFacts]:
+        for staging in (self._root / "staging").iterdir():
+            with contextlib.suppress(FileNotFoundError):  # it has just ended, or is a collection's
+                yield ImageFacts("", tuple((staging / _NEEDS).read_text().split()), 0, held=True)
 
     def _facts(self) -> tuple[list[ImageFacts], dict[str, int]]:
         held = {path.read_text(errors="replace") for path in (self._root / "holds").iterdir()}
         all_held = any(not self._is_here(image_id) for image_id in held)  # a damaged hold could mean any image
-        images = []
+        images = list(self._unfinished_images())
         for path in (self._root / "images").iterdir():
             image = self._read(path, StoredImage)
             if image is not None:
@@ -487,11 +504,12 @@ def provide(
     reference = parse_image_reference(spec.image)
     name = str(reference)
     if reference.is_on_disk:
-        return store.add(disk_source(reference, rules, str(scratch) if scratch else None, sandbox), name)
+        source = disk_source(reference, rules, str(scratch) if scratch else None, sandbox)
+        return store.add(source, name, origin=reference.path)
     # An image referenced by digest never changes.
     found = store.find(name + fingerprint(login)) if spec.pull != "always" or reference.digest else None
     if found is not None:
         return found
     if spec.pull == "never":
         raise ImageError(f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
-    return store.add(RegistrySource(reference, registries, login=login), name, fingerprint(login))
+    return store.add(RegistrySource(reference, registries, login=login), name, fingerprint(login), reference.registry)

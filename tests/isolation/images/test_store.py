@@ -9,6 +9,7 @@ import lzma
 import os
 import tarfile
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -324,14 +325,34 @@ class SlowSource(MemorySource):
         return super().open(layer)
 
 
-def test_one_unpacking_at_a_time(store: ImageStore) -> None:
+def test_an_origin_that_hangs_holds_up_neither_other_images_nor_the_collection(
+    store: ImageStore, tmp_path: Path
+) -> None:
+    store.add(MemorySource(BASE, OTHER), "unused")
+    hanging = SlowSource(BASE, UPPER)
+    with ThreadPoolExecutor(1) as pool:
+        late = pool.submit(store.add, hanging, "late", origin="/nfs/alice/app")
+        assert hanging.entered.wait(PATIENCE_S)
+
+        prompt = store.add(MemorySource(UPPER), "prompt", origin="registry.example")
+        mounted = store.hold(prompt.image_id, "c.1")
+        store.collect(0)
+        assert store.find("unused") is None
+        assert not late.done()
+        hanging.go_on.set()
+
+    assert store.find("late") == late.result()
+    assert store.hold(prompt.image_id, "c.1") == mounted
+    assert names(tmp_path / "store")["layers"] == 2
+
+
+def test_one_origin_unpacks_a_layer_once(store: ImageStore) -> None:
     slow, second = SlowSource(BASE), MemorySource(BASE)
     found: list[StoredImage] = []
     threads = [threading.Thread(target=lambda: found.append(store.add(slow, "a")))]
     threads[0].start()
     assert slow.entered.wait(PATIENCE_S)
 
-    assert store.collect(0).busy
     threads.append(threading.Thread(target=lambda: found.append(store.add(second, "b"))))
     threads[1].start()
     slow.go_on.set()

@@ -188,22 +188,30 @@ class WorkersFollowTheirDriver(OffersInvariant):
 
         self._next_look_s = self.sim.now_s + 1
         children = (job for job in master.cluster.frameworks.values() if PARENT_LABEL in job.info.labels)
-        self._left_behind = {job: self._left_behind.get(job, 0) + 1 for job in children if self._is_left(master, job)}
+        awaits_host = self._awaits_host(master, self.sim.world.hosts[event.host].clock_us())
+        left = (job for job in children if self._is_left(master, job, awaits_host))
+        self._left_behind = {job: self._left_behind.get(job, 0) + 1 for job in left}
         for job, looks in self._left_behind.items():
             if looks > self.MAX_LOOKS:
                 self.fail(f"{job.info.name} runs on without its parent")
 
-    def _is_left(self, master: Master, job: FrameworkEntry) -> bool:
+    def _is_left(self, master: Master, job: FrameworkEntry, awaits_host: bool) -> bool:
         cluster = master.cluster
         parent = cluster.frameworks.get(FrameworkId(job.info.labels[PARENT_LABEL]))
         if parent is None:
             return master.led.registry.pending.about(("framework", job.framework_id)) is None
-        if WORKERS_LABEL not in job.info.labels or parent.tasks or cluster.not_reregistered:
+        if WORKERS_LABEL not in job.info.labels or parent.tasks or cluster.not_reregistered or awaits_host:
             return False
 
         tasks = (task for task in job.tasks.values() if task.held and not task.summary.sidecar)
         is_running = any(not cluster.agents[task.agent_id].is_ending(task) for task in tasks)
         return is_running and not master.offers.count_of(parent.framework_id)
+
+    def _awaits_host(self, master: Master, now_us: int) -> bool:
+        """Whether a driver may be on a host for which its workers still wait (docs/work/elastic.md)."""
+        window_us = master.cluster.settings.outage_window_ms * 1_000
+        agents = master.cluster.inactive_agents.values()
+        return any(agent.state == "unreachable" and now_us < agent.since_us + window_us for agent in agents)
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
         frameworks = master.cluster.frameworks

@@ -10,7 +10,7 @@ import pytest
 
 from mesos_actor.features.calls.lane import PIECE_BYTES, JournalReader, Receiver, Sender
 from mesos_actor.features.calls.shell import leases as leases_module
-from mesos_actor.features.calls.shell.framework import UNREACHABLE_WAIT_S, Closing
+from mesos_actor.features.calls.shell.framework import Closing
 from mesos_actor.features.calls.shell.leases import LEASE, Leases
 from mesos_actor.features.calls.shell.state import Returned
 from mesos_actor.features.calls.shell.wire import ENDED
@@ -122,9 +122,11 @@ def test_calls_wait_for_an_unreachable_agent_for_a_limited_time(on_lane: bool, f
     world.loss = float(fate != "worker answers")
     agent.crash(machine=fate == "dead host")
     sim.until(lambda: bool(world.framework.unreachable_tasks), 700)
+    sim.run(280)
+    assert world.lost() == []
     if fate == "back in time":
         agent.start()
-    sim.run(UNREACHABLE_WAIT_S + 1)
+    sim.run(21)
 
     assert world.lost() == ([number] if fate in ("dead host", "back too late") else [])
     if fate == "back too late":

@@ -330,16 +330,15 @@ class _Run:
         """The offers for declared demand."""
         signature = self.state.search_signature(job)
         if awaits_workers(self.state, job):
+            if not (job.fits_beside_workers or self._is_out_of_work(job.user)):
+                job.fits_beside_workers = bool(self._place(job, pending))
             keeps_place = self.state.now_us - job.waits_since_us < WORKERS_PATIENCE_US
             if keeps_place and job not in self._backfill.blocked:
                 self._backfill.blocked.append(job)
         elif signature not in self._failed and not self._is_out_of_work(job.user):
-            work_before = self._placer.work
-            parts = self._placer.place(job, pending)
-            if parts:
+            if parts := self._place(job, pending):
                 return parts
 
-            self._work[job.user.principal] += self._placer.work - work_before
             self._failed.add(signature)
             if job not in self._unplaced_replacements:
                 self._backfill.blocked.append(job)
@@ -347,6 +346,14 @@ class _Run:
         if not job.preferences.is_queued:
             self._to_park.append(job)
         return []
+
+    def _place(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
+        """Search for room. A search in vain is charged to the budget of the job's user."""
+        work_before = self._placer.work
+        parts = self._placer.place(job, pending)
+        if not parts:
+            self._work[job.user.principal] += self._placer.work - work_before
+        return parts
 
     def _is_out_of_work(self, user: UserNode | None = None) -> bool:
         is_out = self._placer.work > FULL_BUDGETS * self._budget

@@ -121,6 +121,7 @@ class QueueEntry(Node):
         "all_filtered_at",
         "borrows_guarantees",
         "filters",
+        "fits_beside_workers",
         "foothold",
         "framework_id",
         "has_driver",
@@ -162,6 +163,8 @@ class QueueEntry(Node):
         """How many offers it has used while it had declared demand."""
         self.has_run = False
         """Whether it has had a task under this leader."""
+        self.fits_beside_workers = False
+        """Whether it is a driver whose next attempt has found room while the workers of its last one still run."""
         self.has_driver = False
         """Whether the driver of its preferences runs."""
         self.is_elastic = False

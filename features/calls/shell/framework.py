@@ -169,8 +169,9 @@ LOST_CALL_TIMER = "begun/"
 """Prefix of the timer and request that check if a call started before its worker exited; the task id follows."""
 UNREACHABLE_TIMER = "unreachable/"
 """Prefix of the timer that gives up an unreachable task; the task id follows."""
-UNREACHABLE_WAIT_S = 120.0
-"""How long calls wait for an unreachable agent. The master itself never ends the tasks of a dead host."""
+UNREACHABLE_RECHECK_S = 120.0
+"""Calls wait for an unreachable agent for `Status.patience_ms`, and again this long while its loss is in doubt. The
+master itself never ends the tasks of a dead host."""
 TICK = "tick"
 TERMINATED = "the call was terminated"
 _REPLIES = msgspec.msgpack.Decoder(Reply)
@@ -469,7 +470,7 @@ class CallableFramework(Framework):
                 self.cancel_timer(UNREACHABLE_TIMER + task_id)
         elif task_id not in self.unreachable_tasks and (task_id in self.launched or task_id in self.leases.live):
             self.unreachable_tasks[task_id] = status
-            self.set_timer(UNREACHABLE_TIMER + task_id, UNREACHABLE_WAIT_S)
+            self.set_timer(UNREACHABLE_TIMER + task_id, status.patience_ms / 1_000)
         self._apply_status(status, ended=status.state in TERMINAL or status.state is TaskState.UNKNOWN)
 
     def _give_up_unreachable(self, task_id: str) -> None:
@@ -477,7 +478,7 @@ class CallableFramework(Framework):
         lease = self.leases.live.get(task_id)
         worker = lease.worker if lease else self.launched[task_id].worker
         if not self.connected or (worker is not None and self.links.is_up(worker)):
-            self.set_timer(UNREACHABLE_TIMER + task_id, UNREACHABLE_WAIT_S)
+            self.set_timer(UNREACHABLE_TIMER + task_id, UNREACHABLE_RECHECK_S)
         else:
             self.kill(task_id)
             self._apply_status(self.unreachable_tasks.pop(task_id), ended=True)

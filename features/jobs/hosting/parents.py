@@ -3,6 +3,8 @@
 - A job is cancelled when its parent has ended.
 - A driver's workers get offers only together with the driver (scheduling/offers/workers.py), or while it runs. They
   are killed when it does not, so its next attempt has new ones.
+- A driver whose host is unreachable may still run. Like the ranks of a gang, its workers run on until there is room
+  for a whole new attempt beside them, and at most for the outage window.
 """
 
 from __future__ import annotations
@@ -10,9 +12,10 @@ from __future__ import annotations
 from ....actors.actor import Context
 from ....actors.composition import on_event, timer
 from ....actors.leader_term import LeaderTerm
+from ....actors.master_parts.reconciliation import patience_ms
 from ....actors.scheduling import SchedulingState, workers_of
 from ....actors.tables.entries import FrameworkEntry
-from ....protocol.ids import FrameworkId, id_number
+from ....protocol.ids import AgentId, FrameworkId, id_number
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.registry import RemoveFramework
 from ..summary import CANCELLED
@@ -30,6 +33,8 @@ class Parents:
         self._cluster = term.cluster
         self._state = term.tables.scheduling.state
         self._parents: dict[FrameworkEntry, FrameworkId] = {}
+        #: driver -> the agents on which this leader has seen its latest attempt
+        self._driver_agents: dict[FrameworkId, set[AgentId]] = {}
 
     @on_event("framework_loaded")
     def recover(self, ctx: Context, framework: FrameworkEntry) -> None:
@@ -51,6 +56,8 @@ class Parents:
                 self._cancel(ctx, child, parent_id)
 
         self._cluster.flush()
+        for ended in self._driver_agents.keys() - self._state.workers.keys():
+            del self._driver_agents[ended]
         for driver in filter(None, map(self._cluster.frameworks.get, self._state.workers)):
             self._follow_driver(ctx, self._state, driver)
         if self._parents:
@@ -64,16 +71,30 @@ class Parents:
             registry.propose(ctx, subject, RemoveFramework(child.framework_id, ctx.now_us, outcome))
 
     def _follow_driver(self, ctx: Context, state: SchedulingState, driver: FrameworkEntry) -> None:
-        is_running = any(task.held for task in driver.tasks.values())
+        agents = {task.agent_id for task in driver.tasks.values() if task.held}
+        is_running = bool(agents)
+        if is_running:
+            self._driver_agents[driver.framework_id] = agents
+
         for job in state.frameworks[driver.framework_id].jobs.values():
             # Its task may be on an agent that has not reported to this leader, unless it asks for room again.
             has_ended = not job.holds and (job in state.waiting or not self._cluster.not_reregistered)
+            if is_running:
+                job.fits_beside_workers = False
+
             for workers in workers_of(state, job):
                 if workers.has_driver != is_running:
                     self._term.tables.scheduling.set_has_driver(workers, has_driver=is_running)
                     self._term.offers.schedule_allocation(ctx)
-                if has_ended:
+                if has_ended and workers.holds and (job.fits_beside_workers or not self._may_return(ctx, driver)):
                     self._kill_tasks(ctx, self._cluster.frameworks[workers.framework_id])
+
+    def _may_return(self, ctx: Context, driver: FrameworkEntry) -> bool:
+        """Whether the driver may run on an agent that is still awaited. For a new leader, that can be any of them."""
+        inactive = self._cluster.inactive_agents
+        records = filter(None, map(inactive.get, self._driver_agents.get(driver.framework_id, inactive)))
+        unreachable = (record for record in records if record.state == "unreachable")
+        return any(patience_ms(self._cluster, record, record.since_us, ctx.now_us) for record in unreachable)
 
     def _kill_tasks(self, ctx: Context, workers: FrameworkEntry) -> None:
         for task in workers.tasks.values():

@@ -100,6 +100,37 @@ def test_a_failover_keeps_the_running_workers_and_the_waiting_driver() -> None:
     assert scene.launches == {"driver": 2, "workers": 4}
 
 
+def cut_off_driver(scene: Scene, for_s: float) -> None:
+    job = driver(scene)
+    assert scene.running(5) == {"driver": 1, "workers": 2}
+    (entry,) = scene.sim.leader.cluster.frameworks[job].tasks.values()
+    (agent,) = (agent for agent in scene.sim.agents if agent.agent_id == entry.agent_id)
+    scene.sim.faults.isolate(agent, at_s=scene.sim.now_s, for_s=for_s)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_failover", [False, True])
+def test_workers_outlast_an_outage_of_their_drivers_host(has_failover: bool) -> None:
+    scene = Scene(1, 1, 1, masters=3)
+    cut_off_driver(scene, for_s=120)
+    scene.sim.run(50)
+    if has_failover:
+        scene.crash_leader()
+
+    assert scene.running(120) == {"driver": 1, "workers": 2}
+    assert scene.launches == {"driver": 1, "workers": 2}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("hosts", "within_s"), [(6, 45), (4, 345)])
+def test_a_lost_driver_starts_again_in_free_room_or_later_in_that_of_its_workers(hosts: int, within_s: int) -> None:
+    scene = Scene(*[1] * hosts)
+    cut_off_driver(scene, for_s=1_000)
+
+    assert scene.running(within_s) == {"driver": 1, "workers": 2}
+    assert scene.launches == {"driver": 2, "workers": 4}
+
+
 @pytest.mark.parametrize("seed", seeds(0, 20))
 def test_all_ends_well_whenever_a_leader_or_a_host_is_lost(seed: int) -> None:
     rng = random.Random(seed)

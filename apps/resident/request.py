@@ -59,6 +59,7 @@ def receive_request(link: _socket.socket) -> tuple[Request, list[int]]:
         raise ConnectionError("the request is incomplete")
 
     request = Request()
+    # The front has no time to import a codec. marshal calls nothing while it loads, and the peer has our own rights.
     vars(request).update(marshal.loads(data))
     numbers = b"".join(content for _, kind, content in ancillary if kind == _socket.SCM_RIGHTS)
     return request, memoryview(numbers).cast("i").tolist()

@@ -3,6 +3,9 @@
 The port `health` counts the GPUs. When the count changes, the agent registers again with the GPUs that are left, so the
 leader offers and plans with those alone. A program usually notices a lost GPU before the next regular count does. So
 the failure of a task with GPUs is reported only after a count, and as a loss if a GPU has just gone under the task.
+
+A program can also wait for a lost GPU for ever. So a container is **stranded** while one of its own cards is missing,
+and is killed if that lasts.
 """
 
 from __future__ import annotations
@@ -13,13 +16,14 @@ import msgspec
 from msgspec.structs import replace
 
 from ..protocol.ids import Address, ContainerId, address, local
+from ..protocol.messages.containers import KillContainer
 from ..protocol.messages.health import FEWER_RESOURCES, GPUS, AcceptResources, CountGpus, GpusCounted
 from ..protocol.resources.bundle import MILLI, Resources
 from ..protocol.senders import Sender
 from ..protocol.task_state import Reason, TaskState
 from .actor import SECOND_US, Context, handles
 from .agent_parts.agent_resources import AgentResources
-from .agent_parts.launches import TaskOutcome
+from .agent_parts.launches import CONTAINERIZER, TaskOutcome
 from .agent_parts.registration import IDENTITY_KEY, Registration
 from .agent_parts.shares import held_by
 from .agent_parts.workload import TaskRun, Workload
@@ -33,6 +37,8 @@ COUNT_TIMEOUT_US = 5 * SECOND_US
 """How long ends wait for a count. A broken driver may never answer."""
 HARM_US = 900 * SECOND_US
 """A task that outlives a GPU by this long was not harmed. PyTorch waits ten minutes for a rank that hangs in NCCL."""
+STRANDED_US = 60 * SECOND_US
+"""How long a container may run on without its card. One wrong count must not cost a week's training."""
 MEM_TOLERANCE_PERCENT = 3
 """Each kernel keeps a different amount for itself. One module of 24 is more than this."""
 
@@ -88,6 +94,9 @@ class Health:
         self._is_counted = False
         self._held: dict[ContainerId, _HeldEnd] = {}
         self._asked_number = 0
+        #: The declared names of the GPUs that this process has found at any time.
+        self._seen_gpus: set[str] = set()
+        self._stranded_since_us: dict[ContainerId, int] = {}
 
     def begin(self, ctx: Context) -> None:
         """Take over what the daemon has found, and compare the resources with those of the last start."""
@@ -140,6 +149,7 @@ class Health:
         """
         lost_us = self._registration.identity.gpu_lost_us
         was_harmed = bool(run.gpus) and run.stream.launched_us < lost_us and ctx.now_us < lost_us + HARM_US
+        was_harmed |= run.container_id in self._stranded_since_us
         has_failed = outcome.reason in (Reason.COMMAND_FAILED, Reason.MAX_COMPLETION_TIME_REACHED)
         was_stopped = outcome.state is TaskState.KILLED and outcome.reason is Reason.NONE and not run.killed_by
         if not (was_harmed and (has_failed or was_stopped)):
@@ -153,6 +163,24 @@ class Health:
         self._note_count(ctx, message)
         # A number from before a restart of this actor says nothing about the requests since then.
         self._release(ctx, message.number if message.number <= self._asked_number else 0)
+        if self._is_counted:
+            self._kill_stranded(ctx, message)
+
+    def _kill_stranded(self, ctx: Context, counted: GpusCounted) -> None:
+        stranded = set(counted.stranded)
+        containers = self._workload.containers
+        if not self._settings.assigns_gpus:
+            # If a card went while the agent was down, the indexes have moved, and the missing one is another card's.
+            gone = self._seen_gpus.difference(counted.present)
+            stranded = {name for name, entry in containers.items() if not gone.isdisjoint(entry.gpus)}
+
+        before = self._stranded_since_us
+        self._stranded_since_us = {name: before.get(name, ctx.now_us) for name in containers if name in stranded}
+        for name, since_us in self._stranded_since_us.items():
+            entry = containers[name]
+            if ctx.now_us >= since_us + STRANDED_US and held_by(entry).scalar("gpus"):
+                grace_ms = max(0, entry.task.kill_grace_ms) if isinstance(entry, TaskRun) else 0
+                ctx.send(CONTAINERIZER, KillContainer(name, grace_ms))
 
     @timer(COUNT_TIMER)
     def on_count_timer(self, ctx: Context, _rest: str) -> None:
@@ -178,6 +206,7 @@ class Health:
 
         if not self._settings.assigns_gpus:
             self._workload.present_gpus = counted.present
+            self._seen_gpus.update(counted.present)
         self._present_gpus = counted.count
 
         if counted.count >= self._declared_gpus:

@@ -19,6 +19,7 @@ from .confinement.isolator import RootIsolator
 from .containerizer import ContainerizerConfig
 from .devices.discovery import allowed_nodes
 from .devices.isolator import DevicesIsolator
+from .devices.selection import ASSIGNMENTS_DIRECTORY
 from .disk.isolator import DiskIsolator
 from .images.registry import RegistryOptions
 from .launcher.client import IDLE_S
@@ -86,7 +87,7 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
         isolators.append(
             DevicesIsolator(
                 lambda container_id: tree.of(container_id).directory,
-                work_dir / "gpus",
+                work_dir / ASSIGNMENTS_DIRECTORY,
                 allowed_nodes(config.allowed_devices),
                 config.find_gpus,
             )

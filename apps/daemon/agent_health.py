@@ -7,13 +7,14 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from ...isolation.devices.selection import GpuSelection
+from ...isolation.devices.selection import ASSIGNMENTS_DIRECTORY, GpuSelection
 from ...isolation.health.host import check_firewall, check_noexec
 from ...isolation.health.port import Check, HealthCheck, HealthPort
 from ...isolation.health.program import HealthProgram, on_daemon_thread
 from ...isolation.host_resources import visible_gpus
 from ...isolation.network.commands import NetworkHost
 from ...isolation.network.plan import Plan
+from ...isolation.pipeline.records import Assigned, ContainerRecords
 from ...protocol.resources.bundle import MILLI
 from ...runtime.config_values import refused
 from .start_config import StartConfig
@@ -68,5 +69,6 @@ def health_port(config: StartConfig, work_dir: Path, isolation: str, gpus: GpuSe
         program = HealthProgram(config.health_check)
         health_check = HealthCheck(program, settings.health_check_interval_ms, settings.health_check_timeout_ms)
 
-    count_gpus = gpus.count if config.resources.scalar("gpus") else None
+    assignments = ContainerRecords(work_dir / ASSIGNMENTS_DIRECTORY, Assigned)
+    count_gpus = (lambda: gpus.count(assignments.peek())) if config.resources.scalar("gpus") else None
     return HealthPort(on_daemon_thread, health_check, built_in_checks(config, work_dir, isolation), count_gpus)

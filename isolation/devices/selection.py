@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from ...protocol.messages.health import GpusCounted
+from ..pipeline.records import Assigned
 from .discovery import Gpu, discover
+
+ASSIGNMENTS_DIRECTORY = "gpus"
+"""In the work directory: the records of which container has which cards."""
 
 
 class GpuSelection:
@@ -31,8 +35,9 @@ class GpuSelection:
         """Return the selected GPUs that the host has now, in the order in which they are given out."""
         return tuple(self._by_place(self._find()).values()) if self._count else ()
 
-    def count(self) -> GpusCounted:
-        """Return which of the selected GPUs the host has now, and the names of the others."""
+    def count(self, assignments: Iterable[Assigned] = ()) -> GpusCounted:
+        """Return which of the selected GPUs the host has now, the names of the others, and which of the containers in
+        `assignments` have lost a card."""
         found = self._find()
         cards = self._by_place(found)
         with self._lock:
@@ -45,7 +50,10 @@ class GpuSelection:
             index = _index_of(gpu, found)
             is_renumbered = name.isdecimal() and index != self._first_indexes[place]
             present[name] = (gpu.uuid or str(index)) if is_renumbered else name
-        return GpusCounted(len(cards), missing, present=present)
+
+        addresses = {gpu.address for gpu in found}
+        stranded = tuple(held.container_id for held in assignments if not addresses.issuperset(held.names))
+        return GpusCounted(len(cards), missing, present=present, stranded=stranded)
 
     def _by_place(self, found: Sequence[Gpu]) -> dict[int, Gpu]:
         with self._lock:

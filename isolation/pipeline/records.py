@@ -183,6 +183,13 @@ class ContainerRecords(Generic[R]):
                 else:
                     yield record
 
+    def peek(self) -> Iterator[R]:
+        """Yield the readable records. Unlike `read`, it changes nothing, and so may run beside their writer."""
+        for path in Path(self._directory).glob("*"):
+            if not path.suffix:
+                with contextlib.suppress(OSError, Unusable, msgspec.DecodeError):  # `read` reports a damaged one
+                    yield self._decoded(path.read_bytes())
+
     def of(self, container_id: ContainerId) -> R | None:
         """The container's record; None if it has no readable one."""
         try:

@@ -1,6 +1,6 @@
 """The health of a host: between an agent and its port `health`, and from the leader to the agent."""
 
-from ..ids import Term
+from ..ids import ContainerId, Term
 from .base import Message
 
 HEALTH_CHECK = "health-check"
@@ -35,6 +35,8 @@ class GpusCounted(Message, frozen=True):
     present: dict[str, str] = {}
     """The declared name of each GPU that is there -> the name by which a program finds that card now. The two differ
     for an index, once the driver has numbered its cards anew."""
+    stranded: tuple[ContainerId, ...] = ()
+    """The containers to which the containerizer has assigned a card that is missing now."""
 
 
 class AcceptResources(Message, frozen=True):

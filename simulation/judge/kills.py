@@ -11,6 +11,7 @@ from .promises import Breach, Exemption, Promise
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
 from .room import LEAVING_S, Request, Room
 
+GPU_PATIENCE_S = 60
 MAX_CHECKED = 200
 """Kills of one job whose cause is looked for. The search for one cause may read the whole ledger."""
 UPDATING = ("restart", "rollback", "retry", "promote", "resume")
@@ -101,6 +102,9 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
         return Exemption.HOST_LEAVES
     if facts.has_launch_failed(host, time_s) and process.ended_by is EndedBy.AGENT:
         return Exemption.LAUNCH_HAS_FAILED
+    has_lost_gpu = any(process.start_s <= loss_s <= time_s - GPU_PATIENCE_S for loss_s in host.gpu_losses_s)
+    if has_lost_gpu and shape.gpus and process.ended_by is EndedBy.AGENT:
+        return Exemption.GPU_HAS_GONE
     has_check = shape.health_check or shape.readiness_check
     if has_check and facts.troubles(host.name, process.start_s - IN_FLIGHT_S, time_s, TroubleKind.LAUNCH):
         return Exemption.UNHEALTHY

@@ -72,6 +72,7 @@ class Exemption(enum.Enum):
     PARENT_HAS_ENDED = "work/elastic.md", "Any job can also be cancelled at another's end"
     DRAIN = "operate/maintenance.md", "A **drain** also moves the running ones away."
     HOST_IS_STOPPED = "operate/maintenance.md", "Each task gets its own `stop_signal` and `kill_grace`"
+    GPU_HAS_GONE = "operate/health.md", "a task whose own card has been missing for a minute is stopped"
     HOST_LEAVES = "operate/ephemeral.md", "tasks get their warning signals and are stopped"
     LAUNCH_HAS_FAILED = "operate/pools.md", "One that fails or does not join is terminated."
     HOST_STAYED_AWAY = "operate/pools.md", "is terminated, with its tasks, after it has been away for `boot_timeout`"

@@ -7,6 +7,7 @@ from typing import NamedTuple, TypeVar
 
 from ...actors.settings import AgentSettings
 from ...isolation.health.port import HealthCheck, HealthPort
+from ...protocol.ids import ContainerId
 from ...protocol.messages.health import GpusCounted
 
 T = TypeVar("T")
@@ -36,6 +37,8 @@ class MachineHealth:
         self.gpus: int | None = None
         """How many GPUs can be found now. None: the agent does not look for them."""
         self.gpu_losses_us: list[int] = []
+        self.stranded: tuple[ContainerId, ...] = ()
+        """The containers whose card is missing, on a host whose containerizer assigns the cards."""
         self._most_gpus = 0
 
     def count_gpus(self) -> GpusCounted:
@@ -43,7 +46,7 @@ class MachineHealth:
         count = self.gpus or 0
         self._most_gpus = max(self._most_gpus, count)
         names = map(str, range(self._most_gpus - count, self._most_gpus))
-        return GpusCounted(count, present={name: name for name in names})
+        return GpusCounted(count, present={name: name for name in names}, stranded=self.stranded)
 
     def lose_gpu(self) -> None:
         """Let one GPU disappear."""

@@ -190,6 +190,24 @@ def test_a_crash_costs_a_retry_unless_a_gpu_has_gone(has_gone: bool, keys: dict[
     assert outcomes(sim)["train"].startswith("finished" if has_gone else "failed")
 
 
+@pytest.mark.parametrize("assigns_gpus", [True, False])
+@pytest.mark.parametrize(("missing_s", "attempts"), [(40, 2), (100, 3)])
+def test_only_the_task_whose_own_card_stays_away_runs_again(missing_s: int, attempts: int, assigns_gpus: bool) -> None:
+    sim, agent = gpu_host(assigns_gpus)
+    sim.play([batch(0, "train", 200, instances=2, gpus=1)])
+    sim.run(5)
+
+    agent.health.lose_gpu()
+    if assigns_gpus:
+        agent.health.stranded = (ContainerId(agent.running()[0]),)
+    sim.run(missing_s)
+    agent.health.gpus = 2
+    agent.health.stranded = ()
+    sim.run(250)
+
+    assert (outcomes(sim), len(sim.ledger())) == ({"train": "finished"}, attempts)
+
+
 def test_a_copy_that_has_lost_its_gpu_comes_back_without_a_back_off() -> None:
     sim, agent = gpu_host()
     sim.play([service(0, "model", gpus=1, backoff="30s")])

@@ -18,6 +18,7 @@ from mesos_actor.isolation.devices import discovery as gpus
 from mesos_actor.isolation.devices.discovery import Gpu, Node, allowed_nodes, discover
 from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule
 from mesos_actor.isolation.devices.isolator import GPU_VARIABLE, DevicesIsolator, GpuInventory, NotEnoughGpus
+from mesos_actor.isolation.devices.selection import GpuSelection
 from mesos_actor.isolation.docker.spec import engine_limits
 from mesos_actor.isolation.pipeline.command import CommandError
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError, Limitation
@@ -266,6 +267,16 @@ def test_gpu_that_is_gone_after_a_restart_is_told(kernel: Recorder, tmp_path: Pa
     made(kernel, tmp_path, GPUS[:1]).recover((A,))
 
     assert kernel.logged == [("gpus_lost", {"container": A, "gpus": "0000:01:00.0"})]
+
+
+def test_a_count_names_the_container_whose_card_has_gone(kernel: Recorder, tmp_path: Path) -> None:
+    isolator = made(kernel, tmp_path)
+    isolator.prepare(launch(A, 1), "/box")
+    isolator.prepare(launch(B, 1), "/box")
+    assignments = ContainerRecords(tmp_path / "gpus", Assigned)
+
+    assert GpuSelection(2, find=lambda: GPUS).count(assignments.peek()).stranded == ()
+    assert GpuSelection(2, find=lambda: GPUS[1:]).count(assignments.peek()).stranded == (A,)
 
 
 def test_refused_filter_fails_the_launch_and_gives_the_gpus_back(kernel: Recorder, tmp_path: Path) -> None:

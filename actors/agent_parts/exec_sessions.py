@@ -7,6 +7,7 @@ persisted: they end with the agent's process.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.exec_sessions import (
     BATCH_BYTES,
     CHUNK_BYTES,
+    MAX_READ_BYTES,
     AttachContainer,
     CloseExec,
     ControlExec,
@@ -55,8 +57,9 @@ from .shares import with_share
 from .workload import Executor, TaskRun, Workload
 
 EXEC = local("exec")
-MAX_SESSIONS = 64
+MAX_SESSIONS = 192
 """Limit on running sessions; each has a supervising process."""
+MAX_SESSIONS_PER_TEAM = 48
 MAX_SESSIONS_PER_PRINCIPAL = 16
 STEPS_PER_CPU = 4
 """Sessions of steps that a task may have beside those, for each whole CPU."""
@@ -90,6 +93,13 @@ class _NotOwner(ExecRefused):
     """The container runs, but the principal may not act in it."""
 
 
+class _Slot(NamedTuple):
+    """What a request shares with its repeats. Only writes have an offset, because only they overlap."""
+
+    kind: type[Message]
+    offset_bytes: int = 0
+
+
 class ExecSession(msgspec.Struct):
     """One session, running or ended."""
 
@@ -100,8 +110,8 @@ class ExecSession(msgspec.Struct):
     container_id: ContainerId
     kind: type[Opening]
     is_read: bool = True
-    waiting: dict[type[Message], tuple[OperationId, OnResult]] = {}
-    """The newest unanswered request of each type."""
+    waiting: dict[_Slot, tuple[OperationId, OnResult]] = {}
+    """The newest unanswered request in each slot. The port ends a session that has too many writes."""
     end: ExecResult | None = None
     on_end: OnResult | None = None
     """Called once with `end`, whether or not a request is waiting."""
@@ -192,9 +202,9 @@ class ExecSessions:
         client's address. For `nested_id`, see SpawnExec. Raises ExecRefused."""
         if request.session in self:
             session = self.find(principal, request.session)
-            kind = session.kind
-            if kind in session.waiting:
-                session.waiting[kind] = (session.waiting[kind][0], then)
+            slot = _Slot(session.kind)
+            if slot in session.waiting:
+                session.waiting[slot] = (session.waiting[slot][0], then)
             else:
                 then(ctx, session.end or ExecResult(request.operation_id, request.session))
             return session
@@ -237,11 +247,17 @@ class ExecSessions:
         team_of = self._workload.access.team_of
         counted = [other for other in self._running.values() if not other.is_step]
         alike = [other for other in counted if other.is_forward == session.is_forward]
-        own = sum(team_of(other.account) == team_of(session.account) for other in alike)
-        if len(alike) >= MAX_SESSIONS or own >= MAX_SESSIONS_PER_PRINCIPAL:
-            what = "forwards" if session.is_forward else "sessions"
-            text = f"an agent runs {MAX_SESSIONS} {what}, {MAX_SESSIONS_PER_PRINCIPAL} for one key or team; end one"
-            raise ExecRefused("full", text)
+        of_team = [other for other in alike if team_of(other.account) == team_of(session.account)]
+        own = [other for other in of_team if other.account == session.account]
+
+        what = "forwards" if session.is_forward else "sessions"
+        for holder, held, limit in (
+            (f"user '{session.account}' has", own, MAX_SESSIONS_PER_PRINCIPAL),
+            ("the team has", of_team, MAX_SESSIONS_PER_TEAM),
+            ("all users together have", alike, MAX_SESSIONS),
+        ):
+            if len(held) >= limit:
+                raise ExecRefused("full", f"{holder} {limit} {what} on this host, which is the limit; end one")
 
     def _access_error(self, principal: Principal, entry: TaskRun | Executor) -> str | None:
         """Why the principal may not have a session in the container, or None. The container may be older than the
@@ -372,11 +388,15 @@ class ExecSessions:
     ) -> None:
         """Pass a request to the port, and call `then` with the answer. Raises ExecRefused."""
         session = self.find(principal, request.session)
-        max_bytes = BATCH_BYTES if session.is_forward else CHUNK_BYTES
+        max_bytes = CHUNK_BYTES if session.is_step else BATCH_BYTES
         if isinstance(request, WriteExec) and len(request.data) > max_bytes:
             raise ExecRefused("invalid", f"data: {len(request.data)} bytes; send at most {max_bytes} at a time")
+        if isinstance(request, ReadExec):
+            _check_read_size(request.max_bytes, CHUNK_BYTES if session.is_step else MAX_READ_BYTES)
         if isinstance(request, ControlExec):
             _check_signal(request.signal)
+            if request.hang_up:
+                self.close(ctx, request.session)
         if session.end is None:
             self._ask(ctx, session, request, then)
         else:
@@ -390,7 +410,8 @@ class ExecSessions:
         then: OnResult,
     ) -> None:
         operation_id = self._next_id()
-        session.waiting[type(request)] = (operation_id, then)
+        offset_bytes = request.offset_bytes if isinstance(request, WriteExec) else 0
+        session.waiting[_Slot(type(request), offset_bytes)] = (operation_id, then)
         ctx.send(EXEC, replace(request, operation_id=operation_id))
 
     @handles(ExecResult, sender=Sender.PORT)
@@ -401,14 +422,14 @@ class ExecSessions:
         elif result.error or result.wait_status is not None:
             self._end(ctx, result)
         elif (session := self._running.get(result.session)) is not None:
-            for kind, (operation_id, then) in list(session.waiting.items()):
+            for slot, (operation_id, then) in list(session.waiting.items()):
                 if operation_id == result.operation_id:
-                    del session.waiting[kind]
+                    del session.waiting[slot]
                     then(ctx, result)
 
     @timer(LEASE_TIMER)
     def close(self, ctx: Context, name: str) -> None:
-        """Kill a session whose client is gone."""
+        """End a session whose client is gone."""
         self._end(ctx, ExecResult(NO_ID, name, wait_status=KILLED))
 
     def forget(self, name: str) -> None:
@@ -440,13 +461,17 @@ def _order_for(request: Start, entry: TaskRun | Executor, launch: LaunchContaine
         if nested_id:
             _check_not_docker(launch)
         launch = _with_command(launch, request.command)
-        return SpawnExec(NO_ID, request.session, launch, entry.pid, request.terminal, nested_id)
+        return SpawnExec(NO_ID, request.session, launch, entry.pid, request.terminal, nested_id, request.keeps_detached)
 
     if isinstance(request, StartForward):
         task = _command_task(entry)
-        number = inner_port(task, _find_port(task, request.port).number)
+        number = _find_port(task, request.port).number
+        if request.as_task and request.port.isdecimal():  # the number is meant as the task sees it
+            return OpenForward(NO_ID, request.session, launch, entry.pid, number, as_task=True)
+
+        number = inner_port(task, number)
         refusal = "" if holds_port(task, number) else _no_port_text(task, str(number))
-        return OpenForward(NO_ID, request.session, launch, entry.pid, number, refusal)
+        return OpenForward(NO_ID, request.session, launch, entry.pid, number, refusal, request.as_task)
 
     if request.input and not launch.command.terminal:
         raise ExecRefused("invalid", "input: the task has no terminal; attach without input, or launch it with one")
@@ -475,6 +500,11 @@ def _no_port_text(task: Task, word: str) -> str:
     if not own:
         return f"{task.task_id} has no ports; give its job one with `ports = 1`, and listen on $PORT0"
     return f"{task.task_id} has no port {word:.100}; choose among {own:.500}, or add it to the job's `ports`"
+
+
+def _check_read_size(size_bytes: int, limit_bytes: int) -> None:
+    if not CHUNK_BYTES <= size_bytes <= limit_bytes:
+        raise ExecRefused("invalid", f"max_bytes: {size_bytes}; ask for {CHUNK_BYTES} to {limit_bytes}")
 
 
 def _check_signal(number: int) -> None:

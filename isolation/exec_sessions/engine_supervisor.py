@@ -49,6 +49,7 @@ class _Session:
     def __init__(self, engine: Engine, plan: dict[str, Any]) -> None:
         self._engine = engine
         self._has_terminal: bool = plan["terminal"]
+        self._keeps_detached: bool = plan.get("keeps_detached", False)
         self._window = (0, 0)
         self._pid = 0
         container = engine.inspect(plan["name"])
@@ -80,12 +81,18 @@ class _Session:
                 if select.select([agent], [], [], POLL_S)[0]:
                     if not (number := os.read(agent, 1)):
                         return signal.SIGKILL
-                    with contextlib.suppress(ProcessLookupError):
-                        if self._is_in_container(self._pid):
-                            os.killpg(self._pid, number[0])
+                    self._signal(number[0])
             return (exit_code & 0xFF) << 8
         finally:
-            self._kill_session()
+            if not self._keeps_detached:
+                self._kill_session()
+            elif exit_code is None:
+                self._signal(signal.SIGHUP)
+
+    def _signal(self, number: int) -> None:
+        with contextlib.suppress(ProcessLookupError):
+            if self._is_in_container(self._pid):
+                os.killpg(self._pid, number)
 
     def _is_in_container(self, pid: int) -> bool:
         try:

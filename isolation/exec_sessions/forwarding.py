@@ -30,7 +30,7 @@ class Forwarding(Streams):
         self, request: OpenForward, targets: Targets, send: Callable[[ExecResult], None], sessions: Iterable[Streams]
     ) -> None:
         super().__init__(request.session, request.launch.tenant, send)
-        self._network = TaskNetwork(request.launch, request.pid, targets)
+        self._network = TaskNetwork(request.launch, request.pid, targets, request.as_task)
         if request.refusal_on_host and self._network.is_on_host:
             raise InvalidInput(request.refusal_on_host)
 
@@ -104,14 +104,12 @@ class Forwarding(Streams):
         """Do nothing: the multiplexer always reports output."""
 
     def _write(self) -> None:
-        batch = self._unwritten
-        self._unwritten = b""
         try:
-            self.multiplexer.feed(batch)
+            self.multiplexer.feed(self._unwritten)
         except InvalidInput as error:
-            self._answer(self._writing, str(error))
+            self._finish_write(str(error))
         else:
-            self._answer(self._writing)
+            self._finish_write()
 
     def _signal(self, number: int) -> None:
         self._send(ExecResult(OperationId(""), self._name, wait_status=number))

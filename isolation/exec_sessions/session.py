@@ -1,7 +1,7 @@
 """One exec session in the agent's process: starts the supervisor on a thread, and connects the command's streams.
 
 Output is read only when the client asks for it, and input is confirmed only when it is written, so a session buffers
-at most one chunk in each direction.
+at most one chunk of output and MAX_WRITES chunks of input.
 
 A task can hold the lock of its pipes and files for any time, and even non-blocking calls wait for it. So they are read,
 written and closed on a thread of the task's tenant.
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import fcntl
 import functools
 import json
 import os
@@ -30,7 +31,7 @@ from msgspec.structs import replace
 
 import mesos_actor
 
-from ...protocol.errors import MesosActorError
+from ...protocol.errors import InvalidInput, MesosActorError
 from ...protocol.ids import OperationId
 from ...protocol.messages.exec_sessions import (
     CHUNK_BYTES,
@@ -45,6 +46,7 @@ from ..launcher.process_tree import kill_descendants
 from ..pipeline.command import CommandError
 from ..pipeline.threads import Threads
 from ..portable_calls import memfd_create, pidfd_open
+from .input_queue import InputQueue
 from .target import Targets
 
 MAX_WINDOW = 0xFFFF
@@ -59,7 +61,15 @@ def _threads_of(loop: asyncio.AbstractEventLoop) -> Threads:
     return Threads(1, "streams", loop)
 
 
+def _widen_pipe(descriptor: int, size_bytes: int) -> None:
+    """Let a pipe hold a whole chunk. That is only for speed, so it may fail, as it does for a terminal."""
+    with contextlib.suppress(OSError):
+        if size_bytes > CHUNK_BYTES and size_bytes > fcntl.fcntl(descriptor, fcntl.F_GETPIPE_SZ):
+            fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, size_bytes)
+
+
 def _rest_after_write(descriptor: int, data: bytes) -> bytes:
+    _widen_pipe(descriptor, len(data))
     try:
         while data:
             data = data[os.write(descriptor, data) :]
@@ -88,16 +98,16 @@ class Streams(ABC):
         self._queue = f"of {tenant}"
         if self._threads.unfinished(self._queue) >= MAX_WAITING_CALLS:
             raise CommandError("a task keeps the streams of earlier sessions locked; end it")
-        self._is_closed = self._is_looking = self._is_writing = False
+        self._is_closed = self._is_looking = False
         self._descriptors: set[int] = set()
         #: The descriptors that take the input and the window size; -1: none.
         self._input = self._terminal = -1
         self._reading: ReadExec | None = None
-        self._writing = OperationId("")
-        self._last_output = ExecResult(self._writing, name)
+        self._last_output = ExecResult(OperationId(""), name)
         self._read_bytes = 0
+        self._writes = InputQueue()
+        #: The rest of the write whose turn it is.
         self._unwritten = b""
-        self._accepted_bytes = 0
         self._wait_status: int | None = None
 
     @abstractmethod
@@ -140,7 +150,7 @@ class Streams(ABC):
             self._release(descriptor)
 
     def close(self) -> None:
-        """Close all descriptors, upon which a session's supervisor kills its processes."""
+        """Close all descriptors, upon which a session's supervisor ends its command."""
         self._is_closed = True
         self._watch_output(is_wanted=False)
         self._close(*self._descriptors)
@@ -205,36 +215,45 @@ class Streams(ABC):
     # -- input --------------------------------------------------------------------------------------------------------
 
     def _on_write(self, request: WriteExec) -> None:
-        if request.offset_bytes == self._accepted_bytes and not self._unwritten:
-            self._accepted_bytes += len(request.data)
-            self._unwritten = request.data
-            if not request.data:
-                self._close_input()
-        elif not request.data or request.offset_bytes + len(request.data) != self._accepted_bytes:
-            text = f"offset_bytes: {request.offset_bytes} neither repeats the last write nor follows its answer"
-            self._answer(request.operation_id, text)
+        try:
+            is_held = self._writes.add(request)
+        except InvalidInput as error:
+            self._answer(request.operation_id, str(error))
             return
-        self._writing = request.operation_id
+
+        if not is_held:
+            self._answer(request.operation_id)
+        elif not self._unwritten:
+            self._begin_write()
+
+    def _begin_write(self) -> None:
+        write = self._writes.peek()
+        if write is None:
+            return
+        if not write.data:
+            self._close_input()
+        self._unwritten = write.data
         self._write()
 
     def _write(self) -> None:
-        if self._is_writing:
-            return
         if self._unwritten and self._input in self._descriptors:
             self._loop.remove_writer(self._input)
-            self._is_writing = True
             self._on_thread(functools.partial(_rest_after_write, self._input, self._unwritten), self._on_written)
         else:
-            self._on_written(b"")
+            self._finish_write()
 
     def _on_written(self, rest: bytes) -> None:
-        self._is_writing = False
         self._unwritten = rest
         if rest and not self._has_hung_up():  # a closed terminal stays full, and polls as ready
             self._loop.add_writer(self._input, self._write)
         else:
-            self._unwritten = b""
-            self._answer(self._writing)
+            self._finish_write()
+
+    def _finish_write(self, error: str = "") -> None:
+        self._unwritten = b""
+        self._answer(self._writes.pop().operation_id, error)
+        if not error:
+            self._begin_write()
 
     def _close_input(self) -> None:
         if self._terminal < 0:
@@ -246,12 +265,16 @@ PROGRAM = (
     "main(*map(int, sys.argv[2:]))"
 )
 MAX_PACKET_BYTES = 16 << 10
-MAX_THREADS = 1_280
+MAX_THREADS = 1_408
 """Limit on the threads of sessions. A thread outlasts its session while the user database does not answer."""
 THREAD_NAME = "exec-session"
 EXIT_WAIT_MS = 200
 MAX_EXIT_WAITS = 50
 """How often the supervisor of a closed session is made to continue, and its command is killed."""
+MAX_KEEPERS = 256
+"""Of one tenant: the supervisors that outlast their sessions, for the sake of detached processes."""
+KEEPER_THREAD_NAME = "exec-keeper of {}"
+KEEPER_WAIT_MS = 5_000
 
 
 def _start_supervisor(
@@ -286,8 +309,11 @@ def _popen(
         )
 
 
-def _run_supervisor(spawn: SpawnExec, targets: Targets, streams: tuple[int, int, int], control: int) -> None:
-    """Start and reap the supervisor, or send the error in its place. Closes the given descriptors."""
+def _run_supervisor(
+    spawn: SpawnExec, targets: Targets, streams: tuple[int, int, int], control: int, may_stay: threading.Event
+) -> None:
+    """Start and reap the supervisor, or send the error in its place. Closes the given descriptors. Once `may_stay` is
+    set, the supervisor may outlast the session."""
     with contextlib.ExitStack() as stack:
         stack.callback(os.close, control)
         try:
@@ -301,10 +327,31 @@ def _run_supervisor(spawn: SpawnExec, targets: Targets, streams: tuple[int, int,
             for descriptor in set(streams):
                 os.close(descriptor)
         stack.callback(os.close, exited)
-        _await_exit(process.pid, exited, control)
+
+        _await_end_of_session(exited, control)
+        if may_stay.is_set():
+            threading.current_thread().name = KEEPER_THREAD_NAME.format(spawn.launch.tenant)
+            _await_keeper(process.pid, exited)
+        else:
+            _await_exit(process.pid, exited)
 
 
-def _await_exit(pid: int, exited: int, control: int) -> None:
+def _await_end_of_session(exited: int, control: int) -> None:
+    poll = select.poll()
+    poll.register(exited, select.POLLIN)
+    poll.register(control, select.POLLHUP)
+    poll.poll()
+
+
+def _await_keeper(pid: int, exited: int) -> None:
+    """Wait until the pidfd `exited` is readable. A supervisor that stayed stopped would miss the end of its task."""
+    poll = select.poll()
+    poll.register(exited, select.POLLIN)
+    while not poll.poll(KEEPER_WAIT_MS):
+        os.kill(pid, signal.SIGCONT)
+
+
+def _await_exit(pid: int, exited: int) -> None:
     """Wait until the pidfd `exited` is readable. The supervisor misses the end of the session if it is stopped, or
     waits for a command that the task has stopped before its exec. So the command is killed here if the exit is late.
 
@@ -312,9 +359,6 @@ def _await_exit(pid: int, exited: int, control: int) -> None:
     every few seconds would use up the threads of all sessions."""
     poll = select.poll()
     poll.register(exited, select.POLLIN)
-    poll.register(control, select.POLLHUP)
-    poll.poll()
-    poll.unregister(control)
     for _ in range(MAX_EXIT_WAITS):
         if poll.poll(EXIT_WAIT_MS):
             return
@@ -332,6 +376,7 @@ class SessionProcess(Streams):
         #: Open output descriptor -> whether it is stderr.
         self._outputs: dict[int, bool] = {}
         self._control = -1
+        self._may_stay = threading.Event()
         try:
             self._start(targets)
         except BaseException:
@@ -339,11 +384,16 @@ class SessionProcess(Streams):
             raise
 
     def _start(self, targets: Targets) -> None:
-        if sum(thread.name == THREAD_NAME for thread in threading.enumerate()) >= MAX_THREADS:
+        threads = [thread.name for thread in threading.enumerate()]
+        if threads.count(THREAD_NAME) >= MAX_THREADS:
             raise CommandError(f"{MAX_THREADS} sessions are still starting or ending; try again")
+        keepers = threads.count(KEEPER_THREAD_NAME.format(self._spawn.launch.tenant))
+        if self._spawn.keeps_detached and keepers >= MAX_KEEPERS:
+            raise CommandError(f"{keepers} sessions of the team have left processes on this host; end their tasks")
+
         self._control, control = self._own(*(end.detach() for end in socket.socketpair(type=socket.SOCK_SEQPACKET)))
         streams = self._open_streams()
-        arguments = (self._spawn, targets, streams, control)
+        arguments = (self._spawn, targets, streams, control, self._may_stay)
         try:
             threading.Thread(target=_run_supervisor, args=arguments, name=THREAD_NAME, daemon=True).start()
         except RuntimeError as error:
@@ -375,6 +425,8 @@ class SessionProcess(Streams):
         told = json.loads(packet) if packet else "the session's supervisor was killed; the exit status is unknown"
         if told != "":
             self._close(self._control)
+        elif self._spawn.keeps_detached:
+            self._may_stay.set()
         if isinstance(told, str):
             self._answer(self._spawn.operation_id, told)
         else:
@@ -410,15 +462,18 @@ class SessionProcess(Streams):
                 self._loop.remove_reader(descriptor)
 
     def _next_output(self) -> tuple[bytes, bool]:
+        assert self._reading is not None
+        max_bytes = self._reading.max_bytes
         for descriptor in list(self._outputs):
             try:
-                data = os.read(descriptor, CHUNK_BYTES)
+                data = os.read(descriptor, max_bytes)
             except BlockingIOError:
                 continue
             except OSError:
                 data = b""  # EIO is a terminal's end of file
             is_stderr = self._outputs.pop(descriptor)
             if data:
+                _widen_pipe(descriptor, max_bytes)
                 self._outputs[descriptor] = is_stderr  # now last, so that neither stream starves the other
                 return data, is_stderr
         return b"", False

@@ -1,6 +1,9 @@
 """The supervisor of one exec session: a process that starts the command, and kills the command's descendants when the
 command, the task or the agent ends.
 
+If the session keeps what has detached, only the task's end kills. A cgroup or a pid namespace sees to that by itself.
+Without either, the supervisor stays as the **keeper** of those processes, and needs no agent for that.
+
 It inherits the command's standard streams and three descriptors: a file with the plan (JSON, made by target.py), a
 pidfd of the task, and a packet socket to the agent. It sends one packet with the start's error (`""`: started) and one
 with the wait status, both JSON; each byte that it receives is a signal for the command. Standard library only.
@@ -49,18 +52,48 @@ def main(plan_file: int, task: int, agent: int) -> None:
         _become_command(plan, task, report)
     for descriptor in (report, 0, 1, 2):
         os.close(descriptor)
+    is_left_to_container = False
     try:
         if plan["namespaces"] & CLONE_NEWPID:
             os.waitpid(command, 0)
             command = next(iter(children_of(os.getpid())), 0)
         error = os.read(errors, MAX_ERROR_BYTES).decode(errors="replace")
         os.write(agent, json.dumps(error if error or command else "killed while entering the container").encode())
-        status = _wait(command, task, agent) if command else signal.SIGKILL
+        status = _wait(command, task, agent) if command else None
+        if command and plan.get("keeps_detached"):
+            if status is None:
+                _hang_up(command)
+            _report(agent, status)
+            is_left_to_container = bool(plan["cgroup"] or plan["namespaces"] & CLONE_NEWPID)
+            if not is_left_to_container:
+                _keep(task)
+            return
     finally:
-        _kill_descendants()
-        if command and plan["namespaces"] & CLONE_NEWPID:
-            _kill_orphans(plan["pid"], command)
-    os.write(agent, json.dumps(status).encode())
+        if not is_left_to_container:
+            _kill_descendants()
+            if command and plan["namespaces"] & CLONE_NEWPID:
+                _kill_orphans(plan["pid"], command)
+    _report(agent, status)
+
+
+def _report(agent: int, status: int | None) -> None:
+    with contextlib.suppress(ConnectionError):  # the agent has closed the session
+        os.write(agent, json.dumps(signal.SIGKILL if status is None else status).encode())
+
+
+def _hang_up(command: int) -> None:
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.killpg(command, signal.SIGHUP)
+        os.killpg(command, signal.SIGCONT)
+
+
+def _keep(task: int) -> None:
+    """Reap the detached processes, until none is left or the task ends."""
+    poll = select.poll()
+    poll.register(task, select.POLLIN)
+    with contextlib.suppress(ChildProcessError):
+        while not poll.poll(0 if reap_child()[0] else REAP_INTERVAL_MS):
+            pass
 
 
 def _become_command(plan: dict[str, Any], task: int, report: int) -> NoReturn:
@@ -139,8 +172,8 @@ def _enter_nested_sandbox(path: str) -> None:
         )
 
 
-def _wait(command: int, task: int, agent: int) -> int:
-    """Return the command's wait status, or that of SIGKILL if the task or the agent ends first."""
+def _wait(command: int, task: int, agent: int) -> int | None:
+    """Return the command's wait status, or None if the task or the agent ends first."""
     poll = select.poll()
     for descriptor in (pidfd_open(command), task, agent):
         poll.register(descriptor, select.POLLIN)
@@ -150,11 +183,11 @@ def _wait(command: int, task: int, agent: int) -> int:
             if reaped[0] == command:
                 return reaped[1]
         if task in ready:
-            return signal.SIGKILL
+            return None
         if agent in ready:
+            if ready[agent] & select.POLLHUP:
+                return None
             number = os.read(agent, 1)
-            if not number:
-                return signal.SIGKILL
             os.killpg(command, number[0])
 
 

@@ -47,6 +47,13 @@ class Target(NamedTuple):
     context: ExecContext
 
 
+class Ids(NamedTuple):
+    """The real ids of a process, as the host sees them."""
+
+    user_id: int
+    group_id: int
+
+
 class Targets:
     """The containers of one agent. `has_cgroups`: every container has a cgroup, so a process outside it is refused."""
 
@@ -78,6 +85,7 @@ class Targets:
             "argv": argv_of(command),
             "env": [f"{name}={value}" for name, value in env.items()],
             "terminal": spawn.terminal is not None,
+            "keeps_detached": spawn.keeps_detached,
         }
 
     @contextlib.contextmanager
@@ -100,6 +108,13 @@ class Targets:
             if stat is not None and context.confine:
                 forbid_reuse(stat.parent)
             yield Target(pid, pidfd, self._verified_cgroup(launch, pid), context)
+
+    def ids_of(self, launch: LaunchContainer, pid: int) -> Ids:
+        """Return the ids of the container's command. Raises MesosActorError or OSError."""
+        if self.engine_name(launch):
+            return _read_ids(pid)
+        with self.open(launch, pid) as target:
+            return _read_ids(target.pid)
 
     def has_joined_network(self, launch: LaunchContainer) -> bool:
         """Whether the container runs on the agent's bridge network. Raises MesosActorError or OSError."""
@@ -167,8 +182,15 @@ class Targets:
             "umask": umask_of(command),
             "user": owner and [owner.user_id, owner.group_id, list(owner.groups)],
             "terminal": spawn.terminal is not None,
+            "keeps_detached": spawn.keeps_detached,
             **{name: context.confine[name] for name in PRIVILEGES if name in context.confine},
         }
+
+
+def _read_ids(pid: int) -> Ids:
+    # Only a line feed ends a line: the process chooses its name, in which the kernel escapes no other line break.
+    lines = Path(f"/proc/{pid}/status").read_bytes().split(b"\n")
+    return Ids(*(int(line.split()[1]) for line in lines if line.startswith((b"Uid:", b"Gid:"))))
 
 
 def _namespaces(target: Target) -> int:

@@ -10,6 +10,7 @@ Methods that may have to wait are generators, which yield False meanwhile.
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import errno
 import functools
 import ipaddress
@@ -26,7 +27,7 @@ from ...protocol import environment
 from ...protocol.errors import MesosActorError, Unavailable
 from ...protocol.messages.containers import LaunchContainer
 from ..confinement.syscalls import CLONE_NEWNET, setns
-from .target import Targets
+from .target import Ids, Targets
 
 LOOPBACK = "127.0.0.1"
 LOOPBACK_IPV6 = "::1"
@@ -41,9 +42,11 @@ _STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
 
 
 class TaskNetwork:
-    """The network of the container whose main process is `pid`. All methods raise Unavailable."""
+    """The network of the container whose main process is `pid`. With `as_task`, sockets in the host's network
+    belong to the task's user. All methods raise Unavailable."""
 
-    def __init__(self, launch: LaunchContainer, pid: int, targets: Targets) -> None:
+    def __init__(self, launch: LaunchContainer, pid: int, targets: Targets, as_task: bool = False) -> None:
+        self._as_task = as_task
         self._launch = launch
         self._pid = pid
         self._targets = targets
@@ -94,6 +97,8 @@ class TaskNetwork:
         return made
 
     def _create(self, family: int) -> Generator[bool, None, socket.socket]:
+        if self.is_on_host and self._as_task:
+            return _create_as(self._targets.ids_of(self._launch, self._pid), family)
         if self.is_on_host:
             return socket.socket(family, _STREAM)
         if self._namespace is None:
@@ -167,6 +172,24 @@ def _read_listeners(table: Path, port: int) -> Iterator[str]:
                 words = (int(digits[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(digits), 8))
                 address = ipaddress.ip_address(b"".join(words))
                 yield str(getattr(address, "ipv4_mapped", None) or address)
+
+
+def _create_as(ids: Ids, family: int) -> socket.socket:
+    """Firewalls and ident servers go by the file system ids of the thread that created a socket. So the host's services
+    do not take this one for root's."""
+    libc = ctypes.CDLL(None)
+    own_group_id = libc.setfsgid(ids.group_id)
+    own_user_id = libc.setfsuid(ids.user_id)
+    try:
+        made = socket.socket(family, _STREAM)
+    finally:
+        libc.setfsuid(own_user_id)
+        libc.setfsgid(own_group_id)
+
+    if os.fstat(made.fileno()).st_uid != ids.user_id:  # setfsuid reports no failure
+        made.close()
+        raise Unavailable(f"the agent may not act as user {ids.user_id}")
+    return made
 
 
 def _create_inside(namespace: int, family: int) -> socket.socket:

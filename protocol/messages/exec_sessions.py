@@ -11,9 +11,13 @@ from .containers import LaunchContainer
 from .values import Command
 
 CHUNK_BYTES = 64 << 10
-"""Limit on the input of one WriteExec and the output of one ExecResult."""
+"""The usual size of a piece of input or output, and the limit for a step."""
 BATCH_BYTES = 256 << 10
-"""The same for a forward."""
+"""Limit on the input of one WriteExec, and on the output of one ExecResult of a forward."""
+MAX_READ_BYTES = 1 << 20
+"""Limit on `ReadExec.max_bytes`."""
+MAX_WRITES = 8
+"""How many WriteExec of a session may be unanswered."""
 
 
 class Window(Value, frozen=True):
@@ -36,6 +40,9 @@ class StartExec(Message, frozen=True):
     """None: the standard streams are pipes."""
     is_step: bool = False
     """It is part of the task's own work. A task has room for some of these, by its CPUs, beside its team's sessions."""
+    keeps_detached: bool = False
+    """The processes that the command leaves behind stay until the task ends, and a command whose client is gone gets
+    SIGHUP. Otherwise all of them are killed with the session."""
 
 
 class AttachContainer(Message, frozen=True):
@@ -61,6 +68,8 @@ class StartForward(Message, frozen=True):
     container_id: Id[ContainerId]
     port: Id[str] = ""
     """The name or the number of one of the task's ports; empty: the first. In a network of its own, any number."""
+    as_task: bool = False
+    """Connect with the ids of the task's user. Then any number is allowed, as it is for a command in the task."""
 
 
 class SignalContainer(Message, frozen=True):
@@ -78,15 +87,18 @@ class ReadExec(Message, frozen=True):
     session: Id[str]
     offset_bytes: int
     """Output received so far, both streams together."""
+    max_bytes: int = CHUNK_BYTES
+    """How much of a command's output the answer may have; from CHUNK_BYTES to MAX_READ_BYTES."""
 
 
 class WriteExec(Message, frozen=True):
-    """Writes to the command's standard input. The answer waits until all of `data` is written."""
+    """Writes to the command's standard input. The answer waits until all of `data` is written. Up to
+    MAX_WRITES may be unanswered, and they may arrive in any order."""
 
     operation_id: Id[OperationId]
     session: Id[str]
     offset_bytes: int
-    """Input written so far."""
+    """The input that comes before `data`."""
     data: Data = b""
     """Empty: closes the input, unless it is a terminal."""
 
@@ -98,6 +110,8 @@ class ControlExec(Message, frozen=True):
     session: Id[str]
     window: Window | None = None
     signal: int = 0
+    hang_up: bool = False
+    """End the session now, as the end of its lease would."""
 
 
 class ExecResult(Message, frozen=True):
@@ -125,6 +139,7 @@ class SpawnExec(Message, frozen=True):
     terminal: Window | None = None
     nested_id: str = ""
     """If set, the command's sandbox is `containers/<nested_id>` in the task's, and the output goes to files there."""
+    keeps_detached: bool = False
 
 
 class OpenAttachment(Message, frozen=True):
@@ -149,6 +164,7 @@ class OpenForward(Message, frozen=True):
     """In the task's network."""
     refusal_on_host: str = ""
     """Set if that port of the host is not the task's. Only the port `exec` knows which network the task was given."""
+    as_task: bool = False
 
 
 class EndAttachment(Message, frozen=True):
@@ -171,6 +187,6 @@ class SendSignal(Message, frozen=True):
 
 
 class CloseExec(Message, frozen=True):
-    """Tells the port `exec` to kill a session's processes and forget the session."""
+    """Tells the port `exec` to end and forget a session. For its processes, see `StartExec.keeps_detached`."""
 
     session: str

@@ -9,7 +9,9 @@ import msgspec
 
 from ...isolation.checks.port import Probe
 from ...isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
+from ...isolation.exec_sessions.input_queue import InputQueue
 from ...isolation.pipeline.helper_process import FetchError
+from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
@@ -60,6 +62,7 @@ class FakeSession(msgspec.Struct):
     wait_status: int | None
     data: bytes = b""
     reading: ReadExec | None = None
+    writes: InputQueue = msgspec.field(default_factory=InputQueue)
 
 
 class FakeExec(AnsweringPort):
@@ -96,15 +99,28 @@ class FakeExec(AnsweringPort):
 def _serve(session: FakeSession, request: ReadExec | WriteExec | ControlExec) -> Iterator[ExecResult]:
     if isinstance(request, ReadExec):
         session.reading = request
+    elif isinstance(request, WriteExec):
+        yield from _write(session, request)
     else:
         yield ExecResult(request.operation_id, request.session)
-    if session.wait_status is None:
-        if isinstance(request, ControlExec) and request.signal:
+        if request.signal and session.wait_status is None:
             session.wait_status = request.signal
-        elif isinstance(request, WriteExec) and request.offset_bytes == len(session.data):
-            session.data += request.data
-            session.wait_status = None if request.data else 0
     yield from _output(session)
+
+
+def _write(session: FakeSession, request: WriteExec) -> Iterator[ExecResult]:
+    try:
+        if not session.writes.add(request):
+            yield ExecResult(request.operation_id, request.session)
+    except InvalidInput as error:
+        yield ExecResult(request.operation_id, request.session, error=str(error))
+
+    while session.writes.peek() is not None:
+        write = session.writes.pop()
+        yield ExecResult(write.operation_id, write.session)
+        if session.wait_status is None:
+            session.data += write.data
+            session.wait_status = None if write.data else 0
 
 
 def _output(session: FakeSession) -> Iterator[ExecResult]:

@@ -44,6 +44,7 @@ from tests.isolation.conformance import (  # noqa: F401 - the tests themselves
     test_update_of_a_running_container_is_silent,
     test_usage_tells_of_running_containers_only,
 )
+from tests.isolation.exec_sessions.port_bench import RunningTask, check_detached_process
 
 if TYPE_CHECKING:
     Kit = Any
@@ -183,6 +184,11 @@ def test_whoever_forked_away_is_ended_with_the_command(bench: LinuxBench, kit: K
 
     assert exited.exit_status == 3
     assert not alive(int((bench.sandbox(A) / "stdout").read_text()))
+
+
+def test_what_a_session_leaves_behind_is_ended_with_the_command(bench: LinuxBench) -> None:
+    command = Command(("echo ready; exec sleep 1000",), shell=True)
+    check_detached_process(bench, RunningTask(bench, command, "ready", has_cgroups=True))
 
 
 def test_limits_change_live_and_never_kill_by_shrinking(bench: LinuxBench, kit: Kit) -> None:

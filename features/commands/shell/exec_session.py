@@ -12,7 +12,7 @@ import termios
 import threading
 import time
 import tty
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
@@ -21,7 +21,9 @@ from msgspec.structs import replace
 from ....protocol.errors import MesosActorError, Unavailable
 from ....protocol.ids import Address
 from ....protocol.messages.exec_sessions import (
+    BATCH_BYTES,
     CHUNK_BYTES,
+    MAX_WRITES,
     AttachContainer,
     ControlExec,
     ExecResult,
@@ -39,6 +41,8 @@ Request = StartExec | AttachContainer | ReadExec | WriteExec | ControlExec
 REPEAT_S = 5.0
 """Interval of keep-alives, and of repeats of an unanswered request. The agent's lease is six times as long."""
 RECONNECT_S = 0.2
+PROMPT_S = 1.0
+"""While answers come within this time, more data is put in flight."""
 DETACH_KEYS = b"\x10\x11"
 """Ctrl-P Ctrl-Q, as in Docker and in Mesos' command line."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGWINCH)
@@ -72,6 +76,81 @@ async def ask_until_answered(client: Client, agent: Address, request: Request, l
     raise Unavailable(f"the agent at {agent} did not answer within {limit_s:g} s")
 
 
+class InputSender:
+    """Sends the input of the session `name`, with several chunks in flight.
+
+    The window grows only while the answers are prompt. On a slow link, a full window would hold the keep-alives up, and
+    would be repeated before it has arrived.
+    """
+
+    def __init__(self, name: str, ask: Callable[[WriteExec], Awaitable[ExecResult]]) -> None:
+        self._name = name
+        self._ask = ask
+        self._window_bytes = CHUNK_BYTES
+        self._unanswered: list[WriteExec] = []
+        self._has_answer = asyncio.Event()
+        self._has_ended = False
+
+    async def send(self, read: Callable[[int], Awaitable[bytes]]) -> None:
+        """Send what `read(max_bytes)` returns, up to and including an empty chunk, or until the session has ended.
+        Raises what `read` and `ask` raise."""
+        offset_bytes = 0
+        try:
+            async with asyncio.TaskGroup() as group:
+                while room_bytes := await self._wait_for_room():
+                    data = await read(room_bytes)
+                    write = WriteExec(new_id(), self._name, offset_bytes, data)
+                    self._unanswered.append(write)
+                    group.create_task(self._deliver(write))
+                    offset_bytes += len(data)
+                    if not data:
+                        break
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+
+    async def _wait_for_room(self) -> int:
+        """Return how many bytes the next chunk may have; 0 if the session has ended."""
+        while not self._has_ended:
+            room_bytes = self._window_bytes - sum(len(write.data) for write in self._unanswered)
+            if room_bytes > 0 and len(self._unanswered) < MAX_WRITES:
+                return min(room_bytes, BATCH_BYTES)
+            self._has_answer.clear()
+            await self._has_answer.wait()
+        return 0
+
+    async def _deliver(self, write: WriteExec) -> None:
+        sent_s = time.monotonic()
+        result = await self._ask(write)
+        if time.monotonic() - sent_s < PROMPT_S:
+            self._window_bytes = min(self._window_bytes + len(write.data), MAX_WRITES * BATCH_BYTES)
+        else:
+            self._window_bytes = max(self._window_bytes // 2, CHUNK_BYTES)
+
+        self._has_ended |= result.wait_status is not None
+        self._unanswered.remove(write)
+        self._has_answer.set()
+
+
+async def run_beside(main: Awaitable[T], *others: Awaitable[None]) -> T:
+    """Return the result of `main`, and cancel the others then. Raises the first error of any of them."""
+    result = asyncio.ensure_future(main)
+    pending: set[asyncio.Future[Any]] = {result, *(asyncio.ensure_future(other) for other in others)}
+    try:
+        while not result.done():
+            done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.gather(*done)
+        return result.result()
+    finally:
+        for task in pending:
+            task.cancel()
+
+
+def shell_status(wait_status: int) -> int:
+    """Return the exit status, or 128 + N after the signal N."""
+    status = os.waitstatus_to_exitcode(wait_status)
+    return status if status >= 0 else 128 - status
+
+
 class ExecSession:
     """One session. `shown` returns the bytes to write to a descriptor for a piece of output, and the input is read from
     the descriptor `source`. The methods raise Unavailable, and MesosActorError for a refusal."""
@@ -91,19 +170,10 @@ class ExecSession:
 
     async def run(self, interactive: bool) -> int:
         """Return a shell's status. Reads and writes wait without limit; the keep-alives notice a silent agent."""
-        output = asyncio.create_task(self._copy_output())
-        pending: set[asyncio.Task[Any]] = {output, asyncio.create_task(self._control())}
+        others = [self._control()]
         if interactive:
-            pending.add(asyncio.create_task(self._copy_input()))
-        try:
-            while not output.done():
-                done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-                await asyncio.gather(*done)
-            status = os.waitstatus_to_exitcode(output.result())
-            return status if status >= 0 else 128 - status
-        finally:
-            for task in pending:
-                task.cancel()
+            others.append(self._copy_input())
+        return shell_status(await run_beside(self._copy_output(), *others))
 
     async def _copy_output(self) -> int:
         offset_bytes = 0
@@ -125,22 +195,24 @@ class ExecSession:
         await self.ask(ControlExec(new_id(), self.name, signal=int(signal.SIGKILL)))
 
     async def _copy_input(self) -> None:
-        offset_bytes = 0
+        await InputSender(self.name, self.ask).send(self._read_input)
+        if self.keys is not None and self.keys.are_typed:
+            await self._kill()
+
+    async def _read_input(self, max_bytes: int) -> bytes:
+        """Return nothing at the end of the input, and after the detach keys."""
         while self.keys is None or not self.keys.are_typed:
             try:
                 # A thread that waited in `read` would outlive this session, and take the next one's input.
                 await on_thread(select.select, [self._source], [], [])
-                data = await on_thread(os.read, self._source, CHUNK_BYTES)
+                data = await on_thread(os.read, self._source, min(max_bytes, CHUNK_BYTES))
             except OSError as error:
                 await self._kill()
                 raise MesosActorError(f"standard input cannot be read: {error.strerror}") from None
             if data and self.keys is not None and not (data := self.keys.filter(data)):
                 continue
-            result = await self.ask(WriteExec(new_id(), self.name, offset_bytes, data))
-            if not data or result.wait_status is not None:
-                return
-            offset_bytes += len(data)
-        await self._kill()
+            return data
+        return b""
 
     async def _control(self) -> None:
         """Send keep-alives, window sizes and signals. Of SIGNALS, a second kills the command, a third ends us."""

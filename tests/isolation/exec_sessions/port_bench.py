@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import signal
+import subprocess
 from typing import Any
 
 from msgspec.structs import replace
@@ -9,8 +11,8 @@ from msgspec.structs import replace
 from mesos_actor.isolation.exec_sessions.port import ExecPort
 from mesos_actor.protocol.ids import ContainerId, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ContainerStarted, LaunchContainer
-from mesos_actor.protocol.messages.exec_sessions import CloseExec, ExecResult, ReadExec, SpawnExec
+from mesos_actor.protocol.messages.containers import ContainerExited, ContainerStarted, LaunchContainer
+from mesos_actor.protocol.messages.exec_sessions import CloseExec, ExecResult, ReadExec, SendSignal, SpawnExec
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import AGENT, FRAMEWORK, RealBench
@@ -46,10 +48,10 @@ class RunningTask:
         assert not result.error, result.error
         return result
 
-    def run(self, script: str, nested_id: str = "") -> tuple[str, int]:
+    def run(self, script: str, nested_id: str = "", keeps_detached: bool = False) -> tuple[str, int]:
         """Run the session `s`, and return its output and wait status."""
         launch = replace(self.launch, command=replace(self.launch.command, argv=(script,)))
-        self.ask(SpawnExec(ID, "s", launch, self.pid, nested_id=nested_id))
+        self.ask(SpawnExec(ID, "s", launch, self.pid, nested_id=nested_id, keeps_detached=keeps_detached))
         return self.rest()
 
     def rest(self) -> tuple[str, int]:
@@ -58,3 +60,16 @@ class RunningTask:
             data += result.data
         self.tell(CloseExec("s"))
         return data.decode(), result.wait_status
+
+
+def check_detached_process(bench: RealBench, task: RunningTask) -> None:
+    """A process that has detached outlasts its session, and ends when the task's command does."""
+    sandbox = bench.sandbox(task.name)
+    daemon = "until [ -e go ]; do sleep 0.05; done; echo alive >said; exec sleep 1000"
+    assert task.run(f"setsid flock held sh -c '{daemon}' >/dev/null 2>&1 &", keeps_detached=True) == ("", 0)
+    task.run("touch go")
+    bench.wait_for_file(sandbox / "said", "alive")
+
+    task.ask(SendSignal(ID, task.launch, task.pid, signal.SIGKILL))
+    bench.expect(ContainerExited)
+    bench.until(lambda: subprocess.call(["flock", "--nonblock", sandbox / "held", "true"]) == 0, "the daemon has ended")

@@ -26,7 +26,7 @@ from mesos_actor.protocol.messages.values import Command
 from tests.cluster.real_cluster import until
 from tests.isolation import benches
 from tests.isolation.benches import RealBench
-from tests.isolation.exec_sessions.port_bench import DESCRIBE, ID, RunningTask
+from tests.isolation.exec_sessions.port_bench import DESCRIBE, ID, RunningTask, check_detached_process
 
 
 class Variables(BaseIsolator):
@@ -60,6 +60,11 @@ def test_sessions_are_confined_like_their_task_and_signals_reach_its_command(ben
     assert bench.expect(ContainerExited).exit_status == 7
     bench.send(ForgetContainer(task.name))
     bench.until(lambda: not any((bench.work_dir / "exec").iterdir()), "the context is removed")
+
+
+@pytest.mark.slow
+def test_what_a_session_leaves_behind_ends_with_the_container(bench: RealBench) -> None:
+    check_detached_process(bench, RunningTask(bench, Command(("echo ready; exec sleep 1000",), shell=True), "ready"))
 
 
 def test_a_terminal_takes_input_and_size_and_keeps_the_output_after_sigterm(bench: RealBench) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import os
 import pwd
 import signal
@@ -20,9 +21,19 @@ from mesos_actor.isolation.confinement.namespaces import KINDS
 from mesos_actor.isolation.exec_sessions import target
 from mesos_actor.isolation.exec_sessions.session import SessionProcess, Streams
 from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.pipeline.command import CommandError
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.exec_sessions import ControlExec, ExecResult, ReadExec, SpawnExec, Window, WriteExec
+from mesos_actor.protocol.messages.exec_sessions import (
+    BATCH_BYTES,
+    MAX_WRITES,
+    ControlExec,
+    ExecResult,
+    ReadExec,
+    SpawnExec,
+    Window,
+    WriteExec,
+)
 from mesos_actor.protocol.messages.values import Command, RLimit
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.transport import descriptors
@@ -74,11 +85,13 @@ class Bench:
         self.runner, self.task, self.offset_bytes = runner, task, 0
         self.results: asyncio.Queue[ExecResult] = asyncio.Queue()
 
-    def start(self, command: Command, terminal: Window | None = None, has_cgroups: bool = False) -> ExecResult:
+    def start(
+        self, command: Command, terminal: Window | None = None, has_cgroups: bool = False, keeps_detached: bool = False
+    ) -> ExecResult:
         launch = LaunchContainer(ContainerId("c"), FrameworkId("f"), replace(command, cwd="/"), Resources())
 
         async def start() -> None:
-            spawn = SpawnExec(ID, "s", launch, self.task.pid, terminal)
+            spawn = SpawnExec(ID, "s", launch, self.task.pid, terminal, keeps_detached=keeps_detached)
             self.session = SessionProcess(spawn, Targets(Path("/work"), has_cgroups), self.results.put_nowait)
 
         self.runner.run(start())
@@ -164,6 +177,60 @@ def test_no_process_outlives_the_session(first_to_end: str) -> None:
         ]()
 
         until(lambda: not is_alive(daemon), "the daemon is killed")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("terminal", [None, Window(24, 80)], ids=["pipes", "terminal"])
+@pytest.mark.parametrize("first_to_end", ["command", "client"])
+def test_what_has_detached_stays_until_the_task_ends(
+    first_to_end: str, terminal: Window | None, tmp_path: Path
+) -> None:
+    go, alive = tmp_path / "go", tmp_path / "alive"
+    daemon_line = f"echo $$ $PPID; until [ -e {go} ]; do sleep 0.02; done; touch {alive}; exec sleep 1000"
+    with beside() as bench:
+        bench.start(shell(f"setsid sh -c '{daemon_line}' & exec sleep 1000"), terminal, keeps_detached=True)
+        daemon, command = map(int, bench.read().data.split())
+        if first_to_end == "command":
+            bench.ask(ControlExec(ID, "s", signal=signal.SIGTERM))
+            assert bench.rest()[1] == signal.SIGTERM
+        bench.session.close()
+        until(lambda: not is_alive(command), "the command has ended")
+
+        go.touch()
+        until(alive.exists, "the daemon goes on")
+        bench.task.kill()
+        until(lambda: not is_alive(daemon), "the daemon is killed")
+
+
+@pytest.mark.slow
+def test_the_keepers_of_detached_processes_are_bounded_and_leave_with_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    def has_keeper() -> bool:
+        return any(thread.name.startswith("exec-keeper") for thread in threading.enumerate())
+
+    monkeypatch.setattr("mesos_actor.isolation.exec_sessions.session.MAX_KEEPERS", 1)
+    until(lambda: not has_keeper(), "earlier keepers have left")
+    with beside() as bench:
+        bench.start(shell("sleep 1000 & echo $!"), keeps_detached=True)
+        daemon = int(bench.rest()[0])
+        until(has_keeper, "the supervisor stays")
+        with pytest.raises(CommandError, match="have left processes on this host"):
+            bench.start(shell("true"), keeps_detached=True)
+
+        os.kill(daemon, signal.SIGKILL)
+        until(lambda: not has_keeper(), "the supervisor leaves")
+
+
+def test_writes_in_flight_may_arrive_backwards_and_twice() -> None:
+    chunks = [bytes([number]) * BATCH_BYTES for number in range(MAX_WRITES - 1)] + [b""]
+    writes = [WriteExec(OperationId(str(at)), "s", at * BATCH_BYTES, chunk) for at, chunk in enumerate(chunks)]
+    with beside() as bench:
+        bench.start(shell("sha256sum"))
+        for write in 2 * writes[::-1]:
+            bench.session.on_request(write)
+
+        assert [bench.next() for _ in writes] == [ExecResult(write.operation_id, "s") for write in writes]
+        assert bench.ask(writes[0]) == ExecResult(writes[0].operation_id, "s")
+        assert bench.rest()[0].split()[0].decode() == hashlib.sha256(b"".join(chunks)).hexdigest()
 
 
 def test_the_command_has_the_tasks_user_and_limits_and_no_other_descriptor() -> None:

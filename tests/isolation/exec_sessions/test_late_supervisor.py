@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 import subprocess
 
 import pytest
@@ -13,11 +12,9 @@ from mesos_actor.isolation.portable_calls import pidfd_open
 
 
 def test_the_command_that_a_closed_sessions_supervisor_waits_for_is_killed() -> None:
-    session, control = socket.socketpair()
-    session.close()
-    with control, subprocess.Popen(["sh", "-c", "sleep 20; exit $?"], stderr=subprocess.DEVNULL) as supervisor:
+    with subprocess.Popen(["sh", "-c", "sleep 20; exit $?"], stderr=subprocess.DEVNULL) as supervisor:
         exited = pidfd_open(supervisor.pid)
-        _await_exit(supervisor.pid, exited, control.fileno())
+        _await_exit(supervisor.pid, exited)
         os.close(exited)
 
     assert supervisor.returncode == 128 + 9
@@ -25,11 +22,9 @@ def test_the_command_that_a_closed_sessions_supervisor_waits_for_is_killed() -> 
 
 def test_a_supervisor_whose_command_cannot_die_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesos_actor.isolation.exec_sessions.session.EXIT_WAIT_MS", 1)
-    session, control = socket.socketpair()
-    session.close()
-    with control, subprocess.Popen(["sleep", "1000"]) as supervisor:
+    with subprocess.Popen(["sleep", "1000"]) as supervisor:
         exited = pidfd_open(supervisor.pid)
-        _await_exit(supervisor.pid, exited, control.fileno())
+        _await_exit(supervisor.pid, exited)
         os.close(exited)
 
     assert supervisor.returncode == -9

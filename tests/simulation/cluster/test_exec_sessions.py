@@ -1,0 +1,95 @@
+"""Exec sessions of a team: whose limit they count against, and input that overtakes itself."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.actor import Actor, Context
+from mesos_actor.actors.agent_parts import exec_sessions
+from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.messages.access import ChangeAccess
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.exec_sessions import (
+    MAX_READ_BYTES,
+    MAX_WRITES,
+    ControlExec,
+    ExecResult,
+    ReadExec,
+    StartExec,
+    WriteExec,
+)
+from mesos_actor.protocol.messages.values import Command
+from tests.protocol.access_rules import rule
+from tests.simulation.cluster.team_scene import ID, ask, task_of, teams
+
+
+class Scene:
+    """Alice has the session `s`, which echoes its input."""
+
+    def __init__(self) -> None:
+        self.sim = teams()
+        self.task = task_of(self.sim, "ads")
+        self.agent = self.sim.leader.cluster.agents[self.task.agent_id].address
+        self.start("alice", "s")
+
+    def ask(self, message: Message, principal: str = "alice") -> Any:
+        return ask(self.sim, principal, message, self.agent)
+
+    def start(self, principal: str, name: str) -> Any:
+        return self.ask(StartExec(ID, name, self.task.container_id, Command(("cat",), input=True)), principal)
+
+    def write_at_once(self, offsets: list[int]) -> list[ExecResult]:
+        answers = []
+        agent = self.agent
+
+        class Writer(Actor):
+            def on_start(self, ctx: Context) -> None:
+                for offset in offsets:
+                    ctx.send(agent, WriteExec(OperationId(str(offset)), "s", offset, bytes([offset])))
+
+            def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+                assert isinstance(message, ExecResult)
+                answers.append(message)
+
+        self.sim.world.add_host("writer", principal="alice").spawn("writer", Writer).start()
+        self.sim.run(1)
+        return answers
+
+
+def test_sessions_count_by_person_and_then_by_team(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(exec_sessions, "MAX_SESSIONS_PER_PRINCIPAL", 2)
+    monkeypatch.setattr(exec_sessions, "MAX_SESSIONS_PER_TEAM", 3)
+    scene = Scene()
+    assert ask(scene.sim, "cluster", ChangeAccess(ID, (rule("bob", rights="exec"),))).ok
+    scene.sim.run(0.1)
+
+    assert not scene.start("alice", "second").error
+    assert scene.start("alice", "third").text.startswith("user 'alice' has 2 sessions")
+    assert not scene.start("bob", "his").error
+    assert scene.start("bob", "more").text.startswith("the team has 3 sessions")
+
+    assert scene.ask(ControlExec(ID, "s", hang_up=True), "bob").reason == "unauthorized"
+    scene.ask(ControlExec(ID, "s", hang_up=True))
+    assert not scene.start("bob", "more").error
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_every_write_in_flight_is_answered_and_takes_effect_once_and_in_order(seed: int) -> None:
+    scene = Scene()
+    offsets = random.Random(seed).sample(2 * list(range(MAX_WRITES)), 2 * MAX_WRITES)
+
+    answers = scene.write_at_once(offsets)
+
+    assert {int(answer.operation_id) for answer in answers} == set(offsets)
+    assert scene.ask(ReadExec(ID, "s", 0)).data == bytes(range(MAX_WRITES))
+
+
+def test_a_session_holds_no_more_than_its_windows() -> None:
+    scene = Scene()
+
+    assert scene.ask(ReadExec(ID, "s", 0, MAX_READ_BYTES + 1)).reason == "invalid"
+    answers = scene.write_at_once(list(range(1, MAX_WRITES + 2)))
+    assert {answer.error for answer in answers} == {f"at most {MAX_WRITES} writes may wait for their answers"}

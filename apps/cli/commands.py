@@ -57,6 +57,8 @@ SECTIONS = {
         "exec": Entry("exec_client.exec_command", "Run a command inside a running task's container."),
         "attach": Entry("exec_client.attach_command", "Connect to a running task's input and output."),
         "forward": Entry("exec_client.forward_command", "Bring a job's port, such as a notebook's, to this machine."),
+        "ssh-config": Entry("exec_client.ssh_config_command", "Print the lines with which `ssh JOB.mesos` works."),
+        "ssh-proxy": Entry("exec_client.ssh_proxy_command", "Connect ssh to a job; those lines run it."),
         "files": Entry("files.files", "List, read and copy the files in a task's sandbox."),
     },
     "Watch the cluster": {

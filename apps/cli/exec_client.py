@@ -1,7 +1,8 @@
-"""`mesos-actor exec`, `attach`, `forward` and `signal`: commands that act in the container of a running task."""
+"""`mesos-actor exec`, `attach`, `forward`, `signal` and the two for ssh: commands that act in a running task."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import signal
@@ -11,8 +12,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
 from ...features.commands.shell.exec_session import SIGNALS, DetachKeys, ExecSession, raw_terminal, window
+from ...features.commands.shell.ssh.config import SUFFIX, config_text
 from ...features.jobs.shell.orders import signal_number
-from ...features.jobs.summary import has_ended, instance_of, state_of
+from ...features.jobs.summary import count_waiting, has_ended, instance_of, state_of
 from ...protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ...protocol.ids import is_sidecar
 from ...protocol.messages.exec_sessions import (
@@ -21,7 +23,7 @@ from ...protocol.messages.exec_sessions import (
     StartExec,
 )
 from ...protocol.messages.values import Command
-from ...protocol.task_state import TaskState
+from ...protocol.task_state import TERMINAL, TaskState
 from ...runtime.agent_client import agent_of, send_signal
 from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
@@ -35,6 +37,9 @@ from .output import note
 
 if TYPE_CHECKING:
     from ...protocol.rows.tasks import TaskRow
+
+LOOK_S = 2.0
+"""How often ssh asks about a job that waits."""
 
 
 def exec_command(
@@ -81,8 +86,8 @@ def forward_command(
 
     async def serve(client: Client) -> None:
         target = await resolve(client, name, job, exact=True)
-        find_tasks = partial(_running_tasks, client, target)
-        forwarder = Forwarder(client, find_tasks, port, lambda text: note(printable(f"mesos-actor: {text}")))
+        find_tasks = partial(_running_tasks, client, target, "forward to")
+        forwarder = Forwarder(client, find_tasks, port, _tell)
         tunnel = await forwarder.open_tunnel()
         print(f"http://127.0.0.1:{listener.getsockname()[1]}", flush=True)
         await forwarder.serve(listener, tunnel)
@@ -97,12 +102,83 @@ def forward_command(
         cluster.call(serve)
 
 
-async def _running_tasks(client: Client, target: Target) -> list[TaskRow]:
+def ssh_config_command(cluster: Connection = CLUSTER) -> None:
+    """Print the lines for ~/.ssh/config with which `ssh JOB.mesos` enters a job. So do scp, sftp and rsync.
+
+    That needs no sshd and no SSH key, but only the masters' port and the same rights as `exec`. The lines keep the
+    masters and the keys that are named now, by options or variables. Otherwise they follow the current context.
+
+    Example: mesos-actor ssh-config >> ~/.ssh/config
+    """
+    print(config_text(cluster))
+
+
+def ssh_proxy_command(
+    address: Annotated[str, Argument(metavar="JOB.mesos", help="A job with one task, or a task: web.0.mesos.")],
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Wait until a job runs, and serve SSH for it on standard input and output. ssh runs this; see `ssh-config`."""
+    if os.isatty(0):
+        raise InvalidInput("only ssh runs this command; set that up with: mesos-actor ssh-config >> ~/.ssh/config")
+    from ...features.commands.shell.ssh.server import serve_standard_streams
+
+    async def serve(client: Client) -> None:
+        task = await _wait_for_task(client, address.removesuffix(SUFFIX))
+        await serve_standard_streams(client, task, _tell)
+
+    cluster.call(serve)
+
+
+def _tell(text: str) -> None:
+    note(printable(f"mesos-actor: {text}"))
+
+
+async def _wait_for_task(client: Client, name: str) -> TaskRow:
+    """Return the one task that `name` means, once it runs, and say why it waits. Raises NotFound if it will not run,
+    InvalidInput if there are several, and Unavailable if no leader answers or ssh has ended."""
+    ssh_pid = os.getppid()
+    target = await resolve(client, name, exact=True)
+    last_reason = ""
+    while os.getppid() == ssh_pid:
+        try:
+            tasks = await _running_tasks(client, target, "enter")
+        except Unavailable:
+            reason = await _waiting_reason(client, target)
+            if reason != last_reason:
+                _tell(f"waiting for {target.part or label(target.job)}: {reason}")
+            last_reason = reason
+            await asyncio.sleep(LOOK_S)
+            continue
+
+        if len(tasks) > 1:
+            example = instance_of(tasks[0]["task_id"]) + SUFFIX
+            raise InvalidInput(f"{name!r} runs {len(tasks)} tasks, and ssh enters one; say which, such as {example}")
+        return tasks[0]
+    raise Unavailable("ssh has ended")
+
+
+async def _waiting_reason(client: Client, target: Target) -> str:
+    """Raises NotFound if the target is an instance that has ended or does not exist."""
+    from .views.why_view import waiting_reason
+
+    job = await find_job(client, target.job["framework_id"])
+    if target.part and "progress" in job and job["progress"]["running"] and not count_waiting(job["progress"]):
+        await chosen_tasks(client, target, must_run=True)
+
+    for task in await tasks_of(client, target, most=None):
+        if task["state"] not in TERMINAL:
+            return f"{task['task_id']} is {task['state'].lower()} on {task['hostname']}"
+
+    rows = await client.query("why", {"framework_id": target.job["framework_id"]})
+    return waiting_reason(rows)
+
+
+async def _running_tasks(client: Client, target: Target, purpose: str) -> list[TaskRow]:
     """Return the running tasks of the target's job or copy. Raises Unavailable if there are none now, and NotFound if
     the job has ended."""
     job = await find_job(client, target.job["framework_id"])
     if has_ended(job):
-        raise NotFound(f"{label(job)} is {state_of(job)}, so there is nothing to forward to")
+        raise NotFound(f"{label(job)} is {state_of(job)}, so there is nothing to {purpose}")
 
     tasks = await tasks_of(client, Target(job, instance_of(target.part)), most=None)
     running = [task for task in tasks if task["state"] == TaskState.RUNNING and not is_sidecar(task["task_id"])]
@@ -155,7 +231,8 @@ async def run_session(
     env = {"TERM": os.environ.get("TERM", "xterm")} if has_terminal else {}
     command = Command(tuple(argv), env=env, input=interactive)
     async with _opened(client, task, is_raw or is_typed) as session:
-        start = StartExec(new_id(), session.name, task["container_id"], command, window() if has_terminal else None)
+        terminal = window() if has_terminal else None
+        start = StartExec(new_id(), session.name, task["container_id"], command, terminal, keeps_detached=True)
         await session.ask(start, client.timeout_s)
         with raw_terminal() if is_typed else contextlib.nullcontext():
             return await session.run(interactive)

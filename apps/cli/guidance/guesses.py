@@ -85,7 +85,8 @@ _OF_OTHER_PROGRAMS = (
     Guess("end one task", "kill TASK", "task stop, alloc stop, delete pod"),
     # Reaching into a task.
     Guess("reach a job's port from here", "forward JOB", "port-forward, port"),
-    Guess("run a command in a task", "exec TASK -- COMMAND", "shell, ssh, alloc exec, task exec, service exec"),
+    Guess("run a command in a task", "exec TASK -- COMMAND", "shell, alloc exec, task exec, service exec"),
+    Guess("set up `ssh JOB.mesos`", "ssh-config", "ssh"),
     Guess("copy a task's files", "files cp TASK PATH", "cp"),
     Guess("list a task's files", "files ls TASK", "alloc fs"),
     # The cluster.

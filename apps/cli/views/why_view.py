@@ -58,6 +58,19 @@ def print_answer(
         print("recent events:", *event_texts(recent, style, names, sums_up=not in_full), sep="\n")
 
 
+def waiting_reason(rows: Sequence[Explanation]) -> str:
+    """Return one line from the rows of `why` about a job. It has no times, so it changes only with the reason."""
+    job = next((row for row in rows if row["kind"] == "framework"), None)
+    if job is None:
+        return "it has ended"
+
+    refusals = [row for row in rows if row["kind"] == "agent" and row["reason"] != "suppressed"]
+    reason = job.get("paused") or job.get("limit") or next(_reasons_with_hosts(refusals), "it has not started yet")
+    if queue := job.get("queue"):
+        return f"place {queue['place']:,} in the queue. {reason}"
+    return reason
+
+
 def _events_of(row: Explanation) -> list[JsonObject]:
     if row["kind"] == "framework" or row["kind"] == "host" or row["kind"] == "forgotten-task":
         return row.get("events", [])

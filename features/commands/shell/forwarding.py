@@ -46,15 +46,16 @@ class Tunnel:
         self._tell = tell
         self._agent = agent_of(task)
         self._name = new_id()
+        self._has_new_connection = False
         self._has_output = asyncio.Event()
         self._multiplexer = Multiplexer(WINDOW_BYTES, self._has_output.set, on_reset=self._report)
 
     def _report(self, text: str) -> None:
         self._tell(f"{self.task['task_id']}: {text}")
 
-    async def open(self, port: str) -> NamedPort:
+    async def open(self, port: str, as_task: bool = False) -> NamedPort:
         """Return the port that `port` means. Raises Unavailable if another attempt may help, else MesosActorError."""
-        request = StartForward(new_id(), self._name, self.task["container_id"], port)
+        request = StartForward(new_id(), self._name, self.task["container_id"], port, as_task)
         answer = await self._client.ask(self._agent, request, request.operation_id, self._client.timeout_s)
         if isinstance(answer, Refused) and answer.reason == "unknown-container":
             raise Unavailable(f"{self.task['task_id']} does not run on {self.task['hostname']} now")
@@ -78,8 +79,13 @@ class Tunnel:
                 self._tell(f"cannot accept a connection: {error.strerror}")
                 await asyncio.sleep(ACCEPT_AGAIN_S)
             else:
-                accepted.settimeout(0)
-                self._multiplexer.add(accepted)
+                self.add(accepted)
+
+    def add(self, connection: socket.socket) -> None:
+        """Take a connected socket over, and carry its data to the port."""
+        connection.settimeout(0)
+        self._has_new_connection = True
+        self._multiplexer.add(connection)
 
     async def run(self) -> None:
         """Move the data until the session ends, or until the tunnel is retired and idle."""
@@ -120,9 +126,10 @@ class Tunnel:
 
     async def _keep_alive(self) -> None:
         limit_s = REPEAT_S + self._client.timeout_s
-        is_needed = True
-        while is_needed:
-            is_needed = not self.is_retired or self._multiplexer.connection_count > 0
+        was_needed = True
+        while was_needed or self._has_new_connection:
+            self._has_new_connection = False
+            was_needed = not self.is_retired or self._multiplexer.connection_count > 0
             await asyncio.sleep(REPEAT_S)  # also after the last connection, whose last batch may be on its way
             await ask_until_answered(self._client, self._agent, ControlExec(new_id(), self._name), limit_s)
 

@@ -1,0 +1,7 @@
+"""`ssh JOB.mesos`: an SSH server that runs on the user's own machine, as the ProxyCommand of ssh.
+
+`config` has the lines for ssh. `server` accepts the connection, and turns each of its channels into an exec session
+(`sessions`) or a connection of a forward. So the cluster speaks no SSH, and the agent authorizes and audits every
+command. `programs` says what a session runs; for files and for other hosts' ports that is the source of `sftp_server`
+or `connector`, on whichever Python the task has.
+"""

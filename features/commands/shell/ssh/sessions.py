@@ -1,0 +1,118 @@
+"""Connects one channel of ssh to an exec session."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+import asyncssh
+
+from .....protocol.messages.exec_sessions import (
+    CHUNK_BYTES,
+    MAX_READ_BYTES,
+    ControlExec,
+    ExecResult,
+    ReadExec,
+    StartExec,
+    Window,
+)
+from .....protocol.messages.values import Command
+from .....runtime.agent_client import agent_of
+from .....runtime.client import Client, new_id
+from ..exec_session import PROMPT_S, REPEAT_S, InputSender, Request, ask_until_answered, run_beside, shell_status
+from ..forwarding import CLOSE_S
+
+if TYPE_CHECKING:
+    from .....protocol.rows.tasks import TaskRow
+
+SILENCE_S = 25.0
+"""How long a keep-alive is repeated. By then the agent has ended the session's lease."""
+
+
+class ChannelSession:
+    """`write_error` gets the command's standard error."""
+
+    def __init__(
+        self,
+        client: Client,
+        task: TaskRow,
+        reader: asyncssh.SSHReader[bytes],
+        writer: asyncssh.SSHWriter[bytes],
+        write_error: Callable[[bytes], None],
+    ) -> None:
+        self._client = client
+        self._container_id = task["container_id"]
+        self._agent = agent_of(task)
+        self._name = new_id()
+        self._reader = reader
+        self._writer = writer
+        self._write_error = write_error
+
+    async def run(self, command: Command, terminal: Window | None = None) -> int:
+        """Return the command's status as a shell would. Raises BrokenPipeError if ssh closes the channel first,
+        Unavailable if the agent is silent, and MesosActorError if the agent refuses."""
+        start = StartExec(new_id(), self._name, self._container_id, command, terminal, keeps_detached=True)
+        try:
+            await self._ask_soon(start)
+            sending = InputSender(self._name, self._ask).send(self._read_input)
+            return await run_beside(self._copy_output(), sending, self._keep_alive(), self._watch_channel())
+        except BaseException:
+            # Otherwise the command would run, and count against its user, until the lease ends.
+            request = ControlExec(new_id(), self._name, hang_up=True)
+            await self._client.ask(self._agent, request, request.operation_id, CLOSE_S)
+            raise
+
+    async def _ask(self, request: Request) -> ExecResult:
+        return await ask_until_answered(self._client, self._agent, request)
+
+    async def _ask_soon(self, request: Request) -> None:
+        await ask_until_answered(self._client, self._agent, request, SILENCE_S)
+
+    async def _copy_output(self) -> int:
+        offset_bytes = 0
+        max_bytes = CHUNK_BYTES
+        while True:
+            asked_s = time.monotonic()
+            result = await self._ask(ReadExec(new_id(), self._name, offset_bytes, max_bytes))
+            if result.wait_status is not None:
+                return shell_status(result.wait_status)
+
+            # One read is in flight, so its size sets the rate. A slow link must deliver it before it is repeated.
+            if time.monotonic() - asked_s < PROMPT_S:
+                max_bytes = min(max(max_bytes, 3 * len(result.data)), MAX_READ_BYTES)
+            else:
+                max_bytes = max(max_bytes // 2, CHUNK_BYTES)
+
+            offset_bytes += len(result.data)
+            write = self._write_error if result.is_stderr else self._writer.write
+            write(result.data)
+            await self._writer.drain()
+
+    async def _read_input(self, max_bytes: int) -> bytes:
+        """asyncssh raises a channel's requests at their place in its input."""
+        while True:
+            try:
+                return await self._reader.read(max_bytes)
+            except asyncssh.TerminalSizeChanged as size:
+                await self._ask(ControlExec(new_id(), self._name, Window(size.height, size.width)))
+            except asyncssh.BreakReceived:
+                await self._ask(ControlExec(new_id(), self._name, signal=int(signal.SIGINT)))
+            except asyncssh.SignalReceived as received:
+                with contextlib.suppress(KeyError):  # RFC 4254, 6.9: an unknown signal is ignored
+                    number = signal.Signals[f"SIG{received.signal}"]
+                    await self._ask(ControlExec(new_id(), self._name, signal=int(number)))
+
+    async def _keep_alive(self) -> None:
+        while True:
+            await asyncio.sleep(REPEAT_S)
+            if self._writer.channel.is_closing():  # `wait_closed` waits for as long as there is unread input
+                raise BrokenPipeError
+            await self._ask_soon(ControlExec(new_id(), self._name))
+
+    async def _watch_channel(self) -> None:
+        await self._writer.channel.wait_closed()
+        raise BrokenPipeError

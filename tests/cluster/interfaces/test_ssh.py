@@ -1,0 +1,154 @@
+"""OpenSSH's programs enter a member's job, on an agent that only a master's relay reaches."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import termios
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.actors.agent_parts.exec_sessions import MAX_SESSIONS_PER_PRINCIPAL
+from tests.cluster.members import become_member, can_have_members, invite
+from tests.cluster.real_cluster import Cluster, until
+from tests.patience import PATIENCE_S
+
+pytestmark = pytest.mark.skipif(not all(map(shutil.which, ("ssh", "rsync"))), reason="needs OpenSSH and rsync")
+DATA = random.Random(0).randbytes(6 << 20)
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterator[Cluster]:
+    with contextlib.closing(Cluster(tmp_path_factory.mktemp("ssh"), cluster_keys)) as cluster:
+        cluster.start_master()
+        cluster.start_agent(env={"MESOS_ACTOR_BIND": "127.0.0.2", "MESOS_ACTOR_ADVERTISE": "127.0.0.3"})
+        cluster.write_file("config-of-eve", cluster.cli("ssh-config", env=invite(cluster, "eve")).out)
+        become_member(cluster)
+        cluster.write_file("config", cluster.ok("ssh-config"))
+        submit(cluster, "Dev", "--env", "COLOUR=red")
+        run(cluster, "ssh", "Dev.mesos", "true")
+        yield cluster
+
+
+def submit(lab: Cluster, name: str, *options: str) -> None:
+    lab.ok("submit", "--name", name, "--cpus", "0.1", "--mem", "64", *options, "--", "sleep", "infinity")
+
+
+def line(lab: Cluster, program: str, *arguments: str) -> list[str]:
+    config = str(lab.directory / "config")
+    return [program, *(("-e", f"ssh -F {config}") if program == "rsync" else ("-F", config)), *arguments]
+
+
+def run(lab: Cluster, *command: str, given: bytes = b"", status: int = 0) -> subprocess.CompletedProcess[bytes]:
+    ended = subprocess.run(line(lab, *command), input=given, capture_output=True, timeout=PATIENCE_S, check=False)
+    assert ended.returncode == status, ended.stderr
+    assert b"Traceback" not in ended.stderr, ended.stderr
+    return ended
+
+
+def test_a_command_has_the_tasks_user_and_variables_and_its_own_streams_and_status(lab: Cluster) -> None:
+    user = lab.ok("exec", "Dev", "--", "id", "-un")
+
+    ended = run(lab, "ssh", "root@Dev.mesos", "echo $COLOUR $(id -un) >&2; cat; exit 7", given=DATA, status=7)
+
+    assert ended.stderr.decode() == f"red {user}"
+    assert ended.stdout == DATA
+    if can_have_members():
+        until(lambda: "ssh echo $COLOUR" in lab.ok("audit", "--json"), "the command is audited")
+
+
+def test_another_user_does_not_get_in(lab: Cluster) -> None:
+    ended = run(lab, "ssh", "-F", str(lab.directory / "config-of-eve"), "Dev.mesos", "echo in", status=255)
+
+    assert (ended.stdout, ended.stderr[:12]) == (b"", b"mesos-actor:")
+
+
+def test_an_instance_that_will_never_run_is_not_waited_for(lab: Cluster) -> None:
+    assert b"has started no task" in run(lab, "ssh", "Dev.7.mesos", status=255).stderr
+
+
+def test_a_terminal_follows_the_window(lab: Cluster) -> None:
+    ours, theirs = os.openpty()
+    termios.tcsetwinsize(ours, (30, 100))
+    script = 'stty size; until [ "$(stty size)" = "40 120" ]; do sleep 0.05; done; read status; exit $status'
+    with subprocess.Popen(line(lab, "ssh", "-t", "Dev.mesos", script), stdin=theirs, stdout=subprocess.PIPE) as ssh:
+        assert ssh.stdout is not None
+        first = ssh.stdout.readline()
+        termios.tcsetwinsize(ours, (40, 120))
+        ssh.send_signal(signal.SIGWINCH)
+        os.write(ours, b"5\r")
+    os.close(ours)
+    os.close(theirs)
+
+    assert (first, ssh.returncode) == (b"30 100\r\n", 5)
+
+
+@pytest.mark.parametrize("program", ["scp", "rsync"])
+def test_files_go_there_and_back(lab: Cluster, program: str, tmp_path: Path) -> None:
+    (tmp_path / "sent").write_bytes(DATA)
+
+    run(lab, program, str(tmp_path / "sent"), f"Dev.mesos:by-{program}")
+    run(lab, program, f"Dev.mesos:by-{program}", str(tmp_path / "back"))
+
+    assert (tmp_path / "back").read_bytes() == DATA
+
+
+def owner_of_port(port: int) -> int:
+    rows = (row.split() for row in Path("/proc/net/tcp").read_text().splitlines())
+    return next(int(row[7]) for row in rows if row[1].endswith(f":{port:04X}") and row[3] == "01")
+
+
+@pytest.mark.parametrize(("host", "count"), [("127.0.0.1", 2 * MAX_SESSIONS_PER_PRINCIPAL), ("127.0.0.9", 1)])
+def test_connections_to_any_port_are_those_of_the_tasks_user(lab: Cluster, host: str, count: int) -> None:
+    user_id = int(lab.ok("exec", "Dev", "--", "id", "-u"))
+    path = lab.directory / host
+    with contextlib.ExitStack() as stack:
+        server = stack.enter_context(socket.create_server((host, 0)))
+        server.settimeout(PATIENCE_S)
+        forward = f"{path}:{host}:{server.getsockname()[1]}"
+        ssh = lab.spawn_program(
+            f"to-{host}", line(lab, "ssh", "-L", forward, "Dev.mesos", "echo up; exec sleep 86401"), None
+        )
+        until(ssh.out, "ssh listens")
+        for _ in range(count):
+            near = stack.enter_context(socket.socket(socket.AF_UNIX))
+            near.connect(str(path))
+            far, (_, port) = server.accept()
+            stack.enter_context(far)
+            assert owner_of_port(port) == user_id
+
+            near.sendall(b"question")
+            near.shutdown(socket.SHUT_WR)
+            assert far.recv(100, socket.MSG_WAITALL) == b"question"
+            far.sendall(b"answer")
+            assert near.recv(100) == b"answer"
+
+        ssh.signal(signal.SIGKILL)
+        until(lambda: not lab.pids_with("sleep 86401"), "the command has got its hangup")
+        assert ssh.err() == ""
+
+
+def test_a_control_master_waits_for_its_job_and_ends_with_it_as_detached_processes_do(lab: Cluster) -> None:
+    submit(lab, "later", "--hold")
+    control = lab.directory / "control"
+    master = lab.spawn_program("ssh", line(lab, "ssh", "-MNS", str(control), "later.mesos"), None)
+    until(lambda: "waiting for later" in master.err() and "held" in master.err(), "the reason")
+    lab.ok("release", "later")
+    until(control.exists, "the connection")
+
+    shared = ("ssh", "-S", str(control), "-o", "ProxyCommand=false", "later.mesos")
+    run(lab, *shared, "nohup sleep 86402 >/dev/null 2>&1 &")
+    lab.ok("exec", "later", "--", "sh", "-c", "nohup sleep 86402 >/dev/null 2>&1 &")
+    assert run(lab, *shared, given=b"echo shell").stdout == b"shell\n"
+    assert len(lab.pids_with("sleep 86402")) == 2
+
+    lab.ok("cancel", "later")
+    until(lambda: not lab.pids_with("sleep 86402") and not control.exists(), "all have ended")
+    assert b"is cancelled, so there is nothing to enter" in run(lab, "ssh", "later.mesos", status=255).stderr

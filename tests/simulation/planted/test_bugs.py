@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import subprocess
 import sys
+from concurrent.futures import ProcessPoolExecutor
 
 import pytest
 
+from mesos_actor.simulation.judge.promises import Promise
 from tests.simulation.planted.bugs import BLIND, BUGS, Bug
+from tests.simulation.planted.outage_scenes import SCENES, broken_promise
+from tests.simulation.planted.search import plant
 from tests.structure.sources import ROOT
 
 AREAS = {"registry", "recovery", "update streams", "planner", "preemption", "jobs", "pools"}
@@ -35,3 +40,13 @@ def test_the_search_plants_a_bug_and_finds_it() -> None:
 
     assert "outcomes-are-true" in done.stdout
     assert done.stdout.endswith("1 of 1 planted bugs were found within 200 seeds\n")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", SCENES)
+def test_an_outage_breaks_a_promise_only_with_its_bug(name: str) -> None:
+    context = multiprocessing.get_context("spawn")
+    with ProcessPoolExecutor(1, context, initializer=plant, initargs=(BUGS[name],)) as planted:
+        assert planted.submit(broken_promise, name).result() in set(Promise)
+
+    assert broken_promise(name) == ""

@@ -64,6 +64,13 @@ def test_a_command_has_the_tasks_user_and_variables_and_its_own_streams_and_stat
         until(lambda: "ssh echo $COLOUR" in lab.ok("audit", "--json"), "the command is audited")
 
 
+def test_a_command_ends_when_nobody_reads_its_output(lab: Cluster) -> None:
+    pipeline = ("sh", "-c", '"$@" | head -1', "-", *line(lab, "ssh", "-n", "Dev.mesos", "yes 86403"))
+
+    assert subprocess.check_output(pipeline, timeout=PATIENCE_S) == b"86403\n"
+    until(lambda: not lab.pids_with("yes 86403"), "the command has ended")
+
+
 def test_another_user_does_not_get_in(lab: Cluster) -> None:
     ended = run(lab, "ssh", "-F", str(lab.directory / "config-of-eve"), "Dev.mesos", "echo in", status=255)
 

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 Reader = asyncssh.SSHReader[bytes]
 Writer = asyncssh.SSHWriter[bytes]
 LOCALHOST = ("localhost", "127.0.0.1", "::1")
+SERVER_VERSION = "OpenSSH_compatible mesos-actor"
+"""Only a server with such a name is told that ssh cannot write its output. `ssh JOB.mesos yes | head` needs that."""
 FAILED = 255
 """The status with which ssh reports its own failures."""
 
@@ -51,6 +53,7 @@ async def serve_standard_streams(client: Client, task: TaskRow, tell: Callable[[
             config=None,
             server_factory=lambda: server,
             server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")],
+            server_version=SERVER_VERSION,
             gss_host=None,
             compression_algs=["none"],
             agent_forwarding=False,
@@ -88,6 +91,15 @@ class _Process(asyncssh.SSHServerProcess[bytes]):
     def __init__(self, on_start: Callable[[asyncssh.SSHServerProcess[bytes]], None]) -> None:
         super().__init__(on_start, None, 0, allow_scp=False)
         self._on_start = on_start
+
+    def connection_made(self, chan: Any) -> None:
+        super().connection_made(chan)
+        # asyncssh has no callback for OpenSSH's "end of write", but finds the handler of each request by its name.
+        chan._process_eow_at_openssh_dot_com_request = self._on_broken_output
+
+    def _on_broken_output(self, _packet: object) -> bool:
+        self.exit(128 + signal.SIGPIPE)
+        return True
 
     def subsystem_requested(self, subsystem: str) -> bool:
         return subsystem == "sftp"

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from ...protocol import arrays
+from ...protocol.environment import GANG_RANK
 from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, UpdateId, local, run_id
 from ...protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
 from ...protocol.messages.bounds import MAX_REASON_CHARS
@@ -21,7 +22,7 @@ from ...protocol.messages.hosts import HANDLES_DRAINS
 from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, ExecutorLost, Update
 from ...protocol.messages.values import InstanceEnd, Status, TaskReport
-from ...protocol.ownership import DRAIN, SHUTDOWN
+from ...protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation.task_queue import indexes_error
@@ -181,6 +182,8 @@ class StatusUpdates:
         self.counts[status.state] += 1
         if run is not None and run.killed_by and status.state is TaskState.KILLED:
             status = replace(status, killed_by=run.killed_by)  # the next leader would not know
+        elif run is not None and status.state is TaskState.KILLING and _is_evicted_rank(run):
+            status = replace(status, killed_by=run.killed_by)  # its scheduler then signals the other ranks
 
         update = self.streams.add(stream, status, ctx.now_us, name)
         if run is not None and stream.terminal:
@@ -525,3 +528,8 @@ class StatusUpdates:
         if due_us is not None and (self._retry_due_us is None or due_us < self._retry_due_us):
             self._retry_due_us = due_us
             ctx.set_timer(UPDATES_TIMER, max(0, due_us - ctx.now_us))
+
+
+def _is_evicted_rank(run: TaskRun) -> bool:
+    command = run.task.command
+    return run.killed_by in (PREEMPTION, DRAIN) and command is not None and GANG_RANK in command.env

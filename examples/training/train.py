@@ -40,7 +40,7 @@ while step < steps and not stop:
     optimizer.step()
     step += 1
     stop = torch.tensor([len(signals)])
-    dist.all_reduce(stop)  # one rank gets the signal, and all stop after the same step
+    dist.all_reduce(stop)  # the signals arrive at different moments, but all stop after the same step
     if rank == 0 and (stop or step % 1_000 == 0):
         torch.save((step, model.state_dict(), optimizer.state_dict()), checkpoint.with_suffix(".new"))
         checkpoint.with_suffix(".new").replace(checkpoint)

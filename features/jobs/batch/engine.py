@@ -255,7 +255,17 @@ class Engine(Framework):
             self.kill(status.task_id, status.agent_id)
         elif not was_away and self.state.is_away(status.task_id):
             self._limit_wait(status)
+        elif is_current and status.state is TaskState.KILLING and status.killed_by:
+            self._stop_other_ranks(status.task_id)
         self._proceed()
+
+    def _stop_other_ranks(self, task_id: TaskId) -> None:
+        """Signal the rest of a gang while its evicted rank still lives, so that all can save a checkpoint together."""
+        state = self.state
+        group = state.group_of(task_id)
+        if group.spec.gang and task_id not in state.killed:
+            ranks = (other for other in state.running if other != task_id and state.group_of(other) is group)
+            state.unwanted += [rank for rank in ranks if rank not in state.killed and not state.is_away(rank)]
 
     def _take_back(self, task_id: TaskId) -> None:
         """Go on with an attempt whose host has returned."""

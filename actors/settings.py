@@ -111,7 +111,7 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     results_max_age_ms: int = 7 * 24 * 3600 * 1000
     """How long the masters keep the output files and logs that leaving hosts have saved."""
     results_max_bytes: int = 10 << 30
-    """Limit on those, on each master; a team may take half. A host whose output files do not fit is not removed."""
+    """Limit on those and workdirs, on each master; a team may take half. A host whose files do not fit stays."""
     event_write_delay_ms: int = 1_000
     """How long events of frameworks, and floods of other events, are collected for one registry write.
     0: events and audit lines are not written, and are lost with the leader."""

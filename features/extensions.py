@@ -12,6 +12,7 @@ from .jobs.hosting.takeover import Takeovers
 from .optional import has_feature
 from .pools.autoscaler import Autoscaler
 from .results.archivist import Archivist
+from .results.workdirs import Workdirs
 
 
 def _master_extensions() -> tuple[type, ...]:
@@ -24,6 +25,7 @@ def _master_extensions() -> tuple[type, ...]:
         Sampling,
         Autoscaler,
         Archivist,
+        Workdirs,
         Recorder,
     ]
     if has_feature("slurm"):

@@ -8,6 +8,7 @@ partition-aware states only.
 from __future__ import annotations
 
 import enum
+from typing import Literal, get_args
 
 
 class TaskState(enum.StrEnum):
@@ -199,3 +200,22 @@ def must_be_killed(state: TaskState) -> bool:
 
 NEVER_RAN = (Reason.CONTAINER_LAUNCH_FAILED, Reason.FETCH_FAILED)
 """A task that ends for one of these reasons has no output to look at."""
+
+
+# -- the state of a whole job
+
+JobState = Literal["waiting", "running", "idle", "finished", "failed", "cancelled", "skipped"]
+JOB_STATES: tuple[JobState, ...] = get_args(JobState)
+CANCELLED = "cancelled"
+"""The outcome of a job that somebody ended, or its beginning: `cancelled: interrupted`."""
+
+
+def state_of_outcome(outcome: str) -> JobState:
+    """Return the state of a job that has ended. A teardown through Mesos' API gives no outcome."""
+    if outcome == "finished":
+        return "finished"
+    if outcome.startswith("skipped: "):
+        return "skipped"
+    if outcome in ("", "removed") or outcome.startswith(CANCELLED):
+        return "cancelled"
+    return "failed"

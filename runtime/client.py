@@ -43,7 +43,7 @@ from .progress import activity, tell_once
 if TYPE_CHECKING:
     from ..protocol.messages.access import Join
     from ..protocol.messages.clients import Order, ResolveImage
-    from ..protocol.messages.containers import ListFiles, ReadFile
+    from ..protocol.messages.containers import ListFiles, ReadFile, SendWorkdir
     from ..protocol.messages.history import QueryHistory
     from ..protocol.messages.jobs import ReadJob, SubmitJob
     from ..protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
@@ -220,7 +220,7 @@ class Client:
         """Let this time pass, with or without an asyncio loop."""
         await self._channel.sleep(seconds)
 
-    async def order(self, message: Order | SubmitJob | ReadJob | Join | ResolveImage) -> OperationResult:
+    async def order(self, message: Order | SubmitJob | ReadJob | Join | ResolveImage | SendWorkdir) -> OperationResult:
         """Run an operation and return its result. Raises InvalidInput with the reason if it is refused, Unavailable if
         it may be retried later. A submission waits for a leader that is behind."""
         answer = await self._ask_leader(message, message.operation_id)
@@ -274,7 +274,7 @@ class Client:
         raise Unanswered(f"{away}; {self.hint()}")
 
     async def _ask_within_timeout(self, message: Message, operation_id: OperationId) -> Message:
-        upload_s = sum(map(len, getattr(message, "chunks", ()))) // UPLOAD_BYTES_PER_S  # of a SubmitJob
+        upload_s = sum(map(len, getattr(message, "chunks", ()))) // UPLOAD_BYTES_PER_S  # of a job or a workdir
 
         async def ask(master: Address, wait_s: float) -> Message | None:
             if upload_s:  # upload only to a master that leads and responds

@@ -59,7 +59,7 @@ TASKS_PER_CANDIDATE = 16
 """Summing the resources of this many tasks costs as much as one row."""
 REPORTS_DUE_US = 30_000_000
 """A new leader waits this long for its agents before it says that the tasks of a removed framework have stopped."""
-_READ_THEIR_MATCH = ("why", "endpoints", "fit", "queue", "timeline", "shares")
+_READ_THEIR_MATCH = ("why", "endpoints", "fit", "memory-share", "queue", "timeline", "shares")
 _NUMBER_OF = attrgetter("number")
 Candidate = tuple[str, Callable[[], Mapping[str, Any]] | None, int]
 """(position, function that builds the row or None if it does not match, cost in candidates)"""

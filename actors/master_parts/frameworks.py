@@ -557,7 +557,7 @@ class Frameworks(TermPart):
                 self.cluster.forget_executor(agent, framework_id, executor_id)
         self.cluster.forget_framework(framework, record)
         self.offers.schedule_allocation(ctx)
-        self.journal.add(ctx, "framework-removed", record.outcome or "torn down", framework_id=framework_id)
+        self.journal.job_ended(ctx, record)
         ctx.log("framework_removed", framework=framework_id, outcome=record.outcome)
         return ctx
 

@@ -31,6 +31,7 @@ from ..wall_clock import MIN_STEP_US
 from .addresses import of_addresses
 from .drivers import of_drivers
 from .members import of_lost_role, of_root_users
+from .memory_share import memory_share_rows
 from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 from .restores import of_newer_copies, of_orphan
@@ -749,4 +750,5 @@ SOURCES: Sources = {
     "status": (_status, number_place),
     "problems": (_problems, number_place),
     "fit": (fit_rows, number_place),
+    "memory-share": (memory_share_rows, number_place),
 }

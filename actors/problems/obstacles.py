@@ -182,17 +182,22 @@ def _amount(name: str, milli: int) -> str:
     return f"{scalar_text(milli)}{unit} {name}"
 
 
-def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:
-    """One row whose `text` says why a task with the `needs` of `match` cannot start; none if nothing is known against
-    it. Raises InvalidInput."""
+def read_needs(view: View, match: Mapping[str, str]) -> Needs:
+    """Return the `needs` of a query, with the asker's role in place of `*`. Raises InvalidInput."""
     try:
         needs = msgspec.json.decode(match.get("needs", ""), type=Needs)
     except msgspec.DecodeError as error:
         raise InvalidInput(f"needs: {error}") from None
     if problem := needs.resources.error():
         raise InvalidInput(f"needs: {problem}")
+    return msgspec.structs.replace(needs, role=view.cluster.access.resolve_role(view.viewer.principal, needs.role))
+
+
+def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:
+    """One row whose `text` says why a task with the `needs` of `match` cannot start; none if nothing is known against
+    it. Raises InvalidInput."""
+    needs = read_needs(view, match)
     cluster = view.cluster
-    needs = msgspec.structs.replace(needs, role=cluster.access.resolve_role(view.viewer.principal, needs.role))
     text = None
     if after < 1 and cluster.access.may_use_role(view.viewer.principal, needs.role):
         text = cluster.secrets.resolve(needs.role, needs.secrets, {})

@@ -7,9 +7,12 @@ from collections.abc import Callable, Iterable, Mapping
 from heapq import merge
 from operator import attrgetter
 
-from ...protocol.ids import AgentId, FrameworkId, Term
+from msgspec.structs import replace
+
+from ...protocol.ids import AgentId, FrameworkId, Term, id_number
 from ...protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent, newest_events
-from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.messages.registry import FrameworkRecord
+from ...protocol.task_state import TERMINAL, TaskState, state_of_outcome
 from ...protocol.validation.task_queue import is_queue_drop
 from ..actor import Context
 from .cluster_state import ClusterState
@@ -102,6 +105,18 @@ class EventJournal:
         """Count a write towards BURST_WRITES."""
         rested_us = max(self._rested_us[topic], ctx.now_us) + self._delay_us
         self._rested_us[topic] = min(rested_us, ctx.now_us + BURST_WRITES * self._delay_us)
+
+    def job_ended(self, ctx: Context, job: FrameworkRecord) -> None:
+        """Append the event of a job's end. It says all that a notice needs, because it outlasts the job's record."""
+        self.add(ctx, "framework-removed", job.outcome or "torn down", framework_id=job.framework_id)
+        events = self.topics["frameworks"]
+        events[-1] = replace(
+            events[-1],
+            job_name=job.info.name[:MAX_CHARS],
+            job_number=id_number(job.framework_id),
+            job_owner=job.info.principal,
+            job_state=state_of_outcome(job.outcome),
+        )
 
     def task_ended(self, ctx: Context, agent: AgentEntry, task: TaskEntry) -> None:
         """Append the event of a task that did not finish. The cause is the last entry of the task's history."""

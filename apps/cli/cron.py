@@ -73,6 +73,7 @@ def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> None:
     from ...features.jobs.specs.jobs import batch_spec
     from .submission import advice
     from .submission.image_pins import ImagePins
+    from .submission.workdirs import with_sent_workdirs
 
     with source.located():
         spec = cron_spec(source.data)
@@ -87,6 +88,8 @@ def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> None:
     run = batch_spec(spec.batch({}))
     advice.apply_time_limits(cluster, run, spec.batch({}))
     advice.warn(cluster, f"a run of {spec.name}", spec.role, run.task)
+    advice.check_can_notify(cluster, spec.notify)
+    data = with_sent_workdirs(cluster, spec.role, data)
 
     def read_current() -> object:
         own = [job for job in _cron_jobs(cluster, spec.name) if jobs.is_in_team(job, spec.role)]

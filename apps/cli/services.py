@@ -94,6 +94,7 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
     """Create or change each service of a file, and print its number."""
     from .submission import advice
     from .submission.service_file import located, read_services
+    from .submission.workdirs import with_sent_workdirs
 
     if wait and dry_run:
         raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
@@ -102,6 +103,13 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
         if not _running(cluster, service.spec):
             with located(source, service.number):
                 service.spec.check_names()
+        advice.check_can_notify(cluster, service.spec.notify)
+
+    # All folders are read now, so that one that is too large stops the file before any service has changed.
+    services = [
+        service._replace(data=with_sent_workdirs(cluster, service.spec.role, service.data, dry_run=dry_run))
+        for service in services
+    ]
     awaited: dict[str, _Wanted] = {}
     for data, spec, _ in services:
         advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances or spec.scale else [])

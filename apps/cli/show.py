@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from itertools import filterfalse
 from typing import TYPE_CHECKING, Annotated
 
-from ...features.jobs.summary import JOB_STATES, has_ended, state_of
+from ...features.jobs.summary import has_ended, state_of
 from ...protocol.errors import NotFound
-from ...protocol.task_state import TaskState, is_terminal
+from ...protocol.task_state import JOB_STATES, TaskState, is_terminal
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import Sort, listing, watchable

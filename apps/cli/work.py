@@ -11,13 +11,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from ...features.jobs.shell.orders import move_to_top, unix_time_s
-from ...features.jobs.summary import CANCELLED, away_s, away_text, has_ended, is_over, kind_of, state_of
+from ...features.jobs.summary import away_s, away_text, has_ended, is_over, kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.clients import KillByOperator
 from ...protocol.messages.jobs import OUTPUT_LABEL
 from ...protocol.messages.scheduler import Teardown
+from ...protocol.task_state import CANCELLED
 from ...runtime.client import Client
 from ...runtime.connection import Connection, new_id
 from ...runtime.progress import Activity, activity

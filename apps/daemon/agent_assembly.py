@@ -20,6 +20,8 @@ from ...actors.agent import Agent
 from ...features.history.accountant import Accountant
 from ...features.optional import has_feature
 from ...features.results.saver import Saver
+from ...features.results.shell.download import WorkdirsPort
+from ...features.results.workdirs import WorkdirRelay
 from ...isolation.checks.factory import checks_port
 from ...isolation.composing import ComposingContainerizer, find
 from ...isolation.containerizer import Containerizer, ContainerizerConfig, FindShortcut
@@ -129,6 +131,7 @@ class AgentAssembly:
         self._has_master = has_master
         self._log = log
         self.downloads = Downloads(config.agent_settings())
+        self._workdirs = WorkdirsPort()
         self._transport = transport
         self._output: OutputWatch | None = None
         self.http: AgentHttp | None = None
@@ -162,6 +165,7 @@ class AgentAssembly:
         runtime.add_port(
             "sandbox", FileSandbox(work_dir, containers.is_live, drop_caches=lambda: self.downloads.shrink(0))
         )
+        runtime.add_port("workdirs", self._workdirs)
         runtime.add_port("exec", sessions)
         has_keys = keys is not None and not self._has_master  # the master of a one-host cluster admits for both
         if has_keys:
@@ -202,7 +206,11 @@ class AgentAssembly:
             if self._has_master:
                 settings = replace(settings, masters=(address(self._transport().node, "master"),))
             http = self.http
-            self.actor = http.agent(settings, self._transport().node) if http else Agent(settings, (Accountant, Saver))
+            self.actor = (
+                http.agent(settings, self._transport().node)
+                if http
+                else Agent(settings, (Accountant, Saver, WorkdirRelay))
+            )
             if masters is not None:
                 self.actor.registration.use_masters(masters)
                 self._transport().routes.masters = masters
@@ -245,7 +253,12 @@ class AgentAssembly:
             registry_ca=self.config.registry_ca,
             insecure_registries=self.config.insecure_registries,
             settings=settings,
-            sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
+            sources=Sources(
+                self.downloads,
+                self.config.volume_roots if self.config.confine_all else None,
+                hidden,
+                download_workdir=self._workdirs.download,
+            ),
             find_shortcut=_load_shortcuts(settings.hostname),
             rank_wrapper=(sys.executable, "-E", "-P", with_pmi.__file__),
         )

@@ -20,6 +20,7 @@ from ...features.history.accountant import Accountant
 from ...features.mesos_api.http_agent import AgentApis
 from ...features.mesos_api.shell.libprocess_port import LibprocessPort
 from ...features.results.saver import Saver
+from ...features.results.workdirs import WorkdirRelay
 from ...isolation.launcher.wire import LOCK_NAME
 from ...isolation.network.isolator import routed_address
 from ...isolation.sandbox_browser import SandboxBrowser
@@ -91,7 +92,8 @@ class AgentHttp:
         self.endpoint = f"{LOOPBACK if self._keys is None else split(node)[0]}:{self._server.port}"
         self._server.disconnect_clients()
         self._agent = Agent(
-            replace(settings, http_endpoint=self.endpoint), (Accountant, Saver, partial(AgentApis, str(self._work_dir)))
+            replace(settings, http_endpoint=self.endpoint),
+            (Accountant, Saver, WorkdirRelay, partial(AgentApis, str(self._work_dir))),
         )
         return self._agent
 

@@ -23,6 +23,8 @@ from ...features.gateway.metrics.metered_master import MeteredMaster
 from ...features.gateway.shell.port_sharing.relay_port import RelayPort
 from ...features.history.shell.database import FileDatabase
 from ...features.history.shell.port import HistoryPort, Retention
+from ...features.jobs.hosting.notifier import Notifier
+from ...features.jobs.shell.mail import NoticesPort
 from ...features.jobs.shell.port import SchedulersPort
 from ...features.optional import has_feature
 from ...features.pools.shell.port import ProvidersPort
@@ -154,6 +156,8 @@ class MasterAssembly:
         schedulers = SchedulersPort(f"{__package__}.schedulers", zygote, self._transport, self.config.log_json)
         runtime.add_port("schedulers", schedulers)
         runtime.add_port("providers", ProvidersPort(lambda: self._transport().keys, self._master_addresses))
+        if self.config.mail_program:
+            runtime.add_port("notices", NoticesPort(str(self.config.mail_program)))
         if self.config.mail_program and has_feature("slurm"):
             from ...features.slurm.shell.mail.port import MailPort
 
@@ -170,6 +174,8 @@ class MasterAssembly:
         keeps_history = self._history is not None
         share_permille = settings.max_outstanding_share_permille
         extensions = MASTER_EXTENSIONS
+        if self.config.mail_program:
+            extensions = (*extensions, Notifier)
         if self.config.mail_program and has_feature("slurm"):
             from ...features.slurm.mailer import Mailer
 

@@ -18,11 +18,12 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, OperationId
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.scheduler import Instruction, OperationResult, Teardown
+from ...protocol.task_state import CANCELLED
 from .batch.scheduler import Batch
 from .hosting.submission import Submission
 from .specs.cron import CronSpec, MakeSchedule, cron_spec
 from .specs.jobs import batch_spec
-from .summary import CANCELLED, CRON_LABEL, is_over
+from .summary import CRON_LABEL, is_over
 
 if TYPE_CHECKING:
     from ...protocol.rows.jobs import JobRow
@@ -71,7 +72,6 @@ class Cron(Framework):
     def __init__(self, spec: CronSpec, make_schedule: MakeSchedule) -> None:
         self.name = spec.name
         self.roles = (spec.role,)  # it takes no offers, but the role decides who may create and see it
-        self.labels = {"mesos-actor/kind": "cron"}
         self._make_schedule = make_schedule
         self._set_spec(spec)
         self.cursor = Cursor(0)
@@ -89,6 +89,7 @@ class Cron(Framework):
     def _set_spec(self, spec: CronSpec) -> None:
         self.schedule = self._make_schedule(spec.schedule, spec.time_zone)
         self.spec = spec
+        self.labels = {"mesos-actor/kind": "cron", **batch_spec(spec.batch({})).labels()}
 
     def on_start(self) -> None:
         self.suppress()
@@ -306,8 +307,11 @@ class Cron(Framework):
             raise InvalidInput(f"name: {spec.name!r} is not {self.name!r}; apply it as a new cron job")
 
         before = self.spec
+        labels_before = self.labels
         self._set_spec(spec)
         self.persist(_SPEC, msgspec.json.encode(spec))
+        if self.labels != labels_before:
+            self.update_info()
         if spec.batch({}) != before.batch({}):
             for run in self.active():
                 run.is_outdated = True

@@ -6,16 +6,14 @@ To a user, every framework is a job, whoever runs its scheduler. Importing this 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Literal, get_args
+from typing import TYPE_CHECKING
+
+from ...protocol.task_state import JobState, state_of_outcome
 
 if TYPE_CHECKING:
     from ...protocol.rows.jobs import JobRow, JobStanding, ProgressCounts
 
 
-JobState = Literal["waiting", "running", "idle", "finished", "failed", "cancelled", "skipped"]
-JOB_STATES: tuple[JobState, ...] = get_args(JobState)
-CANCELLED = "cancelled"
-"""The outcome of a job that somebody ended, or its beginning: `cancelled: interrupted`."""
 CRON_LABEL = "mesos-actor/cron"
 """The label of a batch that holds the id of the cron job whose run it is."""
 _TASK_ID = re.compile(r"(?P<instance>.+?\.\d+)(\.\d+)?(?P<sidecar>:[\w-]+)?")
@@ -46,17 +44,6 @@ def state_of(job: JobStanding) -> JobState:
     if job.get("tasks") or (kind_of(job) == "cron" and job.get("progress", {}).get("running")):
         return "running"
     return "waiting"
-
-
-def state_of_outcome(outcome: str) -> JobState:
-    """Return the state of a job that has ended. A teardown through Mesos' API gives no outcome."""
-    if outcome == "finished":
-        return "finished"
-    if outcome.startswith("skipped: "):
-        return "skipped"
-    if outcome in ("", "removed") or outcome.startswith(CANCELLED):
-        return "cancelled"
-    return "failed"
 
 
 def count_waiting(progress: ProgressCounts) -> int:

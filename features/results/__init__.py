@@ -5,4 +5,12 @@ upload.py         turns sandboxes into pieces
 archivist.py      the leader's part: who may save and read
 shell/port.py     each master's port `results`, which asks the other masters
 shell/store.py    its SQLite file, with the bounds
+
+The same store holds workdirs, which travel the other way: from a client to the masters, and from there to agents.
+
+workdirs.py         the leader's part: who may send and read, and which are needed; and the agent's part
+shell/packing.py    the client packs a folder
+shell/sending.py    and sends the archive
+shell/download.py   an agent's port `workdirs`
+shell/catch_up.py   a master copies the workdirs that it lacks
 """

@@ -8,12 +8,11 @@ from ...actors.actor import Context, handles
 from ...actors.agent_parts.client_requests import read_refusal_text
 from ...actors.leader_term import LeaderTerm
 from ...actors.tables.entries import AgentEntry
-from ...protocol.ids import Address, local
+from ...protocol.ids import Address
 from ...protocol.messages.containers import ArchiveAnswer, AskArchive, ListFiles, ReadFile, SaveResults
 from ...protocol.messages.scheduler import Refused
 from ...protocol.senders import Sender
-
-RESULTS = local("results")
+from .workdirs import RESULTS, workdir_reply
 
 
 class Archivist:
@@ -37,7 +36,9 @@ class Archivist:
 
     @handles(ArchiveAnswer, sender=Sender.PORT)
     def on_answer(self, ctx: Context, _sender: Address, message: ArchiveAnswer) -> None:
-        if message.owner is None or self._access.may_read_sandboxes(message.principal, message.owner):
+        if message.workdir:
+            ctx.send(message.client, workdir_reply(message))
+        elif message.owner is None or self._access.may_read_sandboxes(message.principal, message.owner):
             ctx.send(message.client, message.answer)
         else:
             text = read_refusal_text(message.principal)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -17,9 +16,6 @@ QUERY = "slurm/mail"
 _ALL = ("BEGIN", "END", "FAIL", "INVALID_DEPEND", "REQUEUE", "STAGE_OUT")
 _PERCENTS = {"TIME_LIMIT_50": 50, "TIME_LIMIT_80": 80, "TIME_LIMIT_90": 90}
 _TYPES = (*_ALL, "TIME_LIMIT", *_PERCENTS, "ARRAY_TASKS")
-_ADDRESS = re.compile(r"\w[\w.+=-]{0,63}(@\w[\w.-]{0,252})?", re.ASCII)
-"""Mail programs take other words for options, files or commands."""
-MAX_RECIPIENTS = 10
 JOB_TIMEOUT_S = 300
 """For the mails of one change of one job. Then the next job has its turn."""
 
@@ -52,12 +48,6 @@ def parse_mail_types(text: str) -> list[str]:
     if "ALL" in words:
         words.update(_ALL)
     return [name for name in _TYPES if name in words]
-
-
-def are_addresses(text: str) -> bool:
-    """Whether a value of `--mail-user` may be given to the mail program."""
-    addresses = text.split(",")
-    return len(addresses) <= MAX_RECIPIENTS and all(map(_ADDRESS.fullmatch, addresses))
 
 
 def mails_due(before: Job, after: Job) -> Iterator[Mail]:

@@ -18,7 +18,7 @@ from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.values import Demand, Launch, Offer, Status, Task
 from ...protocol.ownership import SHUTDOWN
-from ...protocol.task_state import Reason, TaskState
+from ...protocol.task_state import CANCELLED, Reason, TaskState
 from ...protocol.validation.task_queue import MAX_QUEUED_INDEXES
 from ..jobs.batch.attempts import End, InstanceRecord, counts_as_loss
 from ..jobs.batch.group import Group
@@ -27,7 +27,6 @@ from ..jobs.batch.scheduler import Batch
 from ..jobs.batch.state import BatchState
 from ..jobs.specs.fields import parse_indexes
 from ..jobs.specs.jobs import BatchSpec, batch_spec
-from ..jobs.summary import CANCELLED
 from .allocation import NODES, REQUEST
 from .dependencies import IMPOSSIBLE, MET, REASONS, UNMET, combine_verdicts, encode_verdicts, read_verdicts, record_key
 from .hosts import natural

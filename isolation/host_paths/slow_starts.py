@@ -40,7 +40,7 @@ def paths_of_launch(launch: LaunchContainer) -> Iterator[str]:
     """Yield the host's paths that the launch's preparation and mounts use. Some are relative."""
     command = launch.command
     for uri in command.uris:
-        if uri.data is None and not uri.is_download:
+        if uri.data is None and not (uri.is_download or uri.is_workdir):
             with contextlib.suppress(FetchError):  # the launch fails with this error
                 yield str(source_of(uri))
 

@@ -61,6 +61,8 @@ def argv_of(command: Command) -> list[str]:
 
 def directory_of(command: Command, sandbox: str) -> str:
     """The command's absolute working directory; empty if unset. Both it and `sandbox` are paths in the container."""
+    if command.cwd == ".":
+        return sandbox
     return posixpath.join(sandbox, command.cwd) if command.cwd else ""
 
 

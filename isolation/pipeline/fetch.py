@@ -18,6 +18,7 @@ import shutil
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from io import BufferedRandom, BufferedReader
 from pathlib import Path
 from typing import NamedTuple
@@ -25,6 +26,7 @@ from urllib.parse import unquote, urlsplit
 from weakref import WeakValueDictionary
 
 from ...protocol.container_settings import ContainerSettings
+from ...protocol.ids import FrameworkId
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Uri
 from ...protocol.validation.uris import public_name
@@ -100,6 +102,12 @@ class Downloads:
 
         if not uri.cache:
             return download()
+        return self.open_cached(uri, sandbox, cancelled, principal, download)
+
+    def open_cached(
+        self, uri: Uri, sandbox: Path, cancelled: threading.Event, principal: str, download: Callable[[], Opened]
+    ) -> Opened:
+        """Return the content of `uri` from the cache, or else call `download`, which must verify what it returns."""
         key = (principal, uri.path, uri.sha256)  # or one client could make an outdated file another client's input
         disk_bytes = shutil.disk_usage(sandbox.parent).total  # the sandbox itself would report its project quota
         limit_bytes = min(self.settings.fetcher_cache_bytes, disk_bytes // DISK_SHARE)
@@ -108,7 +116,7 @@ class Downloads:
                 self.shrink(limit_bytes)  # a reload may have lowered the limit
                 if key in self._entries:
                     self._entries[key] = self._entries.pop(key)
-                    return _reopened(self._entries[key][0])
+                    return reopened(self._entries[key][0])
             file = download()
             if (size_bytes := os.fstat(file.fileno()).st_size) <= limit_bytes:
                 with self._changed:
@@ -155,13 +163,13 @@ class Downloads:
         with tempfile.TemporaryFile(dir=sandbox.parent) as file:
             self._in_use[sandbox] = file
             run_in_helper(_PROGRAM, order, file, "/", cancelled, is_file=True)
-            with _reopened(file.fileno()) as content:
+            with reopened(file.fileno()) as content:
                 verify(content, uri.sha256)
-            self._in_use[sandbox] = content = _reopened(file.fileno())
+            self._in_use[sandbox] = content = reopened(file.fileno())
             return content
 
 
-def _reopened(descriptor: int) -> BufferedReader:
+def reopened(descriptor: int) -> BufferedReader:
     """Open the file again: read-only, and with a position of its own."""
     return open(f"/proc/self/fd/{descriptor}", "rb")
 
@@ -173,6 +181,10 @@ MAX_MEMBERS = 200_000
 """Files, directories and links in one archive."""
 ENTRY_BYTES = 4_096
 """The least that a team's fetched file or directory counts. Its project quota applies only after the fetch."""
+
+
+def _refuse_workdir(_uri: Uri, _framework_id: FrameworkId, _directory: Path, _cancelled: threading.Event) -> Opened:
+    raise FetchError("this containerizer has no connection to the masters")
 
 
 class Sources(NamedTuple):
@@ -194,11 +206,19 @@ class Sources(NamedTuple):
     """Whether downloads may not connect to the host's loopback, which the task itself cannot reach."""
     outlet: Callable[[], Outlet | None] = lambda: None
     """Returns the network from which downloads connect; None for the host's. Not called for a cached file."""
+    download_workdir: Callable[[Uri, FrameworkId, Path, threading.Event], Opened] = _refuse_workdir
+    """Returns a job's verified archive from the masters, as a file without a name in the directory."""
+    framework_id: FrameworkId = FrameworkId("")
 
     def of(self, launch: LaunchContainer) -> Sources:
         """Return these sources with the rules for the launch's privacy and connections."""
         as_user = bool(launch.team_name)
-        return self._replace(private=launch.private, connects_as_user=as_user, avoids_loopback=launch.avoids_loopback)
+        return self._replace(
+            private=launch.private,
+            connects_as_user=as_user,
+            avoids_loopback=launch.avoids_loopback,
+            framework_id=launch.framework_id,
+        )
 
     def rules_for(self, reader: Reader | None) -> ReadRules:
         """Return what a launch with these sources may read of the host, as `reader`."""
@@ -257,6 +277,11 @@ def fetch(
                     source = sources.downloads.open(
                         uri, Path(sandbox), target.left_bytes, cancelled, principal, *access
                     )
+                elif uri.is_workdir:
+                    name = "workdir.tar.gz"
+                    directory = Path(sandbox).parent
+                    download = partial(sources.download_workdir, uri, sources.framework_id, directory, cancelled)
+                    source = sources.downloads.open_cached(uri, Path(sandbox), cancelled, principal, download)
                 else:
                     name, source = _open_local(uri, sources.rules_for(reader))
                 with source:

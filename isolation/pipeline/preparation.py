@@ -94,7 +94,8 @@ def queue_of(launch: LaunchContainer) -> str:
     large archive delays no other. So has each job that names paths of the host, which may never answer."""
     if any(path.startswith("/") for path in paths_of_launch(launch)):
         return f"{launch.tenant} {launch.framework_id}"
-    return launch.tenant if launch.private or any(uri.is_download for uri in launch.command.uris) else ""
+    has_downloads = any(uri.is_download or uri.is_workdir for uri in launch.command.uris)
+    return launch.tenant if launch.private or has_downloads else ""
 
 
 class Sandbox(msgspec.Struct, frozen=True):

@@ -13,7 +13,7 @@ from ..ownership import LOCAL, TRUSTED
 from ..resources.bundle import Resources
 from .access import SecretValue
 from .base import Message, Value
-from .bounds import MAX_ID_CHARS, Data, Few, Id, Text
+from .bounds import MAX_ID_CHARS, Data, Few, Id, Many, Text
 from .operations import BoundVolume
 from .values import NO_LIMITS, Check, Command, FrameworkInfo, OutputLimit, Statistics, TaskLimits
 
@@ -597,13 +597,51 @@ class ResultsSaved(Message, frozen=True):
     refused: Few[tuple[Id[ContainerId], Text]] = ()
 
 
+class SendWorkdir(Message, frozen=True):
+    """Client: store a part of a workdir on a majority of the masters. Answer: OperationResult, whose `data` is the
+    workdir's name with its team. Without `chunks` it only asks: the `reason` is `exists` if all is stored already."""
+
+    operation_id: Id[OperationId]
+    role: Id[str]
+    workdir: Id[str]
+    """A `WorkdirName`. The leader sets its team."""
+    offset_bytes: int = 0
+    chunks: Few[Data] = ()
+    """Up to four pieces. Each but the archive's last has 256 KiB."""
+
+
+class ReadWorkdir(Message, frozen=True):
+    """An agent's port `workdirs` asks its agent, and that the leader, for one piece. Answer: WorkdirPiece."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+    workdir: Id[str]
+    offset_bytes: int
+
+
+class WorkdirPiece(Message, frozen=True):
+    """A piece of a workdir's archive, or why the task cannot have it."""
+
+    operation_id: Id[OperationId]
+    data: Data = b""
+    error: Text = ""
+
+
+class CollectWorkdirs(Message, frozen=True):
+    """The leader tells its port `results`, and that the other masters', which workdirs jobs need. Has no answer."""
+
+    needed: Many[Id[str]]
+    is_complete: bool = True
+    """False: there are too many to list, so no other workdir may be released."""
+
+
 class AskArchive(Message, frozen=True):
     """The leader passes a request to its port `results`, and that to the other masters'. Answer: ArchiveAnswer."""
 
     client: Id[Address]
     principal: Id[Principal]
     agent_id: Id[AgentId]
-    request: SaveResults | ReadFile | ListFiles
+    request: SaveResults | ReadFile | ListFiles | SendWorkdir | ReadWorkdir
 
 
 class ArchiveAnswer(Message, frozen=True):
@@ -614,3 +652,5 @@ class ArchiveAnswer(Message, frozen=True):
     answer: ResultsSaved | FileData | FileList
     owner: FrameworkInfo | None = None
     """Set if a read has found its piece."""
+    workdir: Id[str] = ""
+    """Set if the request was about this workdir."""

@@ -41,7 +41,14 @@ class ClusterEvent(Value, frozen=True):
     framework_id: str = ""
     task_id: str = ""
     owner: str = ""
-    """The framework's principal; set only while the access table is enforced."""
+    """The team of the framework's principal; set only while the access table is enforced."""
+    job_name: str = ""
+    """This and the next three are set only for the end of a job."""
+    job_number: int | None = None
+    job_owner: str = ""
+    """The person who owns the job."""
+    job_state: str = ""
+    """`finished`, `failed`, `cancelled` or `skipped`."""
 
 
 def newest_events(events: Sequence[ClusterEvent], count: int = MAX_EVENTS) -> tuple[ClusterEvent, ...]:

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 from ..ids import AgentId, FrameworkId, OperationId, Principal, TaskId
 from ..resources.bundle import Resources
 from .base import Message, Value
-from .bounds import Data, Few, Id, Many
+from .bounds import Data, Few, Id, Many, Text
 from .values import Demand, FrameworkInfo
 
 if TYPE_CHECKING:
@@ -387,3 +387,13 @@ class MailSent(Message, frozen=True):
     """The end of a SendMail."""
 
     error: Id[str] = ""
+
+
+class SendNotice(Message, frozen=True):
+    """The leader asks its port `notices` to tell of a job's end. There is no answer."""
+
+    recipients: Text
+    framework_id: Id[FrameworkId]
+    name: Text
+    owner: Id[str]
+    outcome: Text

@@ -41,6 +41,8 @@ def parse_uri(text: str, field: str = "uris") -> Uri:
 
 def public_name(uri: Uri) -> str:
     """The URI for error texts, which every client can read: without a URL's password, and without its query."""
+    if uri.is_workdir:
+        return "workdir"
     return re.sub(r"(?<=//)[^/]*@|\?.*", "", uri.path) if uri.is_download else uri.path
 
 
@@ -51,7 +53,7 @@ def uri_error(uri: Uri) -> str | None:
             return f"'{field}' {shown(text)} has {len(text)} characters; no path has more than {MAX_PATH_CHARS}"
     if uri.sha256 and not _SHA256(uri.sha256):
         return f"'sha256' must be 64 hexadecimal digits in lower case, not {shown(uri.sha256)}"
-    path = uri.path.removeprefix("file://") if uri.data is None else f"/{uri.path}"
+    path = uri.path.removeprefix("file://") if uri.data is None and not uri.is_workdir else f"/{uri.path}"
     if uri.is_download:
         url = _URL(uri.path)
         if url is None or int(url[1] or 0) > 65_535 or re.search(r"[^!-~]", uri.path):

@@ -14,6 +14,7 @@ from ...actors.settings import AgentSettings
 from ...features.history.accountant import Accountant
 from ...features.mesos_api.http_agent import AgentApis
 from ...features.results.saver import Saver
+from ...features.results.workdirs import WorkdirRelay
 from ...isolation.checks.port import ChecksPort
 from ...isolation.disk.fullness import Space
 from ...protocol import environment
@@ -157,7 +158,11 @@ class SimAgent:
             self.host.add_port("host", FakeHostLoad)
             self.host.add_port("libprocess", lambda: FakeLibprocess(self.http))
             self.host.add_port("files", lambda: FakeFiles(self.survivors))
-        extensions = (Accountant, Saver, partial(AgentApis, "/work")) if settings.http_endpoint else (Accountant, Saver)
+        extensions = (
+            (Accountant, Saver, WorkdirRelay, partial(AgentApis, "/work"))
+            if settings.http_endpoint
+            else (Accountant, Saver, WorkdirRelay)
+        )
         self.host.spawn("agent", lambda: Agent(self._in_this_boot(), extensions), durable=True)
 
     def _in_this_boot(self) -> AgentSettings:

@@ -105,7 +105,7 @@ JOINS = {
     "inside._opened_up": "a number in /proc",
     "host_paths/rights._real_path": "a number in /proc",
     "host_paths/rights.read_if_regular": "a number in /proc",
-    "pipeline/fetch._reopened": "a number in /proc",
+    "pipeline/fetch.reopened": "a number in /proc",
     "images/store.of": "a digest of the team's name",
     "docker/private_images.__init__": "digests that we made",
     "images/logins.login_of": "an image's reference, no path",

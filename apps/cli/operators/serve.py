@@ -37,7 +37,7 @@ START_OPTIONS = {
         "Announce this master in ZooKeeper, for clients of Apache Mesos. For zk://USER:PASSWORD@HOSTS/PATH, give "
         "file:///PATH of a file with the URL.",
     ),
-    "mail-program": ("FILE", "On a master: what sends the mail of Slurm's jobs, such as /usr/bin/mail."),
+    "mail-program": ("FILE", "On a master: what sends mail for --notify and sbatch, such as /usr/bin/mail."),
     "otlp-endpoint": ("URL", "On a master: export a trace of each task to this OTLP/HTTP receiver."),
     "work-dir": ("DIR", "Where state and sandboxes are kept."),
     "resources": ("", "What the agent offers: 'cpus:4;mem:8GiB'. The rest is detected."),

@@ -49,9 +49,33 @@ def apply_time_limits(cluster: Connection, spec: BatchSpec, data: dict[str, Any]
     return cluster.ask(lambda client: with_default_time_limits(client, spec, data))
 
 
+def with_memory_share(cluster: Connection, spec: BatchSpec, data: dict[str, Any]) -> dict[str, Any]:
+    """Return a batch that options describe, with memory in proportion to its cpus unless it has --mem. Raises
+    Unavailable."""
+    (group,) = spec.task
+    (table,) = data["task"]
+    if "mem" in table or group.revocable:  # borrowed cpus come with no share of their host
+        return data
+
+    shares_mib = [row["mem_mib"] for row in cluster.query("memory-share", group.needs(spec.role).match())]
+    mem_mib = max([int(group.mem), *shares_mib])  # a hundredth of a core still needs room for a program
+    limit_bytes = group.task_limits(group.name).mem_bytes
+    if limit_bytes and limit_bytes > 0:
+        mem_mib = min(mem_mib, limit_bytes >> 20)
+    return data | {"task": [table | {"mem": mem_mib}]}
+
+
+def check_can_notify(cluster: Connection, notify: str) -> None:
+    """Raise InvalidInput if a job has addresses in `notify`, and the cluster could not tell them."""
+    if notify:
+        from ....features.jobs.shell.notify import require_mail_program
+
+        require_mail_program(cluster)
+
+
 def unsent_file(shape: GroupShape, by_options: bool) -> str:
     """Return advice if the command names a file of this directory that the task will not have; or an empty text."""
-    if shape.cwd or (shape.container is not None and shape.container.image):
+    if shape.cwd or shape.workdir or (shape.container is not None and shape.container.image):
         return ""
     sent = {*(file.name for file in shape.files), *(Path(uri.partition("#")[0]).name for uri in shape.uris)}
     for word in (shape.command or shape.shell.partition(">")[0].split())[:MAX_WORDS]:
@@ -100,7 +124,7 @@ def refuse_slurm_scripts(shapes: Iterable[GroupShape]) -> None:
         seen.add(word)
         for file in (file for file in shape.files if file.name == word.removeprefix("./")):
             refuse_directives(word, file.data[:MAX_HEAD_BYTES])
-        if os.path.isfile(path := Path(shape.cwd, word)):  # noqa: PTH113 - also takes overlong words
+        if os.path.isfile(path := Path(shape.workdir, shape.cwd, word)):  # noqa: PTH113 - also takes overlong words
             with contextlib.suppress(OSError), path.open("rb") as script:
                 refuse_directives(word, script.read(MAX_HEAD_BYTES))
 

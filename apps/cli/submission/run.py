@@ -25,7 +25,7 @@ from ....features.jobs.batch.output_names import DISCARD, file_name
 from ....features.jobs.batch.records import Instance
 from ....features.jobs.shell.time_limits import ask_time_limit
 from ....features.jobs.shell.watchdog import Watchdog
-from ....features.jobs.specs.fields import index_texts
+from ....features.jobs.specs.fields import index_texts, workdirs_in
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
@@ -576,15 +576,21 @@ def run_command(
         raise without_spec_location(error, written, "run") from None
     advice.refuse_slurm_scripts(spec.task)
     advice.warn_of_missing_mpi(spec.task)
+    advice.check_can_notify(cluster, spec.notify)
+    own_variables.read(own_variables.names_given(given))
+
+    if any(workdirs_in(batch)):
+        from .workdirs import with_sent_workdirs
+
+        batch = with_sent_workdirs(cluster, spec.role, batch)
+    batch = advice.with_memory_share(cluster, spec, batch)
 
     # One task cannot differ from another, so it starts from the host's cache without a question to the registry.
     if any(group.has_image() and (group.instances > 1 or group.retries) for group in spec.task):
         from .image_pins import ImagePins
 
         batch = ImagePins(cluster, spec.role).pin_groups(batch, spec.task)
-        spec = batch_spec(batch)
 
     batch, labels = own_variables.store(cluster, batch, own_variables.names_given(given))
-    if labels:  # the batch has got the secret with the variables
-        spec = batch_spec(batch)
+    spec = batch_spec(batch)
     raise SystemExit(run_in_foreground(spec, cluster, failover_timeout_s, is_typed, labels))

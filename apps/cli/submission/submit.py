@@ -12,7 +12,7 @@ from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.shell.orders import unix_time_s
 from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
-from ....features.jobs.specs.fields import index_texts
+from ....features.jobs.specs.fields import index_texts, workdirs_in
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....features.jobs.summary import kind_of
 from ....protocol.errors import InvalidInput, NotFound
@@ -344,6 +344,8 @@ def submit(
     conditions = _start_conditions(cluster, draft, after or [], hold, start_at, nice)
     if given.keywords["parent"]:
         conditions["parent"] = job_id(cluster, given.keywords["parent"], exact=True)
+    if given.keywords["notify"]:
+        conditions["notify"] = given.keywords["notify"]
     _start_batch(cluster, draft, conditions, own_variables.names_given(given), dry_run=dry_run)
 
 
@@ -372,7 +374,19 @@ def _start_batch(
     advice.refuse_slurm_scripts(spec.task)
 
     own_variables.read(passed)
-    data = advice.apply_time_limits(cluster, spec, draft.data | conditions)
+    advice.check_can_notify(cluster, spec.notify)
+    data = draft.data | conditions
+    if draft.by_options:
+        data = advice.with_memory_share(cluster, spec, data)
+        spec = batch_spec(data)
+    data = advice.apply_time_limits(cluster, spec, data)
+
+    if any(workdirs_in(data)):
+        from .workdirs import with_sent_workdirs
+
+        data = with_sent_workdirs(cluster, spec.role, data, dry_run=dry_run)
+        spec = batch_spec(data)
+
     if dry_run:
         Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large
         raise SystemExit(Exit.DONE if advice.preview(cluster, spec, draft.by_options) else Exit.FAILED)

@@ -96,6 +96,7 @@ CHANGEABLE = {
     "limit": "limits",
     "constraint": "constraints",
     "uri": "uris",
+    "workdir": "workdir",
 }
 """Option that can be changed when a batch is resubmitted -> its task field."""
 
@@ -146,8 +147,8 @@ def changed_fields(line: Typed, given: TaskOptions) -> dict[str, Any]:
 
 
 def _typed(line: Typed, given: TaskOptions) -> list[str]:
-    """The options that were given, except those that pass on variables: they suit any batch."""
-    passing = {"env_all"}
+    """The options that were given, except --notify and those that pass on variables: they suit any batch."""
+    passing = {"env_all", "notify"}
     if all(text and "=" not in text for text in given.keywords["env"] or ()):
         passing.add("env")
     return [name for name in given.keywords if name in line.names and name not in passing]
@@ -160,7 +161,13 @@ def _option(name: str) -> str:
 def batch_from_options(
     command: Sequence[str],
     cpus: Annotated[str, Option(metavar="NUMBER", help="Cores for each task.")] = "1",
-    mem: Annotated[str, Option(metavar="AMOUNT", help="Memory for each task, in MB or with a unit: 512MiB.")] = "128",
+    mem: Annotated[
+        str | None,
+        Option(
+            metavar="AMOUNT",
+            help="Memory for each task, in MB or with a unit: 512MiB. Default: its cpus' share of a host.",
+        ),
+    ] = None,
     disk: Annotated[str, Option(metavar="AMOUNT", help="Disk for each task, in MB or with a unit.")] = "0",
     gpus: Annotated[int, Option(metavar="NUMBER", help="GPUs for each task.")] = 0,
     resource: Annotated[
@@ -204,6 +211,9 @@ def batch_from_options(
     user: Annotated[str, Option(metavar="NAME", help="The Unix user; by default your first in `access show`.")] = "",
     package: Annotated[
         list[str] | None, Option(metavar="NAME", help="A Python package for it, or a requirements or lock file.")
+    ] = None,
+    workdir: Annotated[
+        str | None, Option(metavar="DIR", help="Send this folder, without what git ignores, and start in the copy.")
     ] = None,
     cwd: Annotated[
         str,
@@ -252,6 +262,7 @@ def batch_from_options(
         bool, Option("--preemptible", help="Yield to those below their fair share; use idle guarantees.")
     ] = False,
     parent: Annotated[str, Option(metavar="JOB", help="Cancel it when this other job has ended.")] = "",
+    notify: Annotated[str, Option(metavar="ADDRESS,…", help="Tell these when the job has ended.")] = "",
     gang: Annotated[bool, Option("--gang", help="Start all instances together, or none.")] = False,
     revocable: Annotated[
         bool, Option("--revocable", help="Run on what other tasks hold but do not use, until they need it.")
@@ -372,7 +383,6 @@ def batch_from_options(
         # A random suffix lets `logs` and `kill` distinguish runs of the same program.
         "name": f"{stem}-{os.urandom(3).hex()}",
         "cpus": cpus,
-        "mem": mem,
         "disk": disk,
         **({"gpus": gpus} if gpus else {}),
         **({"custom_resources": limit_pairs(resource, "--resource")} if resource else {}),
@@ -429,8 +439,12 @@ def batch_from_options(
         "each": items,
     }
     group |= _without_empty(optional)
+    if mem is not None:
+        group["mem"] = mem
     if no_reuse:
         group["reuse_container"] = False
+    if workdir is not None:
+        group["workdir"] = _folder(workdir)
     if health_cmd:
         group["health_check"] = {"shell": health_cmd}
     if indexes:
@@ -441,7 +455,9 @@ def batch_from_options(
         group["command"] = command
 
     batch: dict[str, Any] = {"name": name or program, "role": role, "task": [group]}
-    return batch | _without_empty({"priority": priority, "preemptible": preemptible, "parent": parent})
+    return batch | _without_empty(
+        {"priority": priority, "preemptible": preemptible, "parent": parent, "notify": notify}
+    )
 
 
 def _without_empty(keys: dict[str, Any]) -> dict[str, Any]:
@@ -490,6 +506,12 @@ def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str)
     for option, key in (CHANGEABLE | others).items():
         text = re.sub(rf"^{word}\.{key}: ({option}: )?", f"{_option(option)}: ", text)
     return InvalidInput(text)
+
+
+def _folder(text: str) -> str:
+    if not text:
+        raise BadParameter("--workdir is empty; name a folder, such as .")
+    return text
 
 
 def _ranges(text: str | None) -> str | None:

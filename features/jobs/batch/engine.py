@@ -69,7 +69,7 @@ class Engine(Framework):
         self.priority = spec.priority
         self.preemptible = spec.preemptible
         self.takes_revocable = any(group.revocable for group in spec.task)
-        self.labels = {"mesos-actor/kind": "batch"}
+        self.labels = {"mesos-actor/kind": "batch", **spec.labels()}
         if spec.parent:
             self.labels = {**self.labels, PARENT_LABEL: spec.parent}
 

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from ....protocol.ids import FrameworkId, TaskId, id_number
 from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
+from ....protocol.task_state import CANCELLED, state_of_outcome
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec
-from ..summary import CANCELLED, state_of_outcome
 from .attempts import End, InstanceRecord, after_end
 from .group import Group
 from .observer import Observer

@@ -17,11 +17,11 @@ from ....protocol.messages.bounds import MAX_FEW
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.values import Demand, FrameworkInfo, Status
 from ....protocol.priorities import NICE_LABEL
-from ....protocol.task_state import TaskState
+from ....protocol.task_state import CANCELLED, TaskState
 from ..specs.conversion import convert
 from ..specs.fields import Duration
 from ..specs.jobs import BatchSpec, TaskSpec
-from ..summary import CANCELLED, is_over
+from ..summary import is_over
 from . import mounts
 from .attempts import End
 from .engine import Engine

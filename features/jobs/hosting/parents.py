@@ -18,7 +18,7 @@ from ....actors.tables.entries import FrameworkEntry
 from ....protocol.ids import AgentId, FrameworkId, id_number
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.registry import RemoveFramework
-from ..summary import CANCELLED
+from ....protocol.task_state import CANCELLED
 
 CHECK_US = 500_000
 MAX_REMOVALS = 100

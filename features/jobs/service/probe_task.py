@@ -50,6 +50,7 @@ def _idle_spec(spec: ServiceSpec) -> ServiceSpec:
         credential=spec.credential,
         uris=spec.uris,
         files=spec.files,
+        workdir=spec.workdir,
         cwd=spec.cwd,
         user=spec.user,
         container=container,

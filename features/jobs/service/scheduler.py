@@ -30,8 +30,10 @@ from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, FrameworkInfo, KeptRoom, Launch, Offer, Status, Task
 from ....protocol.priorities import PREEMPTIBLE_LABEL
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
+from ....protocol.validation.workdirs import workdir_labels
 from ..placement import HostPorts, lowest_ports, named_ports, take_from
 from ..scoring import SPREAD, Placement, has_zone
+from ..specs.notify import notify_labels
 from ..specs.services import ServiceSpec, service_spec
 from ..specs.sidecars import launches
 from .autoscaler import Autoscaler, Reading
@@ -328,11 +330,17 @@ class Service(Framework):
     def _spec_labels(self) -> dict[str, str]:
         """What the master must know of the spec, also while the scheduler is away."""
         spec = self.state.spec
+        specs = [version.spec for version in (self.state.wanted, self.state.former) if version is not None]
+        specs += [
+            self.state.history[number].spec for number in sorted(self.state.history, reverse=True)
+        ]  # to roll back
+        labels = workdir_labels(workdir for kept in specs for workdir in kept.workdirs())
+        labels |= notify_labels(spec.notify)
         if spec.every_host:
-            return {EVERY_HOST: "true"}
-        if spec.scale is not None:  # so many copies never yield for fair share
-            return {PREEMPTIBLE_LABEL: str(spec.firm_copies)}
-        return {}
+            labels[EVERY_HOST] = "true"
+        elif spec.scale is not None:  # so many copies never yield for fair share
+            labels[PREEMPTIBLE_LABEL] = str(spec.firm_copies)
+        return labels
 
     def on_start(self) -> None:
         self.state = ReturningService(self.spec, self.kept)

@@ -14,9 +14,9 @@ from collections.abc import Callable
 
 from ....protocol.ids import FrameworkId
 from ....protocol.messages.scheduler import Teardown
+from ....protocol.task_state import CANCELLED
 from ....runtime.connection import Connection, new_id
 from ....runtime.logs import Log
-from ..summary import CANCELLED
 
 TRY_S = 30.0
 """How long a watchdog tries to reach a master. After that the failover timeout ends the work."""

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from ....protocol.errors import InvalidInput
-from ..summary import CANCELLED
+from ....protocol.task_state import CANCELLED
 
 FINISHED = "finished"
 """The group or instance succeeded."""

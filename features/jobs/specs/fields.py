@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Annotated
 
@@ -120,3 +120,18 @@ def check_text(text: str, field: str) -> None:
         text.encode()
     except UnicodeEncodeError:
         raise InvalidInput(f"{field}: {shown(text)} is not valid Unicode text; write it in UTF-8") from None
+
+
+TABLES_WITH_WORKDIRS = ("task", "service", "sidecar")
+
+
+def workdirs_in(table: object) -> Iterator[str]:
+    """Yield each `workdir` of a job's keys, which need not be checked yet."""
+    if not isinstance(table, dict):
+        return
+    if isinstance(table.get("workdir"), str) and table["workdir"]:
+        yield table["workdir"]
+    for tables in map(table.get, TABLES_WITH_WORKDIRS):
+        if isinstance(tables, list | tuple):
+            for inner in tables:
+                yield from workdirs_in(inner)

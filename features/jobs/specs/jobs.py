@@ -28,6 +28,7 @@ from ....protocol.resources.text import shown
 from ....protocol.validation.mounts import mounts_error
 from ....protocol.validation.rules import command_error
 from ....protocol.validation.uris import uri_error
+from ....protocol.validation.workdirs import workdir_labels
 from ....protocol.variables import ESCAPE
 from ..batch.output_names import DISCARD, file_name, name_values, pattern_error
 from ..scoring import PACK
@@ -44,7 +45,9 @@ from .fields import (
     check_text,
     nearest,
     parse_indexes,
+    workdirs_in,
 )
+from .notify import check_notify, notify_labels
 from .placeholders import ITEM, PLACEHOLDER, VARIABLES, check_supported, fill, fill_uri, shell_line, values_of
 from .sidecars import GroupShape
 from .tables import parse_group_volume
@@ -454,6 +457,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this one: its end cancels this one."""
     service: tuple[dict[str, Any], ...] = ()
     """[Workers](../work/elastic.md#drivers-and-workers) that start and end with its task, each under `[[service]]`."""
+    notify: str = ""
+    """Addresses, separated by commas, that are [told](../work/notify.md) when the batch has ended."""
     hold: bool = False
     """Start nothing until `mesos-actor release`."""
     start_at: int = 0
@@ -471,6 +476,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         check_range(self.nice, -MAX_NICE, MAX_NICE, "nice")
         duration_ms(self.failover_timeout, "failover_timeout")
         check_text(self.parent, "parent")
+        check_notify(self.notify)
         self.others()
         check_range(self.start_at, 0, 1 << 33, "start_at")
         problem = self.output_marker and id_error(self.output_marker)
@@ -486,6 +492,12 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         if len(self.mounted_volumes()) > MAX_MOUNTED_VOLUMES:
             raise InvalidInput(f"task: a batch mounts at most {MAX_MOUNTED_VOLUMES} volumes; split it")
         self.order()  # raises for a cycle
+
+    def labels(self) -> dict[str, str]:
+        """What the master must know of the spec: whom to notify, and which workdirs to keep."""
+        workdirs = [workdir for group in self.task for workdir in group.workdirs()]
+        workdirs += [workdir for workers in self.service for workdir in workdirs_in(workers)]
+        return workdir_labels(workdirs) | notify_labels(self.notify)
 
     def mounted_volumes(self) -> list[str]:
         """The ids of the persistent volumes that its groups mount."""

@@ -26,6 +26,7 @@ from .fields import (
     check_role,
     check_text,
 )
+from .notify import check_notify
 from .scale import ScaleTable
 from .sidecars import GroupShape
 from .tables import VolumeTable, check_volumes
@@ -92,6 +93,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         "scale_down",
         "update",
         "labels",
+        "notify",
         "backoff",
         "backoff_max",
         "failover_timeout",
@@ -133,6 +135,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """How long the copies keep running if the scheduler keeps failing. A change takes effect at its next start."""
     labels: dict[str, str] = {}
     """Arbitrary metadata, shown by `service list --json`."""
+    notify: str = ""
+    """Addresses, separated by commas, that are [told](../work/notify.md) when the service has ended."""
     kill_grace: Duration = "10s"
     """The time from the stop signal to SIGKILL, which goes to all processes."""
     shutdown_delay: Duration | None = None
@@ -219,6 +223,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             duration_ms(getattr(self, field), f"{where}.{field}")
 
         check_text(self.parent, f"{where}.parent")
+        check_notify(self.notify)
         self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
         if any(self.name in shape.restarts_with() for shape in (self, *self.sidecar)):

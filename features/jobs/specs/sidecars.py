@@ -109,7 +109,7 @@ class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
         if container is not None and (self.image or self.shell):
             container = replace(container, entrypoint=None)
-        inherited = ("secrets", "files", "user", "umask", "disk", "group_volumes", "kill_grace")
+        inherited = ("secrets", "files", "workdir", "user", "umask", "disk", "group_volumes", "kill_grace")
         return _InitStep(
             name=self.name,
             command=self.command,
@@ -155,6 +155,10 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         """Return the secrets without which its group cannot start."""
         commands = [shape.to_command() for shape in (self, *self.members())]
         return tuple(dict.fromkeys(name for command in commands for name in command.needed_secrets))
+
+    def workdirs(self) -> list[str]:
+        """The workdirs of the task and of its sidecars."""
+        return [shape.workdir for shape in (self, *self.sidecar) if shape.workdir]
 
     def needs(self, role: str) -> Needs:
         """Return what a task of this validated spec needs, for the query `fit`. A query has room for only so much."""

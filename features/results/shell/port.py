@@ -1,7 +1,7 @@
 """The port `results` of a master. For its own master it asks the others; for those it uses only its store.
 
 Pieces never change, so they need no order and no consensus. A piece is saved once a majority has it, and therefore it
-is lost if a majority lacks it. A master that was away does not catch up: it asks the others for what it lacks.
+is lost if a majority lacks it. A master that was away asks the others for what it lacks, and copies only workdirs.
 """
 
 from __future__ import annotations
@@ -10,30 +10,38 @@ import sqlite3
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from typing import TypeVar
 
 from msgspec import DecodeError, Struct
 from msgspec.structs import replace
 
-from ....protocol.ids import Address, OperationId, Principal
+from ....protocol.ids import Address, ContainerId, OperationId, Principal
 from ....protocol.messages.base import Message
 from ....protocol.messages.containers import (
     NOT_SAVED,
     ArchiveAnswer,
     AskArchive,
+    CollectWorkdirs,
     FileData,
     FileList,
     ReadFile,
+    ReadWorkdir,
     ResultsSaved,
     SaveResults,
+    SendWorkdir,
 )
 from ....protocol.messages.scheduler import Refused
+from ....protocol.messages.values import FrameworkInfo
 from ....protocol.ownership import LOCAL
 from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
+from ....protocol.validation.workdirs import WorkdirName
 from ...history.shell.port import Database, Retention
+from ..workdirs import GONE
+from .catch_up import CatchUp
 from .store import ResultStore
 
-ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AskArchive, ArchiveAnswer), Sender.KEY_HOLDER)
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AskArchive, ArchiveAnswer, CollectWorkdirs), Sender.KEY_HOLDER)
 MAX_SAVES = 32
 MAX_READS = 32
 """The open requests of all agents, and of each reader. Further ones are dropped, and their senders repeat them."""
@@ -45,13 +53,14 @@ EXPIRY_US = 5_000_000
 PRUNE_US = 3_600_000_000
 _OWN = Address("")
 
+T = TypeVar("T")
 Key = tuple[Address, Principal, OperationId]
 
 
 class _Poll(Struct, eq=False):
     """A request of our master, and the answer of each store so far."""
 
-    master: Address
+    reply: Callable[[ArchiveAnswer], None]
     question: AskArchive
     peers: list[Address]
     answers: dict[Address, ArchiveAnswer] = {}
@@ -101,6 +110,7 @@ class ResultsPort:
         self._store: ResultStore | None = None
         self._polls: dict[Key, _Poll] = {}
         self._work = 0
+        self._catch_up = CatchUp(self._open_poll, self._use_store)
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -117,10 +127,12 @@ class ResultsPort:
             return  # our master no longer leads
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+        elif isinstance(message, CollectWorkdirs):
+            self._collect(message, is_leader=principal == LOCAL)
         elif isinstance(message, ArchiveAnswer):
             self._count(sender, message)
         elif isinstance(message, AskArchive) and principal == LOCAL:
-            self._open_poll(sender, message)
+            self._open_poll(message, partial(self._outlet.send, sender))
         elif isinstance(message, AskArchive):
             self._use_store(message, partial(self._answer_peer, sender))
 
@@ -130,9 +142,24 @@ class ResultsPort:
 
     # -- asking all masters -------------------------------------------------------------------------------------------
 
-    def _open_poll(self, master: Address, question: AskArchive) -> None:
+    def _peers(self) -> list[Address]:
         _, others = self._members()
-        poll = _Poll(master, question, [Address(f"tcp://{name}/results") for name in others])
+        return [Address(f"tcp://{name}/results") for name in others]
+
+    def _collect(self, order: CollectWorkdirs, is_leader: bool) -> None:
+        def catch_up(missing: list[WorkdirName] | str) -> None:
+            if isinstance(missing, list):
+                self._outlet.rng.shuffle(missing)  # a workdir that nobody can supply must not always come first
+                self._catch_up.begin(missing)
+
+        if is_leader:
+            for peer in self._peers():
+                self._outlet.send(peer, order)
+        now_us = self._outlet.now_us()
+        self._run(lambda store: store.collect_workdirs(order, now_us, self.retention.max_bytes), catch_up)
+
+    def _open_poll(self, question: AskArchive, reply: Callable[[ArchiveAnswer], None]) -> None:
+        poll = _Poll(reply, question, self._peers())
         if poll.key in self._polls or self._is_full_for(question):
             return
 
@@ -171,7 +198,7 @@ class ResultsPort:
     def _conclude(self, poll: _Poll) -> None:
         result = poll.result()
         if result is not None and self._polls.pop(poll.key, None) is not None:
-            self._outlet.send(poll.master, result)
+            poll.reply(result)
 
     # -- the own store ------------------------------------------------------------------------------------------------
 
@@ -187,6 +214,8 @@ class ResultsPort:
                 refused = {piece.container_id: f"a master cannot store them: {result}" for piece in request.pieces}
                 saved = ResultsSaved(request.operation_id, tuple(refused.items()))
                 then(ArchiveAnswer(question.client, question.principal, saved))
+            elif isinstance(request, SendWorkdir):
+                then(_workdir_saved(question, request, f"a master cannot store them: {result}"))
             else:
                 then(None)
 
@@ -203,6 +232,15 @@ class ResultsPort:
             refused = store.save(question.agent_id, request.pieces, now_us, self.retention.max_bytes)
             return answer(ResultsSaved(request.operation_id, tuple(refused.items())))
 
+        if isinstance(request, SendWorkdir):
+            self._database.check_room()
+            return _workdir_saved(question, request, store.save_workdir(request, now_us, self.retention.max_bytes))
+        if isinstance(request, ReadWorkdir):
+            piece = store.read_workdir(request)
+            if piece is None:
+                return answer(FileData(request.operation_id, 0, 0, error=GONE), workdir=request.workdir)
+            return answer(piece, FrameworkInfo(""), request.workdir)
+
         found = store.find(request)
         if found is not None:
             return answer(*found)
@@ -215,12 +253,10 @@ class ResultsPort:
         before_us = self._outlet.now_us() - self.retention.max_age_us
         self._run(lambda store: store.prune(before_us), lambda _result: None)
 
-    def _run(
-        self, use: Callable[[ResultStore], ArchiveAnswer | None], then: Callable[[ArchiveAnswer | str | None], None]
-    ) -> None:
+    def _run(self, use: Callable[[ResultStore], T], then: Callable[[T | str], None]) -> None:
         """Use the store on its thread. `then` gets the result, or the text of an error, which is also logged."""
 
-        def work() -> ArchiveAnswer | str | None:
+        def work() -> T | str:
             try:
                 self._store = self._store or ResultStore(self._database.connect(reading=False))
                 return use(self._store)
@@ -228,9 +264,15 @@ class ResultsPort:
                 self._store = None
                 return str(error)
 
-        def done(result: ArchiveAnswer | str | None) -> None:
+        def done(result: T | str) -> None:
             if isinstance(result, str):
                 self._outlet.log("results_store_failed", "warning", text=result)
             then(result)
 
         self._database.run(reading=False, work=work, then=done)
+
+
+def _workdir_saved(question: AskArchive, request: SendWorkdir, problem: str) -> ArchiveAnswer:
+    refused = ((ContainerId(request.workdir), problem),) if problem else ()
+    saved = ResultsSaved(request.operation_id, refused)
+    return ArchiveAnswer(question.client, question.principal, saved, workdir=request.workdir)

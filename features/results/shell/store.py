@@ -2,6 +2,8 @@
 
 Declared files stay for their whole time: when there is no room, sandboxes with only logs go, and then new files are
 refused, which keeps them on their host. A team may take half of the room.
+
+A workdir is stored as a sandbox with one file. It counts as declared, and never expires, until the leader releases it.
 """
 
 from __future__ import annotations
@@ -14,16 +16,30 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from ....actors.file_cursor import PIECE_BYTES
-from ....protocol.ids import AgentId, ContainerId
-from ....protocol.messages.containers import FileData, FileList, ListFiles, ReadFile, ResultPiece
+from ....protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
+from ....protocol.messages.containers import (
+    CollectWorkdirs,
+    FileData,
+    FileList,
+    ListFiles,
+    ReadFile,
+    ReadWorkdir,
+    ResultPiece,
+    SendWorkdir,
+)
 from ....protocol.messages.values import FrameworkInfo
+from ....protocol.validation.workdirs import WorkdirName
 from ..upload import normalize
+from ..workdirs import INCOMPLETE, WORKDIRS
 
 ROW_BYTES = 200
 """What a piece counts besides its path and content."""
 MAX_POSITION = 1 << 62
 FULL = "the masters have no room for them (results_max_bytes)"
 TEAM_FULL = "their team has no room left in its half of the masters' results_max_bytes"
+UNCLAIMED_US = 1_800_000_000
+"""A workdir that no job names is kept this long in any case. Its job may be about to be submitted."""
+_NO_JOB = FrameworkId("")
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS sandboxes (
     id INTEGER PRIMARY KEY, agent, framework, container, owner, team, has_declared, saved_us, size_bytes,
@@ -104,7 +120,8 @@ class ResultStore:
         """Delete what was saved before this time."""
         with self._db:
             self._db.execute("BEGIN")
-            self._delete("has_declared IN (0, 1) AND saved_us < ?", before_us)
+            is_kept = f"has_declared AND agent = '{WORKDIRS}'"
+            self._delete(f"has_declared IN (0, 1) AND saved_us < ? AND NOT ({is_kept})", before_us)
 
     def _delete(self, condition: str, value: str | int) -> None:
         rows = self._db.execute(f"SELECT id, team, has_declared, size_bytes FROM sandboxes WHERE {condition}", (value,))
@@ -116,7 +133,7 @@ class ResultStore:
     def find(self, request: ReadFile | ListFiles) -> tuple[FileData | FileList, FrameworkInfo] | None:
         """Return the answer and the sandbox's owner; None if this master lacks the piece."""
         known = self._db.execute(_SANDBOX, (request.agent_id, request.framework_id, request.container_id)).fetchone()
-        if known is None:
+        if known is None or request.agent_id == WORKDIRS:
             return None
 
         sandbox, owner, _, _ = known
@@ -164,3 +181,82 @@ class ResultStore:
         if following is not None and following.offset_bytes == begin + len(data):
             data += following.data
         return replace(piece, offset_bytes=begin, data=data[: max(0, min(request.length_bytes, PIECE_BYTES))])
+
+    # -- workdirs
+
+    def save_workdir(self, request: SendWorkdir, now_us: int, max_bytes: int) -> str:
+        """Keep the workdir, and add the request's pieces. Returns why they were refused; without pieces, INCOMPLETE
+        if any is missing."""
+        name = WorkdirName.parse(request.workdir)
+        if name is None:
+            return "its name is malformed"
+
+        with self._db:
+            self._db.execute("BEGIN")
+            problem = self._keep_workdir(request.workdir, now_us, max_bytes)
+        if problem:
+            return problem
+        if not request.chunks:
+            return INCOMPLETE if self._lacks_pieces(name) else ""
+
+        container_id = ContainerId(request.workdir)
+        team = f"@{name.team}" if name.team else ""
+        pieces = []
+        for number, chunk in enumerate(request.chunks):
+            offset_bytes = request.offset_bytes + number * PIECE_BYTES
+            data = FileData(OperationId(""), offset_bytes=offset_bytes, size_bytes=name.size_bytes, data=chunk)
+            pieces.append(
+                ResultPiece(
+                    _NO_JOB, container_id, "", offset_bytes, data, FrameworkInfo(""), has_declared=True, team=team
+                )
+            )
+        return self.save(WORKDIRS, pieces, now_us, max_bytes).get(container_id, "")
+
+    def read_workdir(self, request: ReadWorkdir) -> FileData | None:
+        """Return the piece; None if this master lacks it."""
+        sandbox = self._sandbox_of(request.workdir)
+        piece = None if sandbox is None else self._piece_before(sandbox, "", request.offset_bytes)
+        if piece is None or piece.offset_bytes != request.offset_bytes:
+            return None
+        return replace(piece, operation_id=request.operation_id)
+
+    def collect_workdirs(self, order: CollectWorkdirs, now_us: int, max_bytes: int) -> list[WorkdirName]:
+        """Keep the needed workdirs, and release the others. Returns the needed ones of which pieces are missing."""
+        with self._db:
+            self._db.execute("BEGIN")
+            for workdir in order.needed:
+                self._keep_workdir(workdir, now_us, max_bytes)  # one that its team has no room for stays released
+            if order.is_complete:
+                self._release_workdirs(now_us - UNCLAIMED_US)
+        return [name for name in map(WorkdirName.parse, order.needed) if name and self._lacks_pieces(name)]
+
+    def _sandbox_of(self, workdir: str) -> int | None:
+        known = self._db.execute(_SANDBOX, (WORKDIRS, _NO_JOB, workdir)).fetchone()
+        return None if known is None else int(known[0])
+
+    def _lacks_pieces(self, name: WorkdirName) -> bool:
+        (stored,) = self._db.execute(f"SELECT count(*) {_PIECES}", (self._sandbox_of(str(name)), "", True)).fetchone()
+        return bool(stored * PIECE_BYTES < name.size_bytes)
+
+    def _keep_workdir(self, workdir: str, now_us: int, max_bytes: int) -> str:
+        """Returns why a released workdir cannot be kept again."""
+        sandbox = self._sandbox_of(workdir)
+        if sandbox is None:
+            return ""
+
+        query = "SELECT team, has_declared, size_bytes FROM sandboxes WHERE id = ?"
+        team, is_kept, size_bytes = self._db.execute(query, (sandbox,)).fetchone()
+        if not is_kept:
+            if team and self._used[team, True] + size_bytes > max_bytes // 2:
+                return TEAM_FULL
+            self._used[team, False] -= size_bytes
+            self._used[team, True] += size_bytes
+        self._db.execute("UPDATE sandboxes SET has_declared = 1, saved_us = ? WHERE id = ?", (now_us, sandbox))
+        return ""
+
+    def _release_workdirs(self, before_us: int) -> None:
+        query = "SELECT id, team, size_bytes FROM sandboxes WHERE agent = ? AND has_declared AND saved_us < ?"
+        for sandbox, team, size_bytes in self._db.execute(query, (WORKDIRS, before_us)).fetchall():
+            self._db.execute("UPDATE sandboxes SET has_declared = 0 WHERE id = ?", (sandbox,))
+            self._used[team, True] -= size_bytes
+            self._used[team, False] += size_bytes

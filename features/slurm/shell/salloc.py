@@ -16,9 +16,9 @@ from collections.abc import Iterator
 from ....protocol.errors import MesosActorError, NotFound
 from ....protocol.ids import FrameworkId, id_number
 from ....protocol.messages.scheduler import Teardown
+from ....protocol.task_state import CANCELLED
 from ....runtime.client import Client, new_id
 from ....runtime.loop_signals import loop_signals
-from ...jobs.summary import CANCELLED
 from .. import hostlist
 from ..allocation import REQUEST, Allocation, Node
 from ..environment import without_enclosing_job

@@ -15,9 +15,10 @@ from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavail
 from ....protocol.messages.exec_sessions import ReadExec, StartExec
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.messages.values import Command
+from ....protocol.task_state import CANCELLED
 from ....runtime.agent_client import agent_of, result_of
 from ....runtime.client import Client, new_id
-from ...jobs.summary import CANCELLED, has_ended
+from ...jobs.summary import has_ended
 from ..hostlist import split_items
 from ..listing import LIVE, PENDING, RUNNING, Entry, Job, JobId
 from ..options import Options

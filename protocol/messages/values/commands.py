@@ -9,6 +9,9 @@ from ..base import Value
 from ..bounds import Few, Id, Many, Strings, Text, Variables
 from .containers import ContainerSpec, GroupVolume, OutputLimit, RLimit, VolumeMount
 
+WORKDIR_SCHEME = "workdir:"
+"""Begins the path of a `Uri` that names an archive on the masters."""
+
 
 class SecretUse(Value, frozen=True):
     """A variable or a file in which a command also finds one of its secrets. (Mesos: Secret.Reference)"""
@@ -43,6 +46,11 @@ class Uri(Value, frozen=True):
     def is_download(self) -> bool:
         """Whether the agent fetches it from a web server."""
         return self.data is None and self.path.startswith(("http://", "https://"))
+
+    @property
+    def is_workdir(self) -> bool:
+        """Whether the agent fetches it from the masters."""
+        return self.data is None and self.path.startswith(WORKDIR_SCHEME)
 
 
 class OutputFile(Value, frozen=True):

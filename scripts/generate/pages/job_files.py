@@ -113,6 +113,8 @@ EXAMPLES = {
     "secrets": '["db-password"]',
     "uris": '["/srv/model.bin"]',
     "cwd": '"/srv/app"',
+    "workdir": '"."',
+    "notify": '"ann@example.org"',
     "umask": '"027"',
     "terminal": "true",
     "user": '"ada"',

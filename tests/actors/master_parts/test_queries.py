@@ -221,7 +221,8 @@ def test_paging_ends_for_every_question(what: str) -> None:
     [
         (
             Query(OperationId("q"), "moon"),
-            "Query.what must be one of status, problems, fit, agents, agents/kinds, agents/named, frameworks, tasks, "
+            "Query.what must be one of status, problems, fit, memory-share, "
+            "agents, agents/kinds, agents/named, frameworks, tasks, "
             "offers, endpoints, roles, access, "
             "why, events, audit, secrets, keys, cluster-keys, maintenance, quotas, resources, volumes, "
             "queue, timeline, shares, demand, time-limits, time-limits/verdict, pools/list, slurm/jobs, "

@@ -130,6 +130,7 @@ def test_standard_input_has_commands_or_a_spec(
     started: list[Any] = []
     monkeypatch.setattr("sys.stdin", SimpleNamespace(buffer=io.BytesIO(text)))
     monkeypatch.setattr(advice, "obstacle", lambda *_: "")
+    monkeypatch.setattr(advice, "with_memory_share", lambda _cluster, _spec, data: data)
     monkeypatch.setattr(advice, "apply_time_limits", lambda _cluster, _spec, data: data)
     monkeypatch.setattr(jobs, "submit", lambda cluster, submission, *_: started.append(submission.spec))
 

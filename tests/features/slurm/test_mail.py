@@ -10,10 +10,11 @@ from collections.abc import Callable
 import pytest
 
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
+from mesos_actor.features.jobs.specs.notify import are_addresses
 from mesos_actor.features.slurm import mailer
 from mesos_actor.features.slurm.allocation import Allocation
 from mesos_actor.features.slurm.listing import jobs_of
-from mesos_actor.features.slurm.mail import are_addresses, mails_due, parse_mail_types
+from mesos_actor.features.slurm.mail import mails_due, parse_mail_types
 from mesos_actor.features.slurm.mailer import Mailer
 from mesos_actor.features.slurm.options import directives
 from mesos_actor.features.slurm.shell.mail.delivery import subject_of

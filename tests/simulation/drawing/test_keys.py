@@ -30,18 +30,19 @@ SEEDS = 1_000
 OF_THE_PROCESS = {
     *("shell", "env", "env_file", "secret_env", "secrets", "credential", "template", "uris", "files", "packages"),
     *("cwd", "terminal", "user", "umask", "rlimits", "output", "stop_signal", "group_volumes", "reuse_container"),
+    "workdir",
 }
 """What a host does to start a process once the task is there. The simulated hosts run no real process. If a host cannot
 do so, as for want of a file or a secret, the launch fails, and failed launches are drawn."""
 NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
-    BatchSpec: set(),
+    BatchSpec: {"notify"},
     TaskSpec: OF_THE_PROCESS | {"item_files", "stdout", "stderr", "warn_signal"},
     # `after` is carried out by `apply`, which sends one service at a time.
-    ServiceSpec: OF_THE_PROCESS | {"labels", "after"},
+    ServiceSpec: OF_THE_PROCESS | {"labels", "after", "notify"},
     UpdateSpec: set(),
     # These say where the number is read. What follows from the number is drawn.
     ScaleTable: {"https", "command", "shell", "json", "metric", "job", "port", "headers", "timeout"},
-    CronSpec: {"history"},
+    CronSpec: {"history", "notify"},
     # These say how a provider is called, and how a machine joins.
     PoolFile: {"setup", "program", "masters", "slurm", "ec2"},
     Changes: set(),

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import json
-import os
 import signal
-import subprocess
 import sys
 from itertools import islice
 
 from .....protocol.ids import id_number
+from ....jobs.shell.mail import run_mail_program
+from ....jobs.specs.notify import are_addresses
 from ...allocation import CLUSTER_NAME
 from ...listing import CANCELLED, COMPLETING, Job
-from ...mail import JOB_TIMEOUT_S, Mail, are_addresses, mails_due
+from ...mail import JOB_TIMEOUT_S, Mail, mails_due
 from .. import formats
 
-TIMEOUT_S = 30
 MAX_MAILS = 1_000
 """For one change of one job, so that a large array does not hold up the mail of others."""
 MAX_NAME_CHARS = 200
@@ -66,7 +65,6 @@ def _summary_details(mail: Mail) -> list[str]:
 
 
 def _variables(mail: Mail) -> dict[str, str]:
-    """Nothing of the master's own environment is passed on but what finds programs and their settings."""
     job = mail.entry.job
     job_id = job.number if mail.is_summary else mail.entry.raw_id
     values: dict[str, object] = {
@@ -78,7 +76,6 @@ def _variables(mail: Mail) -> dict[str, str]:
         "SLURM_JOB_STATE": _state(mail),
         "SLURM_JOB_MAIL_TYPE": mail.event,
     }
-    values |= {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ}
     return {name: formats.text_of(value) for name, value in values.items()}
 
 
@@ -90,12 +87,7 @@ def _send_mails(program: str, before: Job, after: Job) -> None:
 
     due = mails_due(before, after)
     for mail in islice(due, MAX_MAILS):
-        command = [program, "-s", formats.text_of(subject_of(mail)), recipients]
-        # A mailer that goes on in the background must not keep the port's pipes open.
-        quiet = subprocess.DEVNULL
-        subprocess.run(
-            command, env=_variables(mail), stdin=quiet, stdout=quiet, stderr=quiet, timeout=TIMEOUT_S, check=True
-        )
+        run_mail_program(program, formats.text_of(subject_of(mail)), recipients, _variables(mail))
 
     if next(due, None):
         raise ValueError(f"only {MAX_MAILS} of its mails were sent")

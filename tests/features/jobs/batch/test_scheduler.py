@@ -11,10 +11,11 @@ from hypothesis import strategies as st
 
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs.jobs import batch_spec
-from mesos_actor.features.jobs.summary import instance_of, state_of_outcome, task_id_of
+from mesos_actor.features.jobs.summary import instance_of, task_id_of
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.task_state import state_of_outcome
 from mesos_actor.simulation.world.faults import Crash, Pause, Stall
 from mesos_actor.testing import Plan, Run, cluster
 from tests.features.jobs.job_cluster import ask, instruct, outcome, submit

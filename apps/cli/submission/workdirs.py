@@ -1,0 +1,46 @@
+"""Sends the folders that a job names as `workdir`, and puts their archives' names into its definition."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ....features.jobs.specs.fields import TABLES_WITH_WORKDIRS, workdirs_in
+from ....protocol.errors import InvalidInput
+from ....protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WorkdirName
+from ....runtime.connection import Connection
+from ..output import note
+
+MAX_FOLDERS = MAX_WORKDIRS_PER_JOB // 2
+"""A service that is being updated needs those of two versions."""
+
+Table = dict[str, Any]
+
+
+def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: bool = False) -> Table:
+    """Return the keys of a checked job with its folders sent. Raises InvalidInput, Unavailable."""
+    paths = dict.fromkeys(workdirs_in(job))
+    if not paths:
+        return job
+    if len(paths) > MAX_FOLDERS:
+        raise InvalidInput(f"workdir: a job has at most {MAX_FOLDERS} different ones; send their parent, and set cwd")
+
+    from ....features.results.shell.packing import Folder
+    from ....features.results.shell.sending import claim_workdir, send_folder
+
+    folders = {path: Folder(path) for path in paths if not WorkdirName.parse(path)}
+    names = {path: claim_workdir(cluster, role, path) for path in paths if path not in folders}
+    for path, folder in folders.items():
+        note(f"mesos-actor: {folder.describe()}")
+        names[path] = send_folder(cluster, role, folder, dry_run=dry_run)
+    return _with_names(job, names)
+
+
+def _with_names(table: Table, names: Mapping[str, str]) -> Table:
+    changed = dict(table)
+    if table.get("workdir"):
+        changed["workdir"] = names[table["workdir"]]
+    for key in TABLES_WITH_WORKDIRS:
+        if key in table:
+            changed[key] = [_with_names(inner, names) for inner in table[key]]
+    return changed

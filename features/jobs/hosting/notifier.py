@@ -1,0 +1,46 @@
+"""The leader's part in `notify`: it passes the end of each job that has the label to its port `notices`.
+
+Nothing is stored, so a master that dies loses the notices that it has not delivered yet. None is sent twice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from ....actors.actor import Context
+from ....actors.inspection.queries import Candidate, View, number_place
+from ....actors.leader_term import LeaderTerm
+from ....protocol.ids import local
+from ....protocol.messages.jobs import SendNotice
+from ....protocol.messages.registry import ClusterRecords, Command, FrameworkRecord, RemoveFramework
+from ..specs.notify import NOTIFY_LABEL, NOTIFY_QUERY, are_addresses
+
+PORT = local("notices")
+
+
+class Notifier:
+    """A part only of masters that have a mail program."""
+
+    def __init__(self, term: LeaderTerm) -> None:
+        term.operators.sources[NOTIFY_QUERY] = (self._answer, number_place)
+        term.registry.commit_listeners.append(self._committed)
+
+    def _answer(self, _view: View, _match: Mapping[str, str], _after: int) -> list[Candidate]:
+        """A client only needs to see that the query exists."""
+        return []
+
+    def _committed(self, ctx: Context, command: Command, records: ClusterRecords) -> None:
+        if not isinstance(command, RemoveFramework):
+            return
+        for record in records:
+            if isinstance(record, FrameworkRecord) and record.framework_id == command.framework_id:
+                self._notify(ctx, record)
+
+    def _notify(self, ctx: Context, job: FrameworkRecord) -> None:
+        recipients = job.info.labels.get(NOTIFY_LABEL)
+        if recipients is None:
+            return
+        if are_addresses(recipients):  # any framework can set the label
+            ctx.send(PORT, SendNotice(recipients, job.framework_id, job.info.name, job.info.principal, job.outcome))
+        else:
+            ctx.warn("mail_failed", text=f"the label {NOTIFY_LABEL} of {job.framework_id} is no list of addresses")

@@ -1,0 +1,83 @@
+"""Runs the operator's mail program, and is the port `notices` of a master that has one."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Mapping
+from functools import partial
+
+from ....isolation.pipeline.threads import Threads
+from ....protocol.ids import Address, Principal, id_number
+from ....protocol.messages.base import Message
+from ....protocol.messages.jobs import SendNotice
+from ....protocol.ports import Outlet
+from ....protocol.senders import Sender, may_send
+from ....protocol.task_state import state_of_outcome
+
+ACCEPTS: Mapping[type[Message], Sender] = {SendNotice: Sender.PORT}
+TIMEOUT_S = 30
+MAX_WAITING = 1_000
+"""The notices of one owner. Each owner has a queue, so that a sweep of many jobs delays nobody else's notices."""
+
+
+def run_mail_program(program: str, subject: str, recipients: str, variables: Mapping[str, str]) -> None:
+    """Run `PROGRAM -s SUBJECT RECIPIENTS` with an empty body. Raises OSError, SubprocessError."""
+    # Nothing of the master's own environment is passed on but what finds programs and their settings.
+    env = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ} | dict(variables)
+    # A mailer that goes on in the background must not keep our pipes open.
+    quiet = subprocess.DEVNULL
+    command = [program, "-s", subject, recipients]
+    subprocess.run(command, env=env, stdin=quiet, stdout=quiet, stderr=quiet, timeout=TIMEOUT_S, check=True)
+
+
+def _one_line(text: str) -> str:
+    return "".join(character if character.isprintable() else " " for character in text)
+
+
+class NoticesPort:
+    """`program` is the setting `mail_program`."""
+
+    def __init__(self, program: str) -> None:
+        self._program = program
+        self._threads = Threads(1, "notices")
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def close(self) -> None:
+        self._threads.close()
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if not (may_send(ACCEPTS, principal, message) and isinstance(message, SendNotice)):
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+            return
+
+        queue = f"of {message.owner}"
+        if self._threads.unfinished(queue) >= MAX_WAITING:
+            self._report(message, f"{MAX_WAITING:,} notices of its owner wait for the mail program")
+        else:
+            self._threads.run(partial(self._deliver, message), partial(self._report, message), queue)
+
+    def _deliver(self, notice: SendNotice) -> str:
+        """Returns why it has failed."""
+        number = id_number(notice.framework_id)
+        state = state_of_outcome(notice.outcome)
+        facts = {
+            "NAME": notice.name,
+            "NUMBER": str(number),
+            "OWNER": notice.owner,
+            "STATE": state,
+            "OUTCOME": notice.outcome,
+        }
+        variables = {f"MESOS_ACTOR_JOB_{name}": _one_line(value) for name, value in facts.items()}
+        subject = _one_line(f"Job {number} ({notice.name}) of {notice.owner}: {state}")
+        try:
+            run_mail_program(self._program, subject, notice.recipients, variables)
+        except (OSError, ValueError, subprocess.SubprocessError) as error:
+            return str(error)
+        return ""
+
+    def _report(self, notice: SendNotice, problem: str) -> None:
+        if problem:
+            self._outlet.log("mail_failed", "warning", text=f"job {id_number(notice.framework_id)}: {problem}")

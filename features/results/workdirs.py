@@ -1,0 +1,146 @@
+"""The leader's and the agent's parts in workdirs. Neither has state: their users repeat what is not answered.
+
+- A client sends the archive before it submits the job. Each piece is confirmed once a majority of the masters has it.
+- A job names its workdirs in a label. From time to time the leader tells all masters which workdirs are named.
+- A master copies a named workdir that it lacks. It releases the others, which then make room like saved logs.
+- An agent reads only for a job that has a task there, and only what was sent for that job's team.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US, Context, handles
+from ...actors.composition import on_event, timer
+from ...actors.file_cursor import PIECE_BYTES
+from ...protocol.ids import Address, AgentId, Role, local
+from ...protocol.messages.containers import (
+    ArchiveAnswer,
+    AskArchive,
+    CollectWorkdirs,
+    FileData,
+    ReadWorkdir,
+    ResultsSaved,
+    SendWorkdir,
+    WorkdirPiece,
+)
+from ...protocol.messages.scheduler import OperationResult
+from ...protocol.senders import Sender
+from ...protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WORKDIRS_LABEL, WorkdirName
+
+if TYPE_CHECKING:
+    from ...actors.agent import Agent
+    from ...actors.leader_term import LeaderTerm
+    from ...actors.tables.entries import AgentEntry
+
+RESULTS = local("results")
+DOWNLOADS = local("workdirs")
+WORKDIRS = AgentId("workdirs")
+"""Takes the place of the agent under which the store files a sandbox."""
+PIECES_PER_MESSAGE = 4
+COLLECT_US = 300 * SECOND_US
+MAX_LISTED = 10_000
+INCOMPLETE = "incomplete"
+"""A store's answer to the question whether it has a whole workdir."""
+GONE = "the masters no longer have this folder; send it again with --workdir, or apply the job's file again"
+
+
+class Workdirs:
+    """The leader's part."""
+
+    def __init__(self, term: LeaderTerm) -> None:
+        self._cluster = term.cluster
+        self._access = term.cluster.access
+        self._timers = term.tables.timers
+
+    def _team_of(self, principal: str, role: str) -> str:
+        """Empty for the role `*` of operators, and of everybody while there is no access table."""
+        if role == "*":
+            return self._access.team_in_role(principal, role)
+        return role.partition("/")[0]
+
+    @handles(SendWorkdir, sender=Sender.ANYBODY)
+    def on_send(self, ctx: Context, sender: Address, message: SendWorkdir) -> None:
+        role = self._access.resolve_role(ctx.principal, Role(message.role))
+        if not self._access.may_use_role(ctx.principal, role):
+            text = f"workdir: you may not use the role {role!r}; see: mesos-actor access show"
+            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="unauthorized", text=text))
+            return
+
+        name = WorkdirName.parse(message.workdir)
+        if name is not None:  # parsed again, because the team is a part of the client's role
+            name = WorkdirName.parse(str(name._replace(team=self._team_of(ctx.principal, role))))
+        if name is None or not _has_whole_pieces(message, name.size_bytes):
+            text = "workdir: the archive's name is malformed, or its pieces do not match its size"
+            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=text))
+            return
+        ctx.send(RESULTS, AskArchive(sender, ctx.principal, WORKDIRS, replace(message, workdir=str(name))))
+
+    @handles(ReadWorkdir, sender=Sender.AGENT)
+    def on_read(self, ctx: Context, agent: AgentEntry, message: ReadWorkdir) -> None:
+        job = self._cluster.frameworks.get(message.framework_id)
+        if job is None or not any(task.framework_id == job.framework_id for task in agent.tasks):
+            ctx.send(agent.address, WorkdirPiece(message.operation_id, error="the job has no task on this host"))
+            return
+
+        name = WorkdirName.parse(message.workdir)
+        teams = {"", *(self._team_of(job.info.principal, role) for role in job.info.roles)}
+        if name is None or name.team not in teams:
+            text = "the folder was not sent for this job's team; send it again"
+            ctx.send(agent.address, WorkdirPiece(message.operation_id, error=text))
+            return
+        ctx.send(RESULTS, AskArchive(agent.address, ctx.principal, WORKDIRS, message))
+
+    @on_event("term_began")
+    def begin(self, ctx: Context, _records: object) -> None:
+        self._timers.arm(ctx, "workdirs", COLLECT_US)
+
+    @timer("workdirs")
+    def collect(self, ctx: Context, _rest: str) -> None:
+        self._timers.arm(ctx, "workdirs", COLLECT_US)
+        named: set[str] = set()
+        for job in self._cluster.frameworks.values():
+            if WORKDIRS_LABEL in job.info.labels and len(named) <= MAX_LISTED:
+                lines = job.info.labels[WORKDIRS_LABEL].split("\n", MAX_WORKDIRS_PER_JOB)
+                named.update(filter(WorkdirName.parse, lines))
+        ctx.send(RESULTS, CollectWorkdirs(tuple(sorted(named)), is_complete=len(named) <= MAX_LISTED))
+
+
+def _has_whole_pieces(message: SendWorkdir, size_bytes: int) -> bool:
+    if message.offset_bytes < 0 or message.offset_bytes % PIECE_BYTES or len(message.chunks) > PIECES_PER_MESSAGE:
+        return False
+
+    offsets = range(message.offset_bytes, size_bytes, PIECE_BYTES)[: len(message.chunks)]
+    return list(map(len, message.chunks)) == [min(PIECE_BYTES, size_bytes - offset) for offset in offsets]
+
+
+def workdir_reply(message: ArchiveAnswer) -> OperationResult | WorkdirPiece:
+    """Return what the client or the agent is told of the stores' answer about a workdir."""
+    answer = message.answer
+    if isinstance(answer, FileData):
+        return WorkdirPiece(answer.operation_id, answer.data, answer.error)
+
+    assert isinstance(answer, ResultsSaved)
+    problem = next((text for _, text in answer.refused), "")
+    if problem in ("", INCOMPLETE):
+        return OperationResult(answer.operation_id, ok=True, reason=problem or "exists", data=message.workdir.encode())
+    text = f"workdir: the files were not stored: {problem}; send fewer, or ask an operator for more room"
+    return OperationResult(answer.operation_id, ok=False, reason="full", text=text)
+
+
+class WorkdirRelay:
+    """The agent's part. It stands between the port `workdirs` and the leader, which only the agent knows."""
+
+    def __init__(self, agent: Agent) -> None:
+        self._registration = agent.registration
+
+    @handles(ReadWorkdir, sender=Sender.PORT)
+    def on_read(self, ctx: Context, _sender: Address, message: ReadWorkdir) -> None:
+        if self._registration.connected:
+            ctx.send(self._registration.master, message)
+
+    @handles(WorkdirPiece, sender=Sender.LEADER)
+    def on_piece(self, ctx: Context, _sender: Address, message: WorkdirPiece) -> None:
+        ctx.send(DOWNLOADS, message)

@@ -1,0 +1,46 @@
+"""The name of a workdir: a user's folder, packed, which the masters store and a task starts in."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+MAX_WORKDIR_BYTES = 256 << 20
+"""The files of one folder, before compression."""
+MAX_ARCHIVE_BYTES = 2 * MAX_WORKDIR_BYTES
+"""An archive also holds the files' names, and some files cannot be compressed."""
+WORKDIRS_LABEL = "mesos-actor/workdirs"
+"""The label in which a job names its workdirs, one a line. The masters keep those until the job has ended."""
+MAX_WORKDIRS_PER_JOB = 32
+_NAME = r"sha256:([0-9a-f]{64}):([1-9][0-9]{0,9}):(.{0,300})"
+
+
+class WorkdirName(NamedTuple):
+    """The digest and the size of the archive, and the team for which it is stored. As a text: `sha256:HEX:SIZE:TEAM`.
+
+    Teams share no archives, so that none can store other content under a digest that another team will use.
+    """
+
+    sha256: str
+    size_bytes: int
+    team: str = ""
+
+    @classmethod
+    def parse(cls, text: str) -> WorkdirName | None:
+        """Return None if the text is no such name."""
+        found = re.fullmatch(_NAME, text)
+        if found is None or int(found[2]) > MAX_ARCHIVE_BYTES:
+            return None
+        return cls(found[1], int(found[2]), found[3])
+
+    def __str__(self) -> str:
+        return f"sha256:{self.sha256}:{self.size_bytes}:{self.team}"
+
+
+def workdir_labels(workdirs: Iterable[str]) -> dict[str, str]:
+    """Return the labels of a job that needs these workdirs, the most important first. Empty texts are left out."""
+    names = [name for name in dict.fromkeys(workdirs) if name and WorkdirName.parse(name)]
+    if not names:
+        return {}
+    return {WORKDIRS_LABEL: "\n".join(names[:MAX_WORKDIRS_PER_JOB])}

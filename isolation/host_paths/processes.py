@@ -14,10 +14,10 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Generator
 from contextvars import ContextVar
 from pathlib import Path
-from time import monotonic, sleep  # bound now: the reaper may still run when a simulation replaces those of `time`
 from typing import Any
 
 import mesos_actor
@@ -75,7 +75,7 @@ class Helper:
             raise OSError(errno.ECANCELED, "cancelled")
 
         self.is_usable = False  # until the whole answer is read
-        deadline_s = monotonic() + limit_s
+        deadline_s = time.monotonic() + limit_s
         try:
             self._socket.sendall(pack_frame([name, *arguments]))
             reply, data = read_frame(lambda size_bytes: self._receive(size_bytes, deadline_s))
@@ -92,7 +92,7 @@ class Helper:
         while cancelled is None or not cancelled.is_set():
             with contextlib.suppress(TimeoutError):
                 return self._socket.recv(size_bytes)
-            if monotonic() > deadline_s:
+            if time.monotonic() > deadline_s:
                 raise TimeoutError(errno.ETIMEDOUT, "it does not answer")
         raise OSError(errno.ECANCELED, "cancelled")
 
@@ -135,7 +135,7 @@ class _IdleHelpers:
             if not self._has_reaper:
                 threading.Thread(target=self._end_unused, name="idle-helpers", daemon=True).start()
                 self._has_reaper = True
-            helper.idle_since_s = monotonic()
+            helper.idle_since_s = time.monotonic()
             self._helpers.append(helper)
         return True
 
@@ -145,11 +145,11 @@ class _IdleHelpers:
                 if not self._helpers:
                     self._has_reaper = False
                     return
-                left_s = self._helpers[0].idle_since_s + IDLE_S - monotonic()
+                left_s = self._helpers[0].idle_since_s + IDLE_S - time.monotonic()
                 unused = self._helpers.pop(0) if left_s <= 0 else None
 
             if unused is None:
-                sleep(left_s)
+                time.sleep(left_s)
             else:
                 unused.end()
 

@@ -3,7 +3,8 @@
 Guarded: the clocks of `time`, `time.sleep`, the functions of `random`, a `random.Random` without a seed, `uuid1` and
 `uuid4`, `secrets`, `os.urandom`, threads, sockets and processes. The guards are installed when `World.run` or `until`
 begins and removed when it ends, so the rest of a test may use all of them. They miss functions imported by name earlier
-(`from time import time`), and `datetime.now`, which is written in C.
+(`from time import time`), and `datetime.now`, which is written in C. Threads that were started before the simulation are
+no part of it, and are not guarded.
 """
 
 from __future__ import annotations
@@ -85,6 +86,12 @@ _tripped: list[NondeterminismError] = []
 """The first violation since the guards were installed. Raised at the end even if an actor or driver caught it."""
 _lifted = 0
 """The depth of `unguarded` blocks."""
+_thread_id = 0
+"""The thread that runs the simulation."""
+
+
+def _is_free(caller: str) -> bool:
+    return bool(_lifted) or caller.partition(".")[0] in FREE or threading.get_ident() != _thread_id
 
 
 def _refuse(text: str) -> NoReturn:
@@ -97,7 +104,7 @@ def _refuse(text: str) -> NoReturn:
 def _guard(real: Callable[..., Any], called: str, instead: str) -> Callable[..., Any]:
     def guarded(*args: Any, **kwargs: Any) -> Any:
         caller = sys._getframe(1).f_globals.get("__name__", "")
-        if _lifted or caller.partition(".")[0] in FREE:
+        if _is_free(caller):
             return real(*args, **kwargs)
         _refuse(
             f"{called} was called by {caller or 'somebody'} inside a simulation, which would be another run next time: "
@@ -109,7 +116,7 @@ def _guard(real: Callable[..., Any], called: str, instead: str) -> Callable[...,
 
 def _seed(self: random.Random, a: Any = None, version: int = 2) -> None:
     caller = sys._getframe(2).f_globals.get("__name__", "") if a is None else ""
-    if a is None and not _lifted and caller.partition(".")[0] not in FREE:
+    if a is None and not _is_free(caller):
         _refuse(
             f"random.Random() without a seed was made by {caller or 'somebody'} inside a simulation, which would be "
             f"another run next time: {CHANCE}, or give it a seed"
@@ -127,9 +134,10 @@ _depth = 0
 def guarded() -> Iterator[None]:
     """Install the guards for the block; nested use has no effect. Raises NondeterminismError at the end if a guard was
     triggered, even if that error was caught."""
-    global _depth
+    global _depth, _thread_id
     _depth += 1
     if _depth == 1:
+        _thread_id = threading.get_ident()
         _tripped.clear()
         for where, name, guard in _GUARDS:
             setattr(where, name, guard)

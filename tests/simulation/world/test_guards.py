@@ -9,6 +9,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -69,3 +70,10 @@ def test_guards_inside_guards_stand_until_the_outer_end() -> None:
             pass
         time.time()
     assert time.time() > 0
+
+
+def test_a_thread_that_an_earlier_test_has_left_fails_no_simulation() -> None:
+    with ThreadPoolExecutor(1) as bystander:
+        before_s = bystander.submit(time.monotonic).result()
+        with guarded():
+            assert bystander.submit(time.monotonic).result() >= before_s

@@ -95,7 +95,7 @@ class _Process(asyncssh.SSHServerProcess[bytes]):
     def connection_made(self, chan: Any) -> None:
         super().connection_made(chan)
         # asyncssh has no callback for OpenSSH's "end of write", but finds the handler of each request by its name.
-        chan._process_eow_at_openssh_dot_com_request = self._on_broken_output
+        chan._process_eow_at_openssh_dot_com_request = self._on_broken_output  # noqa: SLF001
 
     def _on_broken_output(self, _packet: object) -> bool:
         self.exit(128 + signal.SIGPIPE)
@@ -182,7 +182,7 @@ class TaskServer(asyncssh.SSHServer):
         command = sftp_command() if process.subsystem else shell_command(process.command, env)
 
         channel = process.channel
-        write_error = partial(channel.write, datatype=asyncssh.EXTENDED_DATA_STDERR)
+        write_error = channel.write_stderr
         reader = asyncssh.SSHReader(process, channel)
         writer = asyncssh.SSHWriter(process, channel)
         session = ChannelSession(self._client, self._task, reader, writer, write_error)

@@ -91,6 +91,7 @@ def test_a_terminal_follows_the_window(lab: Cluster) -> None:
         termios.tcsetwinsize(ours, (40, 120))
         ssh.send_signal(signal.SIGWINCH)
         os.write(ours, b"5\r")
+        ssh.communicate(timeout=PATIENCE_S)
     os.close(ours)
     os.close(theirs)
 

@@ -91,8 +91,19 @@ MASTERS = "MESOS_ACTOR_MASTERS"
 THREADS = "OMP_NUM_THREADS"
 """The task's whole cpus, at least 1."""
 
-LIBRARY_THREADS = tuple(f"{name}_NUM_THREADS" for name in ("MKL", "OPENBLAS", "BLIS", "NUMEXPR", "NUMBA", "JULIA"))
-"""These follow THREADS, also where the command sets that, because their libraries prefer them to it."""
+LIBRARY_THREADS = (
+    "NUMBA_NUM_THREADS",
+    "JULIA_NUM_THREADS",
+    "RAYON_NUM_THREADS",
+    "POLARS_MAX_THREADS",
+    "GOMAXPROCS",
+    "LOKY_MAX_CPU_COUNT",
+)
+"""These get the value of THREADS, which their libraries do not read. OpenBLAS, MKL, BLIS and numexpr do read THREADS,
+and must not be listed: their own variables would override a script's `OMP_NUM_THREADS=1 python work.py`."""
+
+OF_THREADS = "|".join((".*_NUM_THREADS", *LIBRARY_THREADS))
+"""Not a variable: the pattern of those that size a library's pool of threads."""
 
 VISIBLE_GPUS = ("CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ZE_AFFINITY_MASK")
 """The task's GPUs. ROCR_VISIBLE_DEVICES is left out: it renumbers the devices before HIP applies these."""

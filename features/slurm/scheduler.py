@@ -302,7 +302,7 @@ class SlurmJob(Batch):
         super().on_offers(sorted(offers, key=lambda offer: natural(offer.hostname)))
 
     def _prepare_launches(self, parts: Sequence[tuple[Offer, list[Launch]]]) -> Sequence[tuple[Offer, list[Launch]]]:
-        """Tell each task the names and the CPUs of its job's nodes."""
+        """Tell each task the names and the CPUs of its job's nodes, and hold the task to its CPUs."""
         gang_nodes = []
         if len(self.request.layout) > 1:
             for offer, launches in parts:
@@ -334,5 +334,5 @@ def _with_nodes(launch: Launch, offer: Offer, gang_nodes: list[tuple[str, int]])
         env = task.command.env | {NODES: json.dumps(nodes)}
         if gang_nodes:
             env[MPI] = "none"  # its steps are MPI worlds, but its nodes are not
-        tasks.append(replace(task, command=replace(task.command, env=env)))
+        tasks.append(replace(task, command=replace(task.command, env=env, binds_cpus=True)))
     return replace(launch, tasks=tuple(tasks))

@@ -22,7 +22,7 @@ from ..confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE,
 from ..confinement.terminal import take_control
 from ..launcher.process_tree import children_of, descendants_of, kill_descendants, reap_child, signal_if_same, stat_of
 from ..launcher.program import UMASK
-from ..launcher.spawn import DEFAULT_PATH, enter_cgroup, execute, resolve
+from ..launcher.spawn import DEFAULT_PATH, bind_to_processors, enter_cgroup, execute, resolve
 from ..portable_calls import pidfd_open
 from ..spawn_errors import SpawnError
 
@@ -91,6 +91,7 @@ def _become_command(plan: dict[str, Any], task: int, report: int) -> NoReturn:
 def _confine(plan: dict[str, Any], task: int) -> None:
     if plan["cgroup"]:
         enter_cgroup(plan["cgroup"])
+    bind_to_processors(plan.get("processors", ()))
 
     # As for the task, a team's user namespace comes last, and `user` has the host's ids.
     joined_last = CLONE_NEWUSER if plan.get("has_id_mapping") else 0

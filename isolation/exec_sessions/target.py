@@ -165,6 +165,7 @@ class Targets:
                 **limits_of(command.rlimits),
             },
             "umask": umask_of(command),
+            "processors": sorted(os.sched_getaffinity(target.pid)) if command.binds_cpus else [],
             "user": owner and [owner.user_id, owner.group_id, list(owner.groups)],
             "terminal": spawn.terminal is not None,
             **{name: context.confine[name] for name in PRIVILEGES if name in context.confine},

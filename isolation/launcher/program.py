@@ -105,6 +105,8 @@ class Program(NamedTuple):
     """Programs with the same text here may reuse a container (reuse/); empty: this one gets a new container."""
     max_reused: int = 0
     """No container is made for reuse while this many exist."""
+    processors: list[int] = []
+    """The CPU affinity of its processes; empty: the launcher's."""
 
     @property
     def is_of_a_team(self) -> bool:
@@ -161,6 +163,8 @@ def read_program(fields: dict[str, Any]) -> Program:
         raise ValueError("env: expected a map of strings to strings")
     if program.cgroup and not (program.cgroup.startswith("/") and program.cgroup.endswith("/cgroup.procs")):
         raise ValueError(f"cgroup: expected the absolute path of a cgroup.procs, got {program.cgroup!r}")
+    if not all(isinstance(number, int) and number >= 0 for number in fields.get("processors", ())):
+        raise ValueError(f"processors: expected a list of their numbers, got {program.processors!r}")
     for name, limit in program.limits.items():
         limit_number(name)
         if list(map(type, limit)) != [int, int]:

@@ -20,7 +20,7 @@ from .soft_limits import raise_soft_limits
 
 SHORTCUT_FIELDS = frozenset(
     ("argv", "env", "cwd", "chdir", "out", "err", "user", "limits", "cgroup", "confine", "team", "reuse", "max_reused")
-)
+) | {"processors"}
 """The fields that a shortcut stands in for, or that are applied before it runs. A program that sets any other field
 gets no shortcut."""
 

@@ -14,7 +14,7 @@ import os
 import resource
 import signal
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any, NoReturn, TypeVar
 
 from ..portable_calls import spawn_in_session
@@ -310,6 +310,20 @@ def _begin_entering_cgroup(program: Program) -> Callable[[], object]:
     return finish
 
 
+def bind_to_processors(processors: Collection[int]) -> None:
+    """Set this process's CPU affinity, unless `processors` is empty. Call it after entering a cgroup, because that
+    resets the affinity before Linux 6.2. Raises OSError."""
+    if not processors:
+        return
+
+    try:
+        os.sched_setaffinity(0, processors)
+    except OSError as error:
+        # Another task has pinned all of them since they were chosen. The cgroup's processors are the next best.
+        if error.errno != errno.EINVAL:
+            raise
+
+
 def _limit(program: Program) -> None:
     """Set the resource limits of this process. Raises SpawnError."""
     try:
@@ -400,6 +414,7 @@ def _become(program: Program, path: str, stdin: int, writer: int) -> NoReturn:
 
             redirect(program.output_files, redirect_stream)
         os.umask(program.umask)
+        bind_to_processors(program.processors)
         _execute_shortcut(program.shortcut)
         _execute_wrapper(program, file)
         try:

@@ -96,6 +96,8 @@ class Container(msgspec.Struct, eq=False):
     """A kill was requested explicitly, which takes precedence over an earlier limit violation."""
     orphan: bool = False
     """Killed because the agent did not claim it. Its exit is not reported."""
+    processors: list[int] | None = None
+    """The processors to which it is bound; empty if it is not. None: unknown, since an earlier agent launched it."""
 
 
 class ContainerTable:
@@ -141,7 +143,7 @@ class ContainerTable:
 
     def add(self, launch: LaunchContainer) -> None:
         """Track a container that is about to be prepared."""
-        self.containers[launch.container_id] = Container(launch, self._recoveries)
+        self.containers[launch.container_id] = Container(launch, self._recoveries, processors=[])
 
     def forget(self, container_id: ContainerId) -> None:
         """Remove and clean up a container that has exited. The next `flush` tells the launcher."""

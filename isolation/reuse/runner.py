@@ -52,7 +52,7 @@ def serve(first: Program, parked: str, launcher: socket.socket, keeper: socket.s
             if pid:
                 os.waitpid(pid, 0)
             program = unpack_request(request)
-            pid = _start(program, streams, init)
+            pid = _start_on_processors(program, streams, init)
 
         if init is not None:
             _follow_as_init(pid, init, traces, launcher, keeper)
@@ -115,6 +115,19 @@ def _receive(keeper: socket.socket) -> tuple[bytes, list[int]]:
     for _, _, numbers in ancillary:
         descriptors.frombytes(numbers)
     return data, list(descriptors)
+
+
+def _start_on_processors(program: Program, streams: list[int], init: Init | None) -> int:
+    """posix_spawn cannot set an affinity, so the command inherits one that the runner has for a moment."""
+    if not program.processors:
+        return _start(program, streams, init)
+
+    own = os.sched_getaffinity(0)
+    spawn.bind_to_processors(program.processors)
+    try:
+        return _start(program, streams, init)
+    finally:
+        spawn.bind_to_processors(own)
 
 
 def _start(program: Program, streams: list[int], init: Init | None) -> int:

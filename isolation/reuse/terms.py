@@ -27,7 +27,7 @@ RUNNER_NAME = "mesos-runner"
 
 REUSE_FIELDS = SUPERVISION_FIELDS | {
     *("argv", "env", "cwd", "chdir", "out", "err", "output_files", "shortcut"),
-    *("user", "umask", "cgroup", "confine"),
+    *("user", "umask", "processors", "cgroup", "confine"),
 }
 """A program that sets any other field gets a new container. Each of these is either applied anew for every task
 (`runner._start`, `keeper`), or is the same for all tasks of a container (`key_of`)."""

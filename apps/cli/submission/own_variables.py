@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ....protocol import passed_variables
-from ....protocol.environment import OF_AN_MPI_RANK, RESERVED
+from ....protocol.environment import OF_AN_MPI_RANK, OF_THREADS, RESERVED
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role
 from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, SecretValue
@@ -24,7 +24,7 @@ NAMES_LABEL = "passed-variables"
 """The names for `submit --again`, joined by `=`, which no name contains."""
 
 _OF_THE_TASK = re.compile(
-    rf"""MESOS_.* | SLURM_.* | .*_VISIBLE_DEVICES | ZE_AFFINITY_MASK | GPU_DEVICE_ORDINAL | .*_NUM_THREADS
+    rf"""MESOS_.* | SLURM_.* | .*_VISIBLE_DEVICES | ZE_AFFINITY_MASK | GPU_DEVICE_ORDINAL | {OF_THREADS}
     | (LOCAL_)?(RANK|WORLD_SIZE) | MASTER_(ADDR|PORT) | PORT(S|\d*|_.*) | HOST(NAME)? | USER | LOGNAME | HOME
     | TMP(DIR)? | TEMP | XDG_RUNTIME_DIR | (OLD)?PWD | GLOO_SOCKET_IFNAME | SHLVL | _ | {OF_AN_MPI_RANK}""",
     re.VERBOSE,

@@ -144,6 +144,9 @@ class Command(Value, frozen=True):
     """Paths in the sandbox that are saved before its host leaves. `%a` is MESOS_ACTOR_INDEX, `%t` the task's id."""
     umask: int | None = None
     """The file mode creation mask of its processes, such as 0o027. None: 0o022, or what Docker Engine sets."""
+    binds_cpus: bool = False
+    """Its processes and sessions run on only as many processors as it has cpus. Unlike with `pinned_cpus`, other tasks
+    may use those processors too, and no cgroups are needed. Not in Docker Engine. (Slurm: task/affinity)"""
 
     @property
     def image(self) -> str:

@@ -54,6 +54,7 @@ input=$input
 user=$(id -u)
 open_files=$(ulimit -n)
 umask=$(umask)
+processors=$(nproc)
 cgroup=$cgroup
 no_new_privs=$(grep -c '^NoNewPrivs:.1' /proc/$$/status)
 wrapped=$WRAPPED
@@ -106,6 +107,7 @@ def samples(top: Path, base: Program) -> dict[str, Sample]:
         "user": Sample(OTHER_USER.pw_name, {"user": str(OTHER_USER.pw_uid)}),
         "limits": Sample({"nofile": (77, 77)}, {"open_files": "77"}),
         "umask": Sample(0o027, {"umask": "0027"}),
+        "processors": Sample([max(os.sched_getaffinity(0))], {"processors": "1"}),
         "cgroup": Sample(f"{task}/cgroup.procs", {"cgroup": "joined"}),
         "confine": Sample({"no_new_privs": True}, {"no_new_privs": "1"}),
         "wrapper": Sample(["/bin/sh", f"{top}/wrapper"], {"wrapped": "yes"}),

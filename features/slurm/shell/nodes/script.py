@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Mapping
 
-from .....protocol.environment import SANDBOX
+from .....protocol.environment import OF_THREADS, SANDBOX
 from ...allocation import NODES, PACKED, Allocation
 from .. import sandbox
 
@@ -16,7 +16,7 @@ DUE_TO_LIMIT = " DUE TO TIME LIMIT"
 LIMIT_TOLERANCE_S = 2
 """A kill carries no cause, so the time limit is recognised by when it comes."""
 _IS_OUR_DEFAULT = re.compile(
-    rf".*_NUM_THREADS|(LOCAL_)?(RANK|WORLD_SIZE)|MASTER_(ADDR|PORT)|PORTS?\d*|GLOO_SOCKET_IFNAME|{PACKED}"
+    rf"{OF_THREADS}|(LOCAL_)?(RANK|WORLD_SIZE)|MASTER_(ADDR|PORT)|PORTS?\d*|GLOO_SOCKET_IFNAME|{PACKED}"
 ).fullmatch
 _USER_VARIABLES = ("HOME", "USER", "LOGNAME", "XDG_RUNTIME_DIR")
 

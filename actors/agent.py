@@ -56,6 +56,8 @@ from .agent_parts.disk_pressure import DiskPressure
 from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
+from .agent_parts.gpu_use import GpuUse
+from .agent_parts.idle_limits import IdleLimits
 from .agent_parts.image_lookups import ImageLookups
 from .agent_parts.launches import CONTAINERIZER
 from .agent_parts.leaving.departure import Departure
@@ -96,6 +98,8 @@ PARTS = (
     Shutdown,
     DiskPressure,
     Health,
+    GpuUse,
+    IdleLimits,
     ExecSessions,
     ExecAudit,
     Checks,
@@ -133,7 +137,9 @@ class Agent(Actor):
         kills = self.tasks.kills
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
 
-        self.requests = ClientRequests(self.workload)
+        self.gpu_use = GpuUse(settings, self.registration, self.streams, self.workload)
+        self.requests = ClientRequests(self.workload, self.gpu_use)
+        self.idle_limits = IdleLimits(self.reports, kills, self.requests, self.gpu_use, self.workload)
         self.image_lookups = ImageLookups(self.workload)
         self.departure = Departure(settings, self.registration, self.workload)
         self.shutdown = Shutdown(
@@ -146,6 +152,7 @@ class Agent(Actor):
         # Earlier parts reach later ones through callbacks.
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.tasks.health = self.health
+        self.tasks.watch_idleness = self.idle_limits.watch
         self.tasks.warn = self.sessions.warn
         self.reports.on_framework_left = self.send_pong
         self.registration.on_removed = lambda ctx, text: self._shut_down(ctx, ShutdownAgent(text, end_tasks=True))
@@ -279,7 +286,7 @@ class Agent(Actor):
                 settings.hostname,
                 mailbox,
                 self.resources.declared,
-                settings.attributes,
+                self.gpu_use.host_attributes(),
                 settings.version,
                 settings.isolation,
                 settings.isolation_warning,
@@ -333,6 +340,7 @@ class Agent(Actor):
             if self.conditions.all:
                 self._report_conditions(ctx)  # some may be newer than our registration request
         self.tasks.on_missing(ctx, message.missing_tasks)
+        self.gpu_use.announce_attributes(ctx)
 
     @handles(ShutdownAgent, sender=Sender.MASTER)
     def on_shutdown_agent(self, ctx: Context, _sender: Address, message: ShutdownAgent) -> None:
@@ -380,6 +388,7 @@ class Agent(Actor):
             leaving=self.workload.serving(leaving=True),
             has_unsaved_results=bool(self.unsaved_results),
             slow_starts=self.workload.slow_starts(chain.from_iterable(self._slow_containers.values())),
+            idle_tasks=self.idle_limits.warned_tasks(),
         )
 
     def send_pong(self, ctx: Context) -> None:

@@ -6,6 +6,7 @@
 | `rack!=r1`         | it is anything else, or is not there                                                 |
 | `os=~ubuntu.*`     | it is there and the whole of its text matches the regular expression                 |
 | `os!~ubuntu.*`     | its text does not match, or it is not there                                          |
+| `gpu_mem>=24576`   | it is there, and is a number that is at least 24576                                  |
 | `exists(gpu)`      | it is there, with any value                                                          |
 | `!exists(gpu)`     | it is not                                                                            |
 
@@ -13,8 +14,8 @@ Marathon's notation is accepted too: `rack:IS:r1`, `rack:CLUSTER:r1`, `os:LIKE:R
 *relations* `hostname:UNIQUE`, `rack:MAX_PER:2`, `rack:CLUSTER` and `zone:GROUP_BY[:3]`. A relation depends on where the
 other tasks run. This module only checks that the agent has its attribute; scoring.py does the rest.
 
-`hostname`, `agent` (the agent's id) and `isolation` (`cgroups`, `process`) may be used as attribute names. Values
-are compared as text: `3.10` is not `3.1`. The handling of absent attributes follows Mesos' offer constraints
+`hostname`, `agent` (the agent's id) and `isolation` (`cgroups`, `process`) may be used as attribute names. Except by
+`>=`, values are compared as text: `3.10` is not `3.1`. Absent attributes are handled as by Mesos' offer constraints
 (include/mesos/scheduler/scheduler.proto, `AttributeConstraint`).
 
 Regular expressions have RE2's syntax.
@@ -44,12 +45,14 @@ MAX_CACHED = 1_000
 MAX_TEXT_CHARS = 1_000
 """Longer constraints are refused."""
 _COMPARISON = re.compile(r"([^=!~]*)(==|!=|=~|!~)\s*(.*)", re.DOTALL)
+_NUMBER = re.compile(r"-?[0-9]+(?:\.[0-9]+)?")
+_MINIMUM = re.compile(rf"([^:=!~>]*)>=\s*({_NUMBER.pattern})")
 _EXISTENCE = re.compile(r"(!?)\s*exists\s*\((.*)\)", re.DOTALL)
 _MARATHON = re.compile(r"([^:=!~]*):(UNIQUE|MAX_PER|GROUP_BY|CLUSTER|IS|LIKE|UNLIKE)(?::(.*))?", re.DOTALL)
 _ALIASES = {"IS": "==", "CLUSTER": "==", "LIKE": "=~", "UNLIKE": "!~"}
 _FIX = (
-    "write NAME==VALUE, NAME!=VALUE, NAME=~REGEX, NAME!~REGEX, exists(NAME) or !exists(NAME); or NAME:UNIQUE, "
-    "NAME:MAX_PER:N, NAME:GROUP_BY[:N] or NAME:CLUSTER"
+    "write NAME==VALUE, NAME!=VALUE, NAME=~REGEX, NAME!~REGEX, NAME>=NUMBER, exists(NAME) or !exists(NAME); or "
+    "NAME:UNIQUE, NAME:MAX_PER:N, NAME:GROUP_BY[:N] or NAME:CLUSTER"
 )
 MAX_CONSTRAINTS = 100
 """Limit on the constraints of one spec."""
@@ -60,10 +63,14 @@ Site = dict[str, str]
 @lru_cache(MAX_CACHED)
 def matcher(pattern: str) -> Callable[[str], bool]:
     """Return a test of whether a whole text matches. Raises InvalidInput if `pattern` is invalid or too large."""
-    import re2  # most processes never need it
-
     if len(pattern) > MAX_PATTERN_CHARS:
         raise InvalidInput(f"pattern longer than {MAX_PATTERN_CHARS} characters")
+
+    try:
+        import re2  # most processes never need it
+    except ModuleNotFoundError:
+        return _matcher_without_re2(pattern)
+
     options = re2.Options()
     options.max_mem = MAX_MEMORY_BYTES
     options.log_errors = False
@@ -75,6 +82,20 @@ def matcher(pattern: str) -> Callable[[str], bool]:
     if compiled.programsize > MAX_PROGRAM_SIZE:
         raise InvalidInput(f"pattern too large: {compiled.programsize} instructions, at most {MAX_PROGRAM_SIZE}")
     return lambda text: compiled.fullmatch(text.encode(errors="replace")) is not None
+
+
+def _matcher_without_re2(pattern: str) -> Callable[[str], bool]:
+    """For a client, which matches only its own patterns. Python's engine can take exponential time, so no master starts
+    without RE2. The master still refuses what RE2 does not accept."""
+    advice = "for all of RE2's syntax, run: pip install google-re2"
+    if re.search(r"\[:\^?[a-z]+:\]|\{,", pattern):
+        raise InvalidInput(f"Python reads [:class:] and {{,n}} in another way than the masters do; {advice}")
+
+    try:
+        compiled = re.compile(pattern, re.ASCII)
+    except (re.error, ValueError, OverflowError) as error:
+        raise InvalidInput(f"{error}; {advice}") from None
+    return lambda text: compiled.fullmatch(text) is not None
 
 
 def site_of(offer: Offer) -> Site:
@@ -95,6 +116,7 @@ class Operator(enum.StrEnum):
     DIFFERS = "!="
     MATCHES = "=~"
     MATCHES_NOT = "!~"
+    AT_LEAST = ">="
     EXISTS = "exists"
     EXISTS_NOT = "!exists"
     UNIQUE = "UNIQUE"
@@ -149,6 +171,8 @@ class Constraint(msgspec.Struct, frozen=True):
                 return found == self.value
             case Operator.DIFFERS:
                 return found != self.value
+            case Operator.AT_LEAST:
+                return found is not None and bool(_NUMBER.fullmatch(found)) and float(found) >= float(self.value)
             case Operator.MATCHES:
                 return found is not None and matcher(self.value)(found)
             case Operator.MATCHES_NOT:
@@ -200,6 +224,8 @@ def parse_constraint(text: str) -> Constraint:
     if existence := _EXISTENCE.fullmatch(text.strip()):
         operator = Operator.EXISTS_NOT if existence[1] else Operator.EXISTS
         return Constraint(_checked_name(text, existence[2].strip()), operator)
+    if minimum := _MINIMUM.fullmatch(text.strip()):
+        return Constraint(_checked_name(text, minimum[1].strip()), Operator.AT_LEAST, minimum[2])
     written = text
     if marathon := _MARATHON.fullmatch(text.strip().removeprefix("@")):
         name, word, value = marathon.groups("")

@@ -11,7 +11,7 @@ SECTIONS = {
     "Start": ("docs/start", "install tutorial concepts comparison from-slurm from-mesos *"),
     "Run work": (
         "docs/work",
-        "commands batches gangs mpi services configuration cron terminal page resources placement containers *",
+        "commands batches gangs mpi services configuration cron terminal page resources gpus placement containers *",
     ),
     "Python": ("docs/python", "calls commands actors schedulers simulator *"),
     "Integrations": ("docs/python/integrations", "*"),

@@ -54,6 +54,8 @@ class Source(enum.StrEnum):
 
 LATEST_STATE = "Reconciliation: Latest task state"
 """Mesos' message in the answer about a task that the master knows."""
+IDLE_WARNING = "Idle, and will be ended"
+"""The beginning of the message with which an agent warns of a task's idle limit."""
 
 
 class Reason(enum.StrEnum):
@@ -103,6 +105,8 @@ class Reason(enum.StrEnum):
     """Its framework was torn down, or stayed away for longer than its failover timeout."""
     GC_ERROR = "GC_ERROR"
     """A reason of Mesos that this cluster never gives."""
+    IDLE_LIMIT_REACHED = "IDLE_LIMIT_REACHED"
+    """The task has been idle for as long as its idle limit."""
     INVALID_OFFERS = "INVALID_OFFERS"
     """The offers of the launch were not valid, or no longer."""
     MAX_COMPLETION_TIME_REACHED = "MAX_COMPLETION_TIME_REACHED"

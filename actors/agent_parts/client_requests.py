@@ -24,11 +24,13 @@ from ...protocol.messages.containers import (
     Usage,
     WriteFile,
 )
+from ...protocol.messages.health import HostMeasured
 from ...protocol.messages.scheduler import Refused
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
 from ...protocol.senders import Sender
 from ..actor import Context, handles
+from .gpu_use import GpuUse
 from .launches import CONTAINERIZER
 from .workload import TaskRun, Workload
 
@@ -50,6 +52,11 @@ class UsageRow(Usage, frozen=True, kw_only=True):
     task_id: str
     executor_id: str
     name: str
+    gpus: int = 0
+    """How many GPUs it has. The following are sums over those, and None unless they are measured."""
+    gpu_percent: int | None = None
+    gpu_memory_bytes: int | None = None
+    gpu_time_ms: int | None = None
 
 
 class CompletedRow(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -101,7 +108,9 @@ class _Pending(msgspec.Struct, frozen=True):
 class ClientRequests:
     """Pending requests, oldest first, and the latest usage measurement."""
 
-    def __init__(self, workload: Workload) -> None:
+    def __init__(self, workload: Workload, gpu_use: GpuUse) -> None:
+        self._gpu_use = gpu_use
+        self._load_rows: tuple[str, ...] = ()
         self._workload = workload
         self._waiting: dict[OperationId, _Pending] = {}
         self._on_usage: list[tuple[Principal, OnUsage]] = []
@@ -177,6 +186,8 @@ class ClientRequests:
             text = f"path: {message.path!r:.200} cannot be written to, only {STDIN!r}"
             self._refuse(ctx, sender, message, "invalid", text)
         elif (name := self._add_pending(ctx, sender, replace(message, data=b""))) is not None:  # 1,000 may be pending
+            if message.data:
+                self._workload.note_traffic(message.container_id, ctx.now_us)
             ctx.send(CONTAINERIZER, replace(message, operation_id=name))
 
     @handles(FileData, FileList, sender=Sender.PORT)
@@ -191,7 +202,7 @@ class ClientRequests:
 
     @handles(Query, sender=Sender.ANYBODY)
     def on_query(self, ctx: Context, sender: Address, message: Query) -> None:
-        """Answer `usage` (resource usage of each running container) or `completed` (recently ended tasks)."""
+        """Answer `usage` (of each running container), `load` (of the host) or `completed` (recently ended tasks)."""
         if ctx.principal.startswith(EXECUTOR_PRINCIPAL):
             self._refuse(ctx, sender, message, "unauthorized", f"user '{ctx.principal}' may not ask for this")
         elif message.what == "completed":
@@ -200,15 +211,21 @@ class ClientRequests:
                 for c in self._workload.ended
             ]
             self._answer(ctx, sender, ctx.principal, message, rows)
+        elif message.what == "load":
+            ctx.send(sender, QueryResult(message.operation_id, self._load_rows, ""))
         elif message.what != "usage":
-            text = f"what: '{message.what}' is not known to an agent; ask for 'usage' or 'completed'"
+            text = f"what: '{message.what}' is not known to an agent; ask for 'load', 'usage' or 'completed'"
             self._refuse(ctx, sender, message, "invalid", text)
         elif self._measured_us is not None and ctx.now_us - self._measured_us <= USAGE_MAX_AGE_US:
-            self._answer(ctx, sender, ctx.principal, message, self._usage_rows())
+            self._answer(ctx, sender, ctx.principal, message, self._usage_rows(ctx.now_us))
         else:
             name = self._add_pending(ctx, sender, message)
             if name is not None:
                 ctx.send(CONTAINERIZER, MeasureContainers(tuple(self._workload.containers), name))
+
+    @handles(HostMeasured, sender=Sender.PORT)
+    def on_host_measured(self, _ctx: Context, _sender: Address, message: HostMeasured) -> None:
+        self._load_rows = (msgspec.json.encode(message).decode(),)
 
     def measure(self, ctx: Context, then: OnUsage, reader: Principal = LOCAL) -> bool:
         """Call `then` with the next measurement of all containers. Returns False if too many callers wait."""
@@ -229,15 +246,16 @@ class ClientRequests:
             self._on_usage.pop()[1](ctx, self._usages)
         waiting = self._waiting.pop(message.operation_id, None)
         if waiting is not None and isinstance(waiting.request, Query):
-            self._answer(ctx, waiting.sender, waiting.principal, waiting.request, self._usage_rows())
+            self._answer(ctx, waiting.sender, waiting.principal, waiting.request, self._usage_rows(ctx.now_us))
 
-    def _usage_rows(self) -> list[UsageRow]:
+    def _usage_rows(self, now_us: int) -> list[UsageRow]:
         rows: list[UsageRow] = []
         for container_id, usage in self._usages.items():
             entry = self._workload.containers.get(container_id)
             if entry is None:
                 continue
             task = entry.task if isinstance(entry, TaskRun) else None
+            gpus = self._gpu_use.of(container_id, now_us)
             rows.append(
                 UsageRow(
                     **msgspec.structs.asdict(usage),
@@ -245,6 +263,10 @@ class ClientRequests:
                     task_id="" if task is None else task.task_id,
                     executor_id="" if isinstance(entry, TaskRun) else entry.info.executor_id,
                     name="" if task is None else task.name,
+                    gpus=len(entry.gpus),
+                    gpu_percent=None if gpus is None else gpus.busy_percent,
+                    gpu_memory_bytes=None if gpus is None else gpus.used_bytes,
+                    gpu_time_ms=entry.stream.gpu_time_ms if isinstance(entry, TaskRun) else None,
                 )
             )
         return rows

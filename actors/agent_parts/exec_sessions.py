@@ -213,6 +213,7 @@ class ExecSessions:
             self._check_room(session)
 
         self._running[request.session] = session
+        self._workload.note_traffic(session.container_id, ctx.now_us)
         self.audit.note(ctx, principal, source, request)
         ctx.log(_EVENTS[session.kind], principal=principal, container=request.container_id, session=request.session)
         self._ask(ctx, session, order, then)
@@ -378,6 +379,8 @@ class ExecSessions:
         if isinstance(request, ControlExec):
             _check_signal(request.signal)
         if session.end is None:
+            if isinstance(request, WriteExec) and request.data:
+                self._workload.note_traffic(session.container_id, ctx.now_us)
             self._ask(ctx, session, request, then)
         else:
             then(ctx, session.end)
@@ -401,6 +404,8 @@ class ExecSessions:
         elif result.error or result.wait_status is not None:
             self._end(ctx, result)
         elif (session := self._running.get(result.session)) is not None:
+            if result.data:
+                self._workload.note_traffic(session.container_id, ctx.now_us)
             for kind, (operation_id, then) in list(session.waiting.items()):
                 if operation_id == result.operation_id:
                     del session.waiting[kind]

@@ -37,6 +37,7 @@ from ..settings import AgentSettings
 from ..task_ports import unchecked_port
 from .agent_resources import AgentResources
 from .executors import Executors
+from .idle_limits import idle_outcome
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -101,6 +102,8 @@ class Tasks:
     health: CountsGpus
     warn: Callable[[Context, TaskRun], None]
     """Sends a task its `warning`."""
+    watch_idleness: Callable[[Context, TaskRun], None]
+    """Starts to apply a running task's `idle_limit_ms`."""
 
     def __init__(
         self,
@@ -417,6 +420,8 @@ class Tasks:
             self._reports.report_start(ctx, run)
             self.start_time_limit(ctx, run)
 
+        if run.task.idle_limit_ms:
+            self.watch_idleness(ctx, run)
         if run.stream.checks is not None and run.stream.state is TaskState.RUNNING:
             for listener in self.check_listeners:
                 listener(ctx, run)
@@ -544,6 +549,8 @@ class Tasks:
             text = run.stream.sidecar_failure
             reason = Reason.COMMAND_FAILED if run.pid else Reason.CONTAINER_LAUNCH_FAILED
             outcome = TaskOutcome(TaskState.FAILED, reason, text, statistics=outcome.statistics)
+        elif run.stream.is_idle and outcome.state is TaskState.KILLED:
+            outcome = idle_outcome(run, outcome)
 
         self._reports.end(ctx, run, outcome)
         self._reports.forget_container(ctx, run)

@@ -103,6 +103,8 @@ class Stream(msgspec.Struct, eq=False):
     """Set when a command task with checks has started."""
     kill_grace_ms: int | None = None
     sidecar_failure: str = ""
+    gpu_time_ms: int | None = None
+    is_idle: bool = False
     clock_origin_us: int = 0
     """As in StreamRecord."""
 
@@ -185,6 +187,8 @@ class UpdateStreams:
         stream.checks = record.checks
         stream.kill_grace_ms = record.kill_grace_ms
         stream.sidecar_failure = record.sidecar_failure
+        stream.gpu_time_ms = record.gpu_time_ms
+        stream.is_idle = record.is_idle
         stream.clock_origin_us = record.clock_origin_us
         return stream
 
@@ -268,6 +272,8 @@ class UpdateStreams:
             stream.kill_grace_ms,
             stream.sidecar_failure,
             0 if stream.terminal else stream.clock_origin_us,
+            stream.gpu_time_ms,
+            stream.is_idle,
         )
 
     def acknowledge(self, stream: Stream, update_id: UpdateId, now_us: int) -> list[Update] | None:

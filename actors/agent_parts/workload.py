@@ -260,6 +260,8 @@ class TaskRun(msgspec.Struct, eq=False):
     """Its shutdown delay must pass before the first signal."""
     gpus: tuple[str, ...] = ()
     """The names of its container's GPUs."""
+    traffic_us: int = 0
+    """When data last passed through one of its sessions, or its standard input."""
 
     def __post_init__(self) -> None:
         self.owes_delay = self.task.shutdown_delay_ms > 0
@@ -516,6 +518,12 @@ class Workload:
         if self._executor_pids is None:
             self._executor_pids = {executor.container_id: executor.pid for executor in self.executors()}
         return self._executor_pids
+
+    def note_traffic(self, container_id: ContainerId, now_us: int) -> None:
+        """Note that somebody uses the container, which therefore is not idle."""
+        run = self.containers.get(container_id)
+        if isinstance(run, TaskRun):
+            run.traffic_us = now_us
 
     def set_pid(self, entry: TaskRun | Executor, pid: int) -> None:
         entry.pid = pid

@@ -30,6 +30,7 @@ from ..tables.suspects import Suspect
 from ..wall_clock import MIN_STEP_US
 from .addresses import of_addresses
 from .drivers import of_drivers
+from .idle_tasks import of_idle_tasks
 from .members import of_lost_role, of_root_users
 from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
@@ -666,6 +667,7 @@ def problems(view: View) -> list[Problem]:
     found += of_root_users(view)
     found += of_drivers(view)
     found += of_slow_starts(view)
+    found += of_idle_tasks(view)
     if view.supply is not None:
         found += view.supply.problems(view.now_us)
     live = view.viewer.frameworks()

@@ -74,6 +74,7 @@ def _list_limits(view: View, _match: Mapping[str, str], after: str) -> Iterable[
                 "name": limit.name,
                 "default_ms": limit.default_ms,
                 "max_ms": limit.max_ms,
+                "idle_ms": limit.idle_ms,
             }
             yield place, row.copy, 1
 

@@ -307,6 +307,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     conditions: tuple[Condition, ...] = ()
     #: the starts that it last reported as hanging
     slow_starts: tuple[SlowStart, ...] = ()
+    #: the tasks that it has warned of their idle limit
+    idle_tasks: tuple[tuple[FrameworkId, TaskId], ...] = ()
     #: set by the leader while the host is quarantined for failing every task
     quarantine: Condition | None = None
     #: what it can lend to revocable tasks, including what they hold

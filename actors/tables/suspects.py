@@ -30,6 +30,7 @@ _OWN_FAULTS = frozenset(
         Reason.CONTAINER_LIMITATION,
         Reason.CONTAINER_LIMITATION_DISK,
         Reason.CONTAINER_LIMITATION_MEMORY,
+        Reason.IDLE_LIMIT_REACHED,
         Reason.MAX_COMPLETION_TIME_REACHED,
     }
 )

@@ -8,6 +8,7 @@ The rules, in which 0 means for ever:
    partition in which it can run, `main` before the others. Without a default, it gets the maximum.
 4. The default is chosen for a demand, before the host. Or a task would be killed early just because it happened to land
    in a partition for short work. Only a task that was never declared gets the default of its host.
+5. A command without an idle limit gets that of its nearest role that has one. A sidecar ends with its main task.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ class HostLimits(NamedTuple):
     default_ms: int
     declared_defaults_ms: dict[TaskSize, int]
     """For the sizes that were declared without a limit."""
+    idle_ms: int
 
     def error(self, tasks: Iterable[Task]) -> str | None:
         """Why one of the tasks may not run for as long as it asks, or None."""
@@ -47,8 +49,11 @@ class HostLimits(NamedTuple):
         return None
 
     def apply(self, task: Task) -> Task:
-        """Return the task with its default limit, and with no grace period by which it could evade the maximum."""
+        """Return the task with its default limits, and with no grace period by which it could evade the maximum."""
         task = self._with_default(task)
+        if self.idle_ms and task.command is not None and not (task.idle_limit_ms or task.sidecar):
+            task = replace(task, idle_limit_ms=self.idle_ms)
+
         longest_grace_ms = self.strictest.max_ms - task.max_completion_ms + FREE_GRACE_MS
         if self.strictest.max_ms and task.kill_grace_ms > longest_grace_ms:
             return replace(task, kill_grace_ms=longest_grace_ms)
@@ -224,7 +229,8 @@ class TimeLimitTable:
 
         # An exclusive task is larger than it was declared, and one with sidecars is smaller.
         default_ms = next(iter(defaults_ms.values()), self.default_on(agent, role))
-        return HostLimits(self.strictest_on(agent, role), default_ms, defaults_ms)
+        idle_ms = next((limit.idle_ms for limit in self._of_roles(role) if limit.idle_ms), 0)
+        return HostLimits(self.strictest_on(agent, role), default_ms, defaults_ms, idle_ms)
 
     def mark_offer(self, framework: FrameworkEntry, offer: Offer) -> Offer:
         """Add what may not run there. An offer that is made for one demand could be used for another."""

@@ -79,6 +79,7 @@ def _hours(rank: int) -> tuple[Column, ...]:
         _number("CPU HOURS", "cpu_hours", rank),
         _number("CPU HOURS USED", "used_cpu_hours", rank + 2),
         _number("GPU HOURS", "gpu_hours", rank + 1),
+        _number("GPU HOURS USED", "used_gpu_hours", rank + 1),
         _number("GIB HOURS", "mem_gib_hours", rank + 1),
     )
 

@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...isolation.devices.selection import ASSIGNMENTS_DIRECTORY, GpuSelection
-from ...isolation.health.host import check_firewall, check_noexec
-from ...isolation.health.port import Check, HealthCheck, HealthPort
+from ...isolation.health.host import check_firewall, check_noexec, measure_host
+from ...isolation.health.port import BUILT_IN_INTERVAL_US, Check, HealthCheck, HealthPort, Meter
 from ...isolation.health.program import HealthProgram, on_daemon_thread
 from ...isolation.host_resources import visible_gpus
 from ...isolation.network.commands import NetworkHost
 from ...isolation.network.plan import Plan
 from ...isolation.pipeline.records import Assigned, ContainerRecords
+from ...protocol.messages.health import GPU_INTERVAL_US
 from ...protocol.resources.bundle import MILLI
 from ...runtime.config_values import refused
 from .start_config import StartConfig
@@ -71,4 +72,7 @@ def health_port(config: StartConfig, work_dir: Path, isolation: str, gpus: GpuSe
 
     assignments = ContainerRecords(work_dir / ASSIGNMENTS_DIRECTORY, Assigned)
     count_gpus = (lambda: gpus.count(assignments.peek())) if config.resources.scalar("gpus") else None
-    return HealthPort(on_daemon_thread, health_check, built_in_checks(config, work_dir, isolation), count_gpus)
+    meters = [Meter(measure_host, BUILT_IN_INTERVAL_US)]
+    if count_gpus is not None:
+        meters.append(Meter(lambda: gpus.measure(assignments.peek()), GPU_INTERVAL_US))
+    return HealthPort(on_daemon_thread, health_check, built_in_checks(config, work_dir, isolation), count_gpus, meters)

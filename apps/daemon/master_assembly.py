@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from importlib.util import find_spec
 
 from ...actors.master import Master
 from ...actors.metrics.series import Histogram
@@ -115,6 +116,12 @@ class MasterAssembly:
     def __init__(
         self, config: StartConfig, part: ProcessRole, keys: Keys | None, transport: Callable[[], ZmqTransport]
     ) -> None:
+        if find_spec("re2") is None:
+            raise ConfigError(
+                "a master needs the package google-re2, which this Python lacks; install mesos-actor with its extra "
+                "`master`, as in: pipx install --force '.[master]'"
+            )
+
         self.config = config
         #: The keys that encrypt secrets. The daemon replaces them in a rotation.
         self.sealing_keys = () if keys is None else keys.sealing_keys

@@ -81,6 +81,7 @@ def task_row(
         min(MAX_COUNT, task.max_completion_ms),
         _gang_size(command),
         priority_of(info.labels),
+        stream.gpu_time_ms,
     )
 
 
@@ -153,6 +154,7 @@ class UsageCounters:
                 tasks=min(MAX_COUNT, row.tasks + 1),
                 failed=min(MAX_COUNT, row.failed + has_failed),
                 cpu_time_ms=min(MAX_COUNT, row.cpu_time_ms + max(0, task.cpu_time_ms or 0)),
+                gpu_time_ms=min(MAX_COUNT, row.gpu_time_ms + (task.gpu_time_ms or 0)),
             )
 
     def _changing(self, task: TaskHistory, day: int) -> tuple[UsageKey, UsageHistory]:

@@ -19,6 +19,8 @@ NODES = "MESOS_ACTOR_SLURM_NODES"
 """`[name, cpus]` of each node, as JSON."""
 ARRAY_INDEX = "MESOS_ACTOR_SLURM_INDEX"
 """The index in the array, if that is not the instance's."""
+TIME_LIMIT = "MESOS_ACTOR_SLURM_LIMIT"
+"""The time limit at the launch, in seconds. The request has the one that was submitted."""
 PACKED = "MESOS_ACTOR_SLURM_PACKED"
 """The submitter's variables and arguments."""
 

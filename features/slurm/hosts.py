@@ -39,6 +39,8 @@ class Host(NamedTuple):
     reason_since_s: int = 0
     alike: int = 1
     """The hosts with the same size and attributes for which this one stands, itself included."""
+    address: str = ""
+    """Where its agent listens."""
 
     @property
     def partitions(self) -> list[str]:
@@ -101,6 +103,7 @@ def _host(row: HostRow) -> Host:
         used_gpus=int(sum_over_roles(used, "gpus")),
         reason=reason,
         reason_since_s=since_us // 1_000_000,
+        address=row.get("address", ""),
     )
 
 

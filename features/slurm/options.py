@@ -218,6 +218,8 @@ def _translate_directive(system: str, text: str) -> Options:
         value = next(words, "")
         if flag == "-j" and value == "oe":  # joins output and errors, which is the default too
             continue
+        if (system, flag) == ("#PBS", "-S"):  # names the shell; as in Slurm, the script's first line decides
+            continue
 
         if flag == "-l":
             # As in `nodes=2:ppn=4,walltime=1:00:00`, where a colon separates both resources and the parts of a time.

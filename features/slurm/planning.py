@@ -392,8 +392,9 @@ def _variables(options: Options, shape: Shape) -> dict[str, str]:
         variables["SLURM_NTASKS"] = variables["SLURM_NPROCS"] = str(sum(shape.layout))
 
     for option, name in _MEMORY_VARIABLES.items():
-        if option in options:
-            variables[name] = str(read_mem_mib(options, option))
+        mem_mib = read_mem_mib(options, option)
+        if mem_mib:  # 0 asks for all memory, but DuckDB would take it for its limit
+            variables[name] = str(mem_mib)
     if "overcommit" in options:
         variables["SLURM_OVERCOMMIT"] = "1"
     if shape.gpus:

@@ -28,7 +28,7 @@ from ..jobs.batch.state import BatchState
 from ..jobs.specs.fields import parse_indexes
 from ..jobs.specs.jobs import BatchSpec, batch_spec
 from ..jobs.summary import CANCELLED
-from .allocation import NODES, REQUEST
+from .allocation import NODES, REQUEST, TIME_LIMIT
 from .dependencies import IMPOSSIBLE, MET, REASONS, UNMET, combine_verdicts, encode_verdicts, read_verdicts, record_key
 from .hosts import natural
 from .listing import QUERY, Job, checked_request, jobs_of
@@ -39,7 +39,11 @@ POLL = "awaited-tasks/"
 """The timer that polls the jobs of task dependencies. With a job's number, the id of that query."""
 MIN_POLL_S = 1.0
 MAX_POLL_S = 15.0
-_LIMITS = {Reason.MAX_COMPLETION_TIME_REACHED: "TIMEOUT 0:0", Reason.CONTAINER_LIMITATION_MEMORY: "OUT_OF_MEMORY 0:125"}
+_LIMITS = {
+    Reason.IDLE_LIMIT_REACHED: "TIMEOUT 0:0",
+    Reason.MAX_COMPLETION_TIME_REACHED: "TIMEOUT 0:0",
+    Reason.CONTAINER_LIMITATION_MEMORY: "OUT_OF_MEMORY 0:125",
+}
 
 
 def ending_of(status: Status) -> str:
@@ -331,7 +335,7 @@ def _with_nodes(launch: Launch, offer: Offer, gang_nodes: list[tuple[str, int]])
     for task in launch.tasks:
         assert task.command is not None
         nodes = gang_nodes or [_node_of(offer, task)]
-        env = task.command.env | {NODES: json.dumps(nodes)}
+        env = task.command.env | {NODES: json.dumps(nodes), TIME_LIMIT: str(task.max_completion_ms // 1_000)}
         if gang_nodes:
             env[MPI] = "none"  # its steps are MPI worlds, but its nodes are not
         tasks.append(replace(task, command=replace(task.command, env=env, binds_cpus=True)))

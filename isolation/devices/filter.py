@@ -69,6 +69,9 @@ DEFAULT_RULES: Final = (
 )
 """Mesos' whitelist (devices.cpp, DEFAULT_WHITELIST_ENTRIES): any node may be created, but only these opened."""
 
+FUSE_RULE: Final = DeviceRule("c", 10, 229, "rw")
+"""/dev/fuse, for tasks without an image. Apptainer needs it for a .sif file. The host's file mode still decides."""
+
 
 def program_of(rules: Iterable[DeviceRule]) -> bytes:
     """Compile `rules` to a program. Rules for the same device are merged, so `r` and `w` give `rw`. Rules that only

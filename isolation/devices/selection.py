@@ -5,9 +5,10 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Sequence
 
-from ...protocol.messages.health import GpusCounted
+from ...protocol.messages.health import GpusCounted, GpusMeasured
 from ..pipeline.records import Assigned
 from .discovery import Gpu, discover
+from .readings import read_gpus
 
 ASSIGNMENTS_DIRECTORY = "gpus"
 """In the work directory: the records of which container has which cards."""
@@ -46,7 +47,7 @@ class GpuSelection:
 
         present = {}
         for place, gpu in cards.items():
-            name = self._names[place] if self._names else str(place)
+            name = self._name_of(place)
             index = _index_of(gpu, found)
             is_renumbered = name.isdecimal() and index != self._first_indexes[place]
             present[name] = (gpu.uuid or str(index)) if is_renumbered else name
@@ -54,6 +55,21 @@ class GpuSelection:
         addresses = {gpu.address for gpu in found}
         stranded = tuple(held.container_id for held in assignments if not addresses.issuperset(held.names))
         return GpusCounted(len(cards), missing, present=present, stranded=stranded)
+
+    def measure(self, assignments: Iterable[Assigned] = (), root: str = "/") -> GpusMeasured:
+        """Return a reading of each selected GPU that the host has now, and which containers have which."""
+        cards = self._by_place(self._find())
+        names = {gpu.address: self._name_of(place) for place, gpu in cards.items()}
+        readings = read_gpus(list(cards.values()), root)
+
+        # A card that has gone keeps its address, under which there is no reading.
+        assigned = {
+            held.container_id: tuple(names.get(address, address) for address in held.names) for held in assignments
+        }
+        return GpusMeasured(dict(zip(names.values(), readings, strict=True)), assigned)
+
+    def _name_of(self, place: int) -> str:
+        return self._names[place] if self._names else str(place)
 
     def _by_place(self, found: Sequence[Gpu]) -> dict[int, Gpu]:
         with self._lock:

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from ...protocol.messages.containers import ReportCondition
-from ...protocol.messages.health import FIREWALL, NOEXEC
+from ...protocol.messages.health import FIREWALL, NOEXEC, HostMeasured
 from ..network.commands import NetworkError, NetworkHost
 from ..network.firewall import dropping_chain
 
@@ -34,3 +34,9 @@ def check_firewall(host: NetworkHost, link_prefix: str, subnet: str) -> ReportCo
         chain = ""
     text = f"the firewall drops forwarded packets in {chain}, so no work on the network bridge starts there"
     return ReportCondition(FIREWALL, text if chain else "")
+
+
+def measure_host() -> HostMeasured:
+    """Return the host's load and free memory."""
+    _, load, _ = os.getloadavg()
+    return HostMeasured(round(load * 1_000), os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"))

@@ -57,9 +57,16 @@ class HealthCheck(msgspec.Struct, frozen=True):
     timeout_ms: int
 
 
+class Meter(msgspec.Struct, frozen=True):
+    """A regular measurement for the agent. `measure` may block, and never raises."""
+
+    measure: Callable[[], Message]
+    interval_us: int
+
+
 class HealthPort:
-    """Runs `health_check`, `checks` and `count_gpus`. The last two run once in the constructor, which may block, so
-    that the agent knows their results before it registers."""
+    """Runs `meters`, `health_check`, `checks` and `count_gpus`. The last two run once in the constructor, which may
+    block, so that the agent knows their results before it registers."""
 
     def __init__(
         self,
@@ -67,7 +74,9 @@ class HealthPort:
         health_check: HealthCheck | None = None,
         checks: Sequence[Check] = (),
         count_gpus: Callable[[], GpusCounted] | None = None,
+        meters: Sequence[Meter] = (),
     ) -> None:
+        self._meters = meters
         self._background = background
         self._health_check = health_check
         self._checks = checks
@@ -98,6 +107,8 @@ class HealthPort:
             self._later(BUILT_IN_INTERVAL_US, partial(self._run_check, check))
         if self._count_gpus is not None:
             self._later(BUILT_IN_INTERVAL_US, self._count_regularly)
+        for meter in self._meters:
+            self._later(0, partial(self._measure, meter))
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, CountGpus) and may_send(ACCEPTS, principal, message):
@@ -176,3 +187,13 @@ class HealthPort:
         self._outlet.send(AGENT, replace(gpus, number=number))
         if number != self._asked_number:
             self._count()
+
+    # -- measurements -----------------------------------------------------------------------------------------------
+
+    def _measure(self, meter: Meter) -> None:
+        self._background(meter.measure, partial(self._on_measured, meter))
+
+    def _on_measured(self, meter: Meter, measurement: Message) -> None:
+        if not self._is_closed:
+            self._outlet.send(AGENT, measurement)
+            self._later(meter.interval_us, partial(self._measure, meter))

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import ContainerUsage, MeasureContainers, Usage
+from ..launcher.process_tree import marker_of
 from .threads import Threads
 
 MAX_PROCESSES = 20_000
@@ -25,7 +26,9 @@ class Measurements:
         threads: Threads,
         send: Callable[[ContainerUsage], None],
         refine: Callable[[Usage], Usage] = lambda usage: usage,
+        reads_markers: bool = True,
     ) -> None:
+        self._reads_markers = reads_markers
         self._threads = threads
         self._send = send
         self._refine = refine
@@ -40,7 +43,7 @@ class Measurements:
 
         def work() -> tuple[Usage, ...]:
             try:
-                return tuple(map(self._refine, measure(pids, now_us)))
+                return tuple(map(self._refine, measure(pids, now_us, self._reads_markers)))
             except OSError:
                 return ()  # the next measurement may succeed
 
@@ -52,16 +55,18 @@ class Measurements:
         self._threads.run(work, then)
 
 
-def measure(pids: Mapping[ContainerId, int], now_us: int) -> tuple[Usage, ...]:
+def measure(pids: Mapping[ContainerId, int], now_us: int, reads_markers: bool = True) -> tuple[Usage, ...]:
     """Measure the process trees of the main processes `pids`. Containers without processes are omitted.
 
-    A tree is the main process, its session and all their descendants. CPU time includes reaped children, so short-lived
-    processes are counted; time used by an orphan's children before its adoption is lost. Each call scans all processes
-    of the host once: call it off the loop. Raises OSError.
+    A tree is the main process, its session and all their descendants. `reads_markers` adds the processes that have the
+    container's id in their environment: exec sessions, and what has detached. CPU time includes reaped children, so
+    short-lived processes are counted; time used by an orphan's children before its adoption is lost. Each call scans
+    all processes of the host once: call it off the loop. Raises OSError.
     """
     import psutil  # an agent that is never asked saves 1 MiB
 
     owner_of = {pid: container for container, pid in pids.items() if pid > 0}
+    marked = set(owner_of.values() if reads_markers else ())
     parents: dict[int, int] = {}
     processes: dict[int, psutil.Process] = {}
     for process in psutil.process_iter(["ppid"]):
@@ -71,7 +76,7 @@ def measure(pids: Mapping[ContainerId, int], now_us: int) -> tuple[Usage, ...]:
     known: dict[int, ContainerId | None] = dict(owner_of)
     measured = 0
     for pid, process in processes.items():
-        container = _owner(pid, parents, known, owner_of)
+        container = _owner(pid, parents, known, owner_of, marked)
         if container is None:
             continue
         measured += 1
@@ -98,9 +103,13 @@ def measure(pids: Mapping[ContainerId, int], now_us: int) -> tuple[Usage, ...]:
 
 
 def _owner(
-    pid: int, parents: Mapping[int, int], known: dict[int, ContainerId | None], leaders: Mapping[int, ContainerId]
+    pid: int,
+    parents: Mapping[int, int],
+    known: dict[int, ContainerId | None],
+    leaders: Mapping[int, ContainerId],
+    marked: Collection[ContainerId],
 ) -> ContainerId | None:
-    """The container of a process: that of its nearest ancestor that is a main process, else of its session leader."""
+    """A process's container: that of an ancestor or its session leader, or the one of `marked` that it names."""
     chain = []
     at = pid
     while at not in known:
@@ -112,9 +121,14 @@ def _owner(
     container = known.get(at)
     for link in reversed(chain):
         if container is None:
-            container = leaders.get(_session_of(link))
+            container = leaders.get(_session_of(link)) or _marked_owner(link, marked)
         known[link] = container
     return container
+
+
+def _marked_owner(pid: int, marked: Collection[ContainerId]) -> ContainerId | None:
+    marker = marker_of(pid) if marked else None
+    return ContainerId(marker) if marker is not None and marker in marked else None
 
 
 def _session_of(pid: int) -> int:

@@ -144,6 +144,8 @@ class Pong(Message, frozen=True):
     """Whether it has the only copy of declared output files. A Pong is also sent when this changes."""
     slow_starts: Few[SlowStart] = ()
     """The starts that hang. A Pong is also sent when they change."""
+    idle_tasks: Few[tuple[Id[FrameworkId], Id[TaskId]]] = ()
+    """The tasks that have been warned of their idle limit."""
 
 
 class Vacated(Message, frozen=True):

@@ -1,7 +1,7 @@
 """The health of a host: between an agent and its port `health`, and from the leader to the agent."""
 
 from ..ids import ContainerId, Term
-from .base import Message
+from .base import Message, Value
 
 HEALTH_CHECK = "health-check"
 """The condition of a host whose operator's program has failed."""
@@ -37,6 +37,41 @@ class GpusCounted(Message, frozen=True):
     for an index, once the driver has numbered its cards anew."""
     stranded: tuple[ContainerId, ...] = ()
     """The containers to which the containerizer has assigned a card that is missing now."""
+
+
+GPU_INTERVAL_US = 5_000_000
+"""The pause between two readings of the GPUs."""
+
+
+class GpuReading(Value, frozen=True):
+    """What its driver says about one GPU. A field has its default if the driver does not tell."""
+
+    model: str = ""
+    """Such as `NVIDIA RTX A6000`."""
+    memory_bytes: int = 0
+    used_bytes: int | None = None
+    busy_percent: int | None = None
+    """The part of the last moment, at most a second, in which the GPU has computed."""
+    error: str = ""
+    """Why something is unknown."""
+
+
+class GpusMeasured(Message, frozen=True):
+    """A reading of each GPU that the agent may give out, and that is there. Sent regularly."""
+
+    cards: dict[str, GpuReading]
+    """By the declared name."""
+    assigned: dict[ContainerId, tuple[str, ...]] = {}
+    """The names of the cards that the containerizer has assigned to each container."""
+
+
+class HostMeasured(Message, frozen=True):
+    """The load of the whole host. Sent regularly, and the row of an agent's query `load`."""
+
+    load_milli: int
+    """The load average of five minutes, in thousandths."""
+    free_bytes: int
+    """The memory that is not even used as a cache."""
 
 
 class AcceptResources(Message, frozen=True):

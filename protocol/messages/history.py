@@ -80,6 +80,8 @@ class TaskHistory(Value, frozen=True, array_like=True, omit_defaults=False):
     gang_size: int = 0
     """The number of ranks in its gang; 0: it is in none."""
     priority: int = 0
+    gpu_time_ms: int | None = None
+    """How long its GPUs have computed, added up, if that was measured."""
 
 
 class UsageHistory(Value, frozen=True, array_like=True, omit_defaults=False):
@@ -99,6 +101,8 @@ class UsageHistory(Value, frozen=True, array_like=True, omit_defaults=False):
     """Allocated cpus times milliseconds; likewise the next two."""
     gpu_ms: int = 0
     mem_mib_ms: int = 0
+    gpu_time_ms: int = 0
+    """Measured, and counted at a task's end."""
 
 
 class FrameworkHistory(Value, frozen=True, array_like=True, omit_defaults=False):

@@ -50,10 +50,12 @@ class TimeLimit(Value, frozen=True):
     """For a task that has no limit; 0: no default."""
     max_ms: int = 0
     """0: no maximum."""
+    idle_ms: int = 0
+    """Only for a role: the idle limit of a task that has none; 0: no default."""
 
     @property
     def is_empty(self) -> bool:
-        return not (self.default_ms or self.max_ms)
+        return not (self.default_ms or self.max_ms or self.idle_ms)
 
 
 class UpdateTimeLimit(Message, frozen=True):

@@ -1,6 +1,7 @@
 """Records that agents, frameworks and executors persist locally. The registry's are in `messages/registry.py`."""
 
 from ..ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
+from ..resources.attributes import Attributes
 from ..resources.bundle import Resources
 from ..resources.ranges import Ranges
 from ..task_state import TaskState
@@ -77,6 +78,8 @@ class AgentIdentityRecord(Record, frozen=True):
     """How many of the declared GPUs the last count has not found."""
     gpu_lost_us: int = 0
     """When that number last grew; 0: never."""
+    gpu_attributes: Attributes = Attributes()
+    """What the drivers last said about the GPUs, so that a restarted agent registers with the same attributes."""
 
 
 class AgentFrameworkRecord(Record, frozen=True):
@@ -197,3 +200,7 @@ class StreamRecord(Record, frozen=True):
     """Why the task, which is being killed, will end as FAILED."""
     clock_origin_us: int = 0
     """Until the task's end: `WallClock.origin_us` of the agent by whose clock these times are; 0 if unknown."""
+    gpu_time_ms: int | None = None
+    """How long its GPUs have computed, added up; None if that was never measured."""
+    is_idle: bool = False
+    """The task is being killed for its idle limit."""

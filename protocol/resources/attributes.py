@@ -17,6 +17,9 @@ from .text import Parsed
 
 MAX_ATTRIBUTES = 1_000
 """The most attributes accepted from one agent."""
+GPU_MODEL = "gpu"
+GPU_MEM = "gpu_mem"
+"""The attributes with the model of a host's GPUs, and with the MiB of its smallest GPU."""
 
 
 class Attribute(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):

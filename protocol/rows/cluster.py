@@ -105,3 +105,5 @@ class TimeLimitRow(TypedDict):
     """The limit of a task that has none; 0: no default."""
     max_ms: int
     """The longest limit that a task may have; 0: any."""
+    idle_ms: int
+    """The idle limit of a task that has none; 0: no default."""

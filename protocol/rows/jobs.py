@@ -160,6 +160,8 @@ class JobAccounting(TypedDict, total=False):
     """The memory that they held, in GiB times hours."""
     used_cpu_hours: float
     """The CPU time that they used."""
+    used_gpu_hours: float
+    """The time in which their GPUs computed, as far as it was measured."""
 
 
 class PastJob(JobAccounting):

@@ -63,6 +63,8 @@ class TaskAccounting(TypedDict, total=False):
     """The disk space that it asked for."""
     cpu_time_ms: int | None
     """The CPU time that it has used, if measured."""
+    gpu_time_ms: int | None
+    """How long its GPUs have computed, added up, if measured."""
     memory_peak_bytes: int | None
     """The most memory that it has used, if measured."""
     rss_bytes: int | None

@@ -118,6 +118,10 @@ def _settings_error(task: Task) -> str | None:
         return _duration_error("Task's 'kill_grace_ms'", task.kill_grace_ms)
     if not 0 <= task.max_completion_ms <= MAX_DURATION_MS:
         return _duration_error("Task's 'max_completion_ms'", task.max_completion_ms)
+    if not 0 <= task.idle_limit_ms <= MAX_DURATION_MS:
+        return _duration_error("Task's 'idle_limit_ms'", task.idle_limit_ms)
+    if task.idle_limit_ms and task.command is None:
+        return "Task's 'idle_limit_ms' needs a command: the use of an executor's single task cannot be measured"
     if (warning := task.warning) and not (task.command and 0 < warning.signal < 65 and warning.before_ms > 0):
         return "Task's 'warning' needs a command, a signal from 1 to 64, and a time before the limit"
     if task.shutdown_delay_ms and (problem := shutdown_delay_error(task)):

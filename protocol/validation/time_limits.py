@@ -31,7 +31,7 @@ def time_limits_error(limits: Sequence[TimeLimit]) -> str | None:
 
 
 def _limit_error(limit: TimeLimit) -> str | None:
-    for time_ms in (limit.default_ms, limit.max_ms):
+    for time_ms in (limit.default_ms, limit.max_ms, limit.idle_ms):
         if not 0 <= time_ms <= MAX_DURATION_MS or time_ms % 1_000:
             return f"{time_ms} ms is no time limit; give whole seconds, up to 100 years"
     if 0 < limit.max_ms < limit.default_ms:
@@ -41,6 +41,8 @@ def _limit_error(limit: TimeLimit) -> str | None:
 
     if limit.scope == "role":
         return role_error(limit.name)
+    if limit.idle_ms:
+        return "Only a role has a default idle limit; name a role instead of a partition"
     if not re.fullmatch(r"[^\s,;]{1,100}", limit.name):
         return (
             f"{limit.name[:100]!r} is not the name of one partition; give a value of the hosts' attribute `partition`"

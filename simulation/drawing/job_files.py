@@ -90,6 +90,8 @@ LICENCE = "licences"
 ENDLESS_S = 1_000_000
 SERVICE_SIZES = ((1, 1), (1, 1), (2, 1), (1, 2), (2, 2), (0.5, 3), (0.25, 4), (1, 3))
 """The cpus of a copy, and the number of copies."""
+GPU_WISHES: tuple[File, ...] = ({"gpu_model": "a100"}, {"gpu_mem": "16GiB"}, {"gpu_mem": "24GiB"})
+"""See GPUS_BY_RACK in runs/trial.py for what the hosts have."""
 LONG_S = 300
 BACKLOG_S = 900
 """The seconds of one cpu that a long array needs."""
@@ -110,6 +112,8 @@ class Dice:
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
+        #: For details that are drawn without changing any other choice of the day.
+        self.aside = random.Random(hash(rng.getstate()[1]))
         self.theme = rng.choice(list(THEMES.values())) if rng.random() < THEME_SHARE else NO_THEME
         rarity = 1 if self.theme is NO_THEME else rng.choice(BESIDE_THEME)
         by_chance = {name for name, share in FEATURES.items() if rng.random() < share * rarity}
@@ -141,6 +145,8 @@ def _shape(dice: Dice, name: str, seconds: float, status: int = 0) -> File:
     shape: File = {"name": name, "command": command(seconds, status, dice.rng.random() < 0.25), "mem": 32}
     shape["kill_grace"] = dice.one_of(2, 5)
     shape |= dice.some("gpus", 0.25, gpus=[1])
+    if "gpus" in shape and dice.aside.random() < 0.2:
+        shape |= dice.aside.choice(GPU_WISHES)
     shape |= dice.some("ports", 0.4, ports=[1, {"http": FIXED_PORT}, {"http": FIXED_PORT}])
     shape |= dice.some("ports", 0.02, container=[{"network": "bridge", "publish": [f"{FIXED_PORT + 1}:80"]}])
     shape |= dice.some("relations", 0.15, placement=["pack", "spread"])
@@ -203,6 +209,10 @@ def _group(dice: Dice, name: str) -> File:
         if group.pop("constraints", None):
             group["constraints"] = ["hostname:UNIQUE"]
         return group
+
+    if "time limits" in dice.features and dice.aside.random() < 0.05:
+        group["idle_limit"] = "20s"
+        group["command"] += dice.aside.choice([[], ["idles"]])
 
     group |= dice.some("order", 0.3, max_running=[1, 2])
     group |= dice.some("failures", 0.3, max_failures=[1, 5])
@@ -281,7 +291,8 @@ def service(dice: Dice, name: str, role: str) -> File:
 def scaling_service(dice: Dice, name: str, role: str) -> File:
     """Draw a service that grows as far as its load asks."""
     file = _shape(dice, name, ENDLESS_S) | {"role": role, "ports": 1, "update": _update(dice)}
-    file.pop("gpus", None)
+    for key in ("gpus", "gpu_model", "gpu_mem"):
+        file.pop(key, None)
     scale: File = {"min": dice.one_of(1, 1, 2), "max": dice.one_of(4, 20, 20), "down_after": "20s"}
     asked = {"http": "/", "combine": "max"} | dice.some("scaling", 0.2, per_copy=[2], interval=["10s"])
     scale |= {"cpu": 0.7} if dice.rng.random() < 0.1 else asked

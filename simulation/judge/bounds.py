@@ -28,6 +28,7 @@ def check_bounds(facts: Facts) -> Iterator[Breach]:
         for process in facts.of_job[job]:
             yield from _check_placement(facts, job, process)
             yield from _check_time_limit(facts, job, process)
+            yield from _check_idle_limit(facts, process)
 
 
 def _beside(processes: list[Process]) -> Iterator[tuple[Process, list[Process]]]:
@@ -172,6 +173,24 @@ def _check_time_limit(facts: Facts, job: Job, process: Process) -> Iterator[Brea
         due_s = facts.calm_deadline_s(due_s, IN_FLIGHT_S)
     if due_s < min(process.works_until_s, facts.record.end_s, facts.hosts[process.host].gone_s):
         text = f"{facts.instance_of[process]} ran on beyond its time limit of {max(limits_s):g} s"
+        yield Breach(Promise.LIMITS_HOLD, due_s, text)
+
+
+def _check_idle_limit(facts: Facts, process: Process) -> Iterator[Breach]:
+    """The ledger has neither the use of GPUs and sidecars nor the traffic of sessions, which can keep a task active."""
+    group = facts.shape_of(process)
+    if not isinstance(group, Group) or not process.is_idle or "gpus" in process.amounts or group.sidecar:
+        return
+    limit_s = seconds(group.idle_limit)
+    if not limit_s or process.has_had_session or facts.has_wrong_clock():
+        return
+
+    # An agent that has restarted counts anew.
+    troubles = facts.troubles(process.host, process.start_s, process.works_until_s)
+    from_s = max([process.start_s, *(trouble.end_s for trouble in troubles)])
+    due_s = facts.calm_deadline_s(from_s, 1.5 * limit_s * SLOW_CLOCK + IN_FLIGHT_S)
+    if due_s < min(process.works_until_s, facts.record.end_s, facts.hosts[process.host].gone_s):
+        text = f"{facts.instance_of[process]} ran on beyond its idle limit of {limit_s:g} s"
         yield Breach(Promise.LIMITS_HOLD, due_s, text)
 
 

@@ -58,6 +58,8 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
     mem: Quantity = 128
     disk: Quantity = 0
     gpus: int = 0
+    gpu_model: str = ""
+    gpu_mem: Quantity = 0
     custom_resources: dict[str, Quantity] = {}
     ports: int | list[str | int] | dict[str, int | str] = 0
     constraints: tuple[str, ...] = ()
@@ -125,6 +127,11 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
 
     def suits(self, attributes: Mapping[str, str]) -> bool:
         """Whether its constraints allow a host with these attributes, whatever else runs there."""
+        if self.gpu_model and attributes.get("gpu") != self.gpu_model.lower():
+            return False
+        if self.gpu_mem and 1_000 * float(attributes.get("gpu_mem", 0)) < milli_of("gpu_mem", self.gpu_mem, sized=True):
+            return False
+
         is_allowed = all(comparison.holds(attributes) for comparison in self.comparisons)
         return is_allowed and all(distance.attribute in attributes for distance in self.distances)
 
@@ -142,6 +149,7 @@ class Group(Shape, kw_only=True, dict=True, eq=False):
     max_running: int = 0
     max_failures: int = 0
     time_limit: Quantity = 0
+    idle_limit: Quantity = 0
     warn_before: Quantity = 0
     exclusive: bool = False
     gang: bool = False

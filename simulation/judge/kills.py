@@ -141,6 +141,14 @@ def _cause_in_batch(facts: Facts, job: Job, group: Group, process: Process) -> E
     if any(0 < limit_s * CLOCK_TOLERANCE <= ran_s or (limit_s and facts.has_wrong_clock()) for limit_s in limits_s):
         return Exemption.TIME_LIMIT
 
+    defaults = (order.limit for order in facts.record.time_limits if is_within(job.file.role, order.limit.name))
+    idle_limit_s = seconds(group.idle_limit) or min(
+        (limit.idle_ms / 1_000 for limit in defaults if limit.idle_ms), default=0
+    )
+    is_due = idle_limit_s > 0 and (idle_limit_s * CLOCK_TOLERANCE <= ran_s or facts.has_wrong_clock())
+    if is_due and process.is_idle and process.ended_by is EndedBy.AGENT:
+        return Exemption.IDLE_LIMIT
+
     if group.revocable:
         return Exemption.REVOKED
     if group.gang and _has_lost_a_rank(facts, job, group, process):

@@ -66,6 +66,7 @@ class Exemption(enum.Enum):
     OPERATOR = "work/batches.md", "an operator's `kill`"
     REQUEUED = "work/batches.md", "stop the running ones, to run them again"
     TIME_LIMIT = "reference/job-files.md", "An instance that runs longer fails"
+    IDLE_LIMIT = "work/gpus.md", "A task that has been idle for the whole limit is stopped, and has failed."
     BATCH_HAS_FAILED = "work/batches.md", "If it still fails, the rest of the batch is stopped"
     GANGS_FATE = "work/gangs.md", "If a rank ends in another way, the others are stopped."
     HELPERS_FATE = "work/services.md", "the main task is stopped and has FAILED"

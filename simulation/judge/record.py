@@ -55,6 +55,8 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     end_s: float = NEVER
     ended_by: EndedBy = EndedBy.NOBODY
     exit_status: int | None = None
+    has_had_session: bool = False
+    """Whether somebody has used `exec`, `attach` or `forward` on it."""
 
     @property
     def is_helper(self) -> bool:
@@ -65,6 +67,11 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     def main_task_id(self) -> str:
         """Its own task's id, or for a helper that of the task which it helps."""
         return self.task_id.partition(":")[0]
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether its command uses no CPU; see `run_of`."""
+        return "idles" in self.command
 
     @property
     def has_succeeded(self) -> bool:

@@ -9,6 +9,7 @@ from ...protocol import environment
 from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.exec_sessions import OpenAttachment, OpenForward, SpawnExec
 from ...protocol.ownership import DRAIN, PREEMPTION
 from ...protocol.resources.bundle import Resources
 from ..cluster.agents import SimAgent
@@ -46,6 +47,15 @@ class Ledger:
         sim.when_agent_added.append(_keep_history)
         sim.world.listen(KillTask, self._note_kill)
 
+        #: The containers in which a session was opened.
+        self._entered: set[str] = set()
+        for kind in (SpawnExec, OpenAttachment, OpenForward):
+            sim.world.listen(kind, self._note_session)
+
+    def _note_session(self, _host: str, message: Message) -> None:
+        assert isinstance(message, SpawnExec | OpenAttachment | OpenForward)
+        self._entered.add(message.launch.container_id)
+
     def _note_kill(self, host: str, message: Message) -> None:
         assert isinstance(message, KillTask)
         if self._sim.is_master(host):
@@ -75,6 +85,7 @@ class Ledger:
             ports=tuple(ports_of(launch.resources)),
             start_s=seconds_of(container.born_us),
             signalled_s=seconds_of(container.signalled_us),
+            has_had_session=launch.container_id in self._entered,
         )
         kill = self._kills.get((launch.framework_id, task_id))
         if kill is not None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
+from ...actors.agent_parts.gpu_use import describe_cards
 from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import HostEnding
 from ..checks.base import ClusterInvariant
@@ -64,7 +65,9 @@ class Recorder:
 
     def _host_of(self, agent: SimAgent) -> Host:
         settings = agent.settings
-        attributes = {attribute.name: attribute.value for attribute in settings.attributes}
+        readings = agent.health.readings
+        of_gpus = describe_cards(readings.cards.values() if readings else ())
+        attributes = {attribute.name: attribute.value for attribute in (*of_gpus, *settings.attributes)}
         return Host(
             name=agent.name,
             amounts=settings.resources.scalars(),

@@ -37,6 +37,9 @@ CALM_BOUND_S = 1_500.0
 """Virtual time after the last fault in which all work must complete: 15 minutes until a framework reconciles all tasks,
 10 minutes for an agent to return, and the work itself."""
 
+GPUS_BY_RACK = {"a": {"gpu": "a100", "gpu_mem": "40960"}, "b": {"gpu": "v100", "gpu_mem": "16384"}}
+"""The attributes of a machine that has GPUs."""
+
 
 class Machine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """A host with an agent that differs from the others."""
@@ -116,7 +119,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             settings = {"isolation": machine.isolation, **HEALTH_CHECK_SETTINGS}
             sim.add_agent(
                 machine.resources,
-                {"rack": machine.rack},
+                {"rack": machine.rack} | (GPUS_BY_RACK.get(machine.rack, {}) if "gpus" in machine.resources else {}),
                 settings,
                 invited=machine.invited,
                 has_health_check=machine.has_health_check,

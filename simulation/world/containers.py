@@ -113,8 +113,8 @@ class Fate(Enum):
 
 def run_of(launch: LaunchContainer) -> Run:
     """What a command does by default: `true`, `false`, `sleep SECONDS`, `echo WORDS`, `exit STATUS`, `no-such-program`,
-    and `sim-task SECONDS STATUS`, which may be followed by `ignores-term`. Anything else succeeds at once. An executor
-    runs until it is killed.
+    and `sim-task SECONDS STATUS`, which may be followed by `ignores-term` and `idles`. Anything else succeeds at once.
+    An executor runs until it is killed.
 
     Example:
         def runs(launch):
@@ -136,7 +136,8 @@ def run_of(launch: LaunchContainer) -> Run:
         return Run(duration_us=int(float(words[1]) * 1_000_000))
     if program == "sim-task":
         duration_us = int(float(words[1]) * 1_000_000)
-        return Run(duration_us=duration_us, exit_status=int(words[2]), ignores_term="ignores-term" in words)
+        run = Run(duration_us=duration_us, exit_status=int(words[2]), ignores_term="ignores-term" in words)
+        return msgspec.structs.replace(run, cpus_milli=0) if "idles" in words else run
     if program == "exit":
         return Run(exit_status=int(words[1]))
     if program == "echo":

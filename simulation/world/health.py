@@ -6,9 +6,9 @@ from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
 from ...actors.settings import AgentSettings
-from ...isolation.health.port import HealthCheck, HealthPort
+from ...isolation.health.port import HealthCheck, HealthPort, Meter
 from ...protocol.ids import ContainerId
-from ...protocol.messages.health import GpusCounted
+from ...protocol.messages.health import GPU_INTERVAL_US, GpusCounted, GpusMeasured
 
 T = TypeVar("T")
 
@@ -39,6 +39,8 @@ class MachineHealth:
         self.gpu_losses_us: list[int] = []
         self.stranded: tuple[ContainerId, ...] = ()
         """The containers whose card is missing, on a host whose containerizer assigns the cards."""
+        self.readings: GpusMeasured | None = None
+        """What the GPUs' drivers say now. None at the agent's start: they are never asked."""
         self._most_gpus = 0
 
     def count_gpus(self) -> GpusCounted:
@@ -63,7 +65,9 @@ class FakeHealth(HealthPort):
         self._end_hanging_run: Callable[[str], None] | None = None
         check = HealthCheck(self, settings.health_check_interval_ms, settings.health_check_timeout_ms)
         count_gpus = None if machine.gpus is None else machine.count_gpus
-        super().__init__(self._soon, check if machine.has_check else None, (), count_gpus)
+        meter = Meter(lambda: machine.readings or GpusMeasured({}), GPU_INTERVAL_US)
+        meters = [] if machine.readings is None else [meter]
+        super().__init__(self._soon, check if machine.has_check else None, (), count_gpus, meters)
 
     def _soon(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
         result = work()

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.actors.constraints import Constraint, parse_constraint
+from mesos_actor.actors.constraints import Constraint, matcher, parse_constraint
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, OfferId, Role
 from mesos_actor.protocol.messages.values import Offer
@@ -100,3 +102,23 @@ def test_any_text_is_a_constraint_or_refused(text: str) -> None:
 
     assert isinstance(constraint, Constraint)
     assert parse_constraint(str(constraint)) == constraint
+
+
+@pytest.mark.parametrize(
+    ("attributes", "is_met"),
+    [("size:24", True), ("size:100", True), ("size:9", False), ("size:inf", False), ("", False)],
+)
+def test_a_minimum_compares_numbers(attributes: str, is_met: bool) -> None:
+    constraint = parse_constraint(str(parse_constraint("size >= 24")))
+
+    assert (constraint.matches(offer(attributes)) is None) == is_met
+
+
+def test_a_client_without_re2_matches_what_python_reads_alike(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "re2", None)
+    uncached = matcher.__wrapped__
+
+    assert list(map(uncached("(.*,)?gpu"), ["long,gpu", "gpus"])) == [True, False]
+    for pattern in ("[[:alpha:]]", r"\pL"):
+        with pytest.raises(InvalidInput, match="pip install google-re2"):
+            uncached(pattern)

@@ -321,6 +321,7 @@ class AgentFailures(TermPart):
             entry.keys_digest = message.keys_digest
             entry.has_unsaved_results = message.has_unsaved_results
             entry.slow_starts = message.slow_starts[:MAX_SLOW_STARTS]
+            entry.idle_tasks = message.idle_tasks
             entry.send_access(ctx, self.term.number, self.cluster.access)
             entry.send_keys(ctx, self.term.number, self.cluster.keys)
         if entry.ledger is not None:

@@ -35,6 +35,7 @@ TIME_LIMITS = (
     Column("NAME", "name"),
     Column("DEFAULT", lambda row: _format_limit(row["default_ms"]), right=True),
     Column("MAX", lambda row: _format_limit(row["max_ms"]), right=True),
+    Column("IDLE", lambda row: _format_limit(row["idle_ms"]) if row["idle_ms"] else "", right=True, optional=1),
 )
 
 
@@ -49,9 +50,10 @@ def set_time_limit(
     partition: OfPartition = "",
     default: Annotated[str | None, Option(metavar="TIME", help="For tasks that have no limit: 1h, or none.")] = None,
     maximum: Annotated[str | None, Option("--max", metavar="TIME", help="The longest allowed: 2d, or none.")] = None,
+    idle: Annotated[str | None, Option(metavar="TIME", help="A role's default --idle-limit: 2h, or none.")] = None,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Set the default, the maximum, or both. The one that is not given stays as it is. Running tasks keep their limits.
+    """Set the default, the maximum or the idle limit. What is not given stays. Running tasks keep their limits.
 
     Example: mesos-actor time-limit set --partition main --default 1h --max 2d
     """
@@ -60,12 +62,15 @@ def set_time_limit(
         changes["default_ms"] = parse_limit_ms("--default", default)
     if maximum is not None:
         changes["max_ms"] = parse_limit_ms("--max", maximum)
+    if idle is not None:
+        changes["idle_ms"] = parse_limit_ms("--idle", idle)
     if not changes:
-        raise BadParameter("give --default, --max or both")
+        raise BadParameter("give --default, --max or --idle")
 
     limit = replace(_read_present(cluster, role, partition), **changes)
     cluster.order(UpdateTimeLimit(new_id(), limit))
-    print(f"{limit.scope} {limit.name}: default {_format_limit(limit.default_ms)}, max {_format_limit(limit.max_ms)}")
+    text = f"{limit.scope} {limit.name}: default {_format_limit(limit.default_ms)}, max {_format_limit(limit.max_ms)}"
+    print(f"{text}, idle {_format_limit(limit.idle_ms)}" if limit.idle_ms else text)
 
     if partition:
         memberships = (host["attributes"].get(PARTITION, DEFAULT_PARTITION) for host in cluster.query("agents"))
@@ -74,7 +79,7 @@ def set_time_limit(
 
 
 def remove(role: OfRole = "", partition: OfPartition = "", cluster: Connection = CLUSTER) -> None:
-    """Remove the default and the maximum of a role or a partition."""
+    """Remove the default, the maximum and the idle limit of a role or a partition."""
     limit = _read_present(cluster, role, partition)
     if limit.is_empty:
         fail(f"{limit.scope} {limit.name!r} has no time limit; see: mesos-actor time-limit list")
@@ -88,7 +93,9 @@ def _read_present(cluster: Connection, role: str, partition: str) -> TimeLimit:
 
     empty = TimeLimit("role", role) if role else TimeLimit("partition", partition)
     rows = cluster.query("time-limits", {"scope": empty.scope, "name": empty.name})
-    return replace(empty, default_ms=rows[0]["default_ms"], max_ms=rows[0]["max_ms"]) if rows else empty
+    if not rows:
+        return empty
+    return replace(empty, default_ms=rows[0]["default_ms"], max_ms=rows[0]["max_ms"], idle_ms=rows[0]["idle_ms"])
 
 
 time_limit = Group(

@@ -30,8 +30,8 @@ from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
 from ....protocol.ids import Address, FrameworkId, TaskId, id_number
-from ....protocol.messages.values import OutputFile
-from ....protocol.task_state import Reason
+from ....protocol.messages.values import OutputFile, Status
+from ....protocol.task_state import IDLE_WARNING, Reason
 from ....runtime.connection import Connection
 from ....runtime.logs import Log
 from ....runtime.progress import Activity, activity
@@ -207,6 +207,11 @@ class Foreground(InstanceScheduler):
         elif state is CommandState.RUNNING:
             self._begin_files(index, location.task_id)
 
+    def on_update(self, status: Status) -> None:
+        if status.message.startswith(IDLE_WARNING):
+            _tell(f"{status.task_id}: {status.message}")
+        super().on_update(status)
+
     def _announce_launch(self, location: CommandLocation) -> None:
         if not self._has_launched:
             self._has_launched = True
@@ -360,7 +365,7 @@ class Foreground(InstanceScheduler):
 
         result = self.first_failure.result
         self._tell_of_failure(self.first_failure)
-        if result.reason is Reason.MAX_COMPLETION_TIME_REACHED:
+        if result.reason in (Reason.MAX_COMPLETION_TIME_REACHED, Reason.IDLE_LIMIT_REACHED):
             return Exit.OUT_OF_TIME
         return exit_of_task(result.exit_status, result.signal)
 

@@ -85,6 +85,7 @@ CHANGEABLE = {
     "mem": "mem",
     "disk": "disk",
     "time_limit": "time_limit",
+    "idle_limit": "idle_limit",
     "kill_grace": "kill_grace",
     "retries": "retries",
     "requeues": "requeues",
@@ -162,7 +163,8 @@ def batch_from_options(
     cpus: Annotated[str, Option(metavar="NUMBER", help="Cores for each task.")] = "1",
     mem: Annotated[str, Option(metavar="AMOUNT", help="Memory for each task, in MB or with a unit: 512MiB.")] = "128",
     disk: Annotated[str, Option(metavar="AMOUNT", help="Disk for each task, in MB or with a unit.")] = "0",
-    gpus: Annotated[int, Option(metavar="NUMBER", help="GPUs for each task.")] = 0,
+    gpus: Annotated[str, Option(metavar="[MODEL:]NUMBER", help="GPUs for each task: 2, or a6000:1.")] = "0",
+    gpu_mem: Annotated[str, Option(metavar="AMOUNT", help="The least memory of each of its GPUs: 24GiB.")] = "",
     resource: Annotated[
         str, Option(metavar="AMOUNTS", help="Custom resources for each task: 'licenses:1;network_bandwidth:100'.")
     ] = "",
@@ -285,6 +287,9 @@ def batch_from_options(
     ] = "",
     shell: Annotated[bool, Option("--shell", help="CMD is one line for /bin/sh.")] = False,
     time_limit: Annotated[str, Option(metavar="TIME", help="End a task after so long: 30s, 10m.")] = "0",
+    idle_limit: Annotated[
+        str, Option(metavar="TIME", help="End a task after so long without CPU use, GPU use or traffic in a session.")
+    ] = "0",
     warn_before: Annotated[str, Option(metavar="TIME", help="Signal it so long before its time limit.")] = "0",
     warn_signal: Annotated[str, Option(metavar="SIGNAL", help="The signal of --warn-before.")] = "USR1",
     requeues: Annotated[int, number_option("Run it again so often after its time limit, or exit status 75.", 0)] = 0,
@@ -374,7 +379,6 @@ def batch_from_options(
         "cpus": cpus,
         "mem": mem,
         "disk": disk,
-        **({"gpus": gpus} if gpus else {}),
         **({"custom_resources": limit_pairs(resource, "--resource")} if resource else {}),
         "limits": limit_pairs(limit, "--limit"),
         "rlimits": limit_pairs(rlimit, "--rlimit"),
@@ -400,6 +404,7 @@ def batch_from_options(
         "retries": retries,
         "constraints": constraint or [],
         "time_limit": time_limit,
+        "idle_limit": idle_limit,
         "kill_grace": kill_grace,
         "warn_before": warn_before,
         "warn_signal": warn_signal,
@@ -414,7 +419,8 @@ def batch_from_options(
     optional = {
         "placement": placement,
         "stop_signal": stop_signal,
-        "gpus": gpus,
+        **_gpu_keys(gpus),
+        "gpu_mem": gpu_mem,
         "custom_resources": limit_pairs(resource, "--resource"),
         "secrets": secret,
         "credential": credential,
@@ -442,6 +448,13 @@ def batch_from_options(
 
     batch: dict[str, Any] = {"name": name or program, "role": role, "task": [group]}
     return batch | _without_empty({"priority": priority, "preemptible": preemptible, "parent": parent})
+
+
+def _gpu_keys(text: str) -> dict[str, Any]:
+    model, _, number = text.rpartition(":")
+    if not number.isdecimal():
+        raise BadParameter(f"--gpus {text}: give a number of whole GPUs, such as 2, or a model and a number: a6000:1")
+    return {"gpus": int(number), "gpu_model": model}
 
 
 def _without_empty(keys: dict[str, Any]) -> dict[str, Any]:
@@ -484,8 +497,9 @@ def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str)
     """Replace the spec location in the error with the option, or else `word`: the user wrote no keys."""
     name = batch["task"][0]["name"]
     text = str(error).replace(f"task[0] ({name})", word)
-    others = {key: key for key in ("array", "shell", "stdout", "stderr", "stop_signal")} | {
-        "output_file": "output_files"
+    others = {key: key for key in ("array", "shell", "stdout", "stderr", "stop_signal", "gpu_mem")} | {
+        "output_file": "output_files",
+        "gpus": "gpu_model",
     }
     for option, key in (CHANGEABLE | others).items():
         text = re.sub(rf"^{word}\.{key}: ({option}: )?", f"{_option(option)}: ", text)

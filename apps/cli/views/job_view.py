@@ -156,6 +156,7 @@ async def describe(client: Client, target: Target) -> Description:
     for task in tasks:
         measured = usage.get(task["container_id"], task)
         task["cpu_time_ms"] = measured.get("cpu_time_ms")
+        task["gpu_time_ms"] = measured.get("gpu_time_ms")
         task["rss_bytes"] = measured.get("rss_bytes")
         task["memory_peak_bytes"] = measured.get("memory_peak_bytes")
 
@@ -240,7 +241,11 @@ def _measured(tasks: Sequence[TaskRow]) -> str:
     used = []
     if timed := [task for task in tasks if task.get("cpu_time_ms") is not None]:
         time_ms = sum(task.get("cpu_time_ms") or 0 for task in timed)
-        used.append(f"{cpu_time(time_ms)} of CPU{_part_of(time_ms, sum(map(_requested_cpu_ms, timed)))}")
+        used.append(f"{cpu_time(time_ms)} of CPU{_part_of(time_ms, _requested_ms(timed, 'cpus'))}")
+
+    if timed := [task for task in tasks if task.get("gpu_time_ms") is not None]:
+        time_ms = sum(task.get("gpu_time_ms") or 0 for task in timed)
+        used.append(f"{cpu_time(time_ms)} of GPU{_part_of(time_ms, _requested_ms(timed, 'gpus'))}")
 
     largest = max(tasks, key=_memory_bytes, default=None)
     if largest and (most_bytes := _memory_bytes(largest)):
@@ -250,9 +255,13 @@ def _measured(tasks: Sequence[TaskRow]) -> str:
     return ", ".join(used)
 
 
-def _requested_cpu_ms(task: TaskRow) -> float:
+def _requested_ms(tasks: Sequence[TaskRow], resource: str) -> float:
+    return sum(scalars(task["resources"]).get(resource, 0) * _elapsed_ms(task) for task in tasks)
+
+
+def _elapsed_ms(task: TaskRow) -> float:
     end_us = (task.get("ended_us") or task["updated_us"]) if task["state"] in TERMINAL else time.time() * 1e6
-    return float(scalars(task["resources"]).get("cpus", 0) * (end_us - task["launched_us"]) / 1e3)
+    return (end_us - task["launched_us"]) / 1e3
 
 
 def _part_of(used: float, requested: float) -> str:

@@ -39,11 +39,29 @@ def _limit(row: JsonObject) -> str:
     return usage("mem", row["rss_bytes"] / 2**20, limit / 2**20) if limit else ""
 
 
+def _gpus(row: JsonObject) -> str:
+    """`1.50/2`: of two GPUs, one and a half compute. The use is `?` if it cannot be measured."""
+    count = row.get("gpus")
+    if not count:
+        return ""
+    if "gpu_percent" not in row:
+        return Quantity(f"?/{count}", 0)
+    busy = row["gpu_percent"] / 100
+    return Quantity(f"{busy:.2f}/{count}", busy, busy / count)
+
+
 COLUMNS = (
     Column("TASK", lambda row: row["task_id"] or f"executor {row['executor_id']}"),
     Column("CPU %", _cpu, right=True),
     Column("CPU TIME", lambda row: cpu_time(row["cpu_time_ms"]), right=True, optional=1),
     Column("MEM", lambda row: size(row["rss_bytes"]) if "rss_bytes" in row else "", right=True),
+    Column("GPUS", _gpus, right=True, optional=1),
+    Column(
+        "GPU MEM",
+        lambda row: size(row["gpu_memory_bytes"]) if "gpu_memory_bytes" in row else "",
+        right=True,
+        optional=2,
+    ),
     Column("LIMIT", _limit, right=True, optional=3),
     Column(
         "PEAK",

@@ -34,7 +34,7 @@ MAX_CACHED = 8
 """A user's environments on one host. Beyond this, the least recently started ones are deleted unless in use."""
 REPORT_S = 5.0
 POLL_S = 0.1
-NEEDED = {"pyzmq": "zmq", "msgspec": "msgspec", "msgpack": "msgpack", "cloudpickle": "cloudpickle", "google-re2": "re2"}
+NEEDED = {"pyzmq": "zmq", "msgspec": "msgspec", "msgpack": "msgpack", "cloudpickle": "cloudpickle"}
 """The packages that workers and clients import, with their modules. Others would hide gaps in the user's list."""
 UV_DEFAULTS = {"UV_CONCURRENT_DOWNLOADS": "4", "UV_CONCURRENT_INSTALLS": "2", "UV_CONCURRENT_BUILDS": "1"}
 """uv sizes itself by the host, and would exceed a small task's memory."""

@@ -222,6 +222,7 @@ TASK_SUMS = {
     "gpu_hours": f"total(gpus_milli / 1e6 * {_ELAPSED_US}) / {_HOUR_MS}",
     "mem_gib_hours": f"total(mem_bytes / {1_000.0 * (1 << 30)} * {_ELAPSED_US}) / {_HOUR_MS}",
     "used_cpu_hours": f"total(cpu_time_ms) / {_HOUR_MS}",
+    "used_gpu_hours": f"total(gpu_time_ms) / {_HOUR_MS}",
 }
 USAGE_SUMS = {
     "tasks": "CAST(total(tasks) AS INTEGER)",
@@ -230,6 +231,7 @@ USAGE_SUMS = {
     "gpu_hours": f"total(gpu_ms) / {_HOUR_MS}",
     "mem_gib_hours": f"total(mem_mib_ms) / {1_024 * _HOUR_MS}",
     "used_cpu_hours": f"total(cpu_time_ms) / {_HOUR_MS}",
+    "used_gpu_hours": f"total(gpu_time_ms) / {_HOUR_MS}",
 }
 
 

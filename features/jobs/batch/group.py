@@ -104,6 +104,10 @@ class Group:
     def limit_ms(self) -> int:
         return duration_ms(self.spec.time_limit, "task")
 
+    @cached_property
+    def idle_limit_ms(self) -> int:
+        return duration_ms(self.spec.idle_limit, "task")
+
     @property
     def start_timeout_s(self) -> float:
         return duration_ms(self.spec.start_timeout, "task") / 1000
@@ -286,6 +290,7 @@ class Group:
             kill_grace_ms=self.grace_ms,
             discovery=self.spec.discovery(ports) if ports else None,
             max_completion_ms=self.limit_ms,
+            idle_limit_ms=self.idle_limit_ms,
             warning=self.warning,
             limits=self.limits,
             queued=queued,

@@ -89,6 +89,9 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     continues after failures still ends as failed."""
     time_limit: Duration = 0
     """An instance that runs longer fails; 0: no limit, or [the default](../operate/quotas.md#time-limits)."""
+    idle_limit: Duration = 0
+    """An instance that has been [idle](../work/gpus.md#ending-idle-tasks) for this long fails; 0: no limit, or the
+    default of its role."""
     warn_before: Duration = 0
     """This long before its time limit the program gets `warn_signal`, so that it can save its work; 0: never."""
     warn_signal: str = "USR1"
@@ -146,6 +149,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
         check_range(self.requeues, 0, 100_000, f"{where}.requeues")
         self.warning(where)
+        if duration_ms(self.idle_limit, f"{where}.idle_limit") and self.gang:
+            raise InvalidInput(f"{where}.idle_limit: a gang's rank may rest while the others work; give a time limit")
         if self.exclusive and (self.revocable or self.limits.keys() & {"cpus", "mem"}):
             raise InvalidInput(
                 f"{where}.exclusive: it gets the whole host; leave out revocable, and limits of cpus and mem"

@@ -30,7 +30,7 @@ MAX_SIDECARS = 10
 MAX_GROUPS_PER_VERSION = 300
 """Copies with sidecars of one version in one Accept, which has at most 1,000 operations."""
 _INHERITED = re.compile(r"PORT\d+|PORT_[A-Z0-9_]+|MESOS_ACTOR_(INDEX|ITEM)").fullmatch
-OF_THE_MAIN_TASK = ("ports", "constraints", "placement", "max_agent_losses", "readiness_check")
+OF_THE_MAIN_TASK = ("ports", "constraints", "gpu_model", "gpu_mem", "placement", "max_agent_losses", "readiness_check")
 
 
 MAX_ASKED = 25

@@ -5,12 +5,17 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import groupby
-from typing import TYPE_CHECKING
+from itertools import chain, groupby, repeat
+from typing import TYPE_CHECKING, TypeVar
+
+import msgspec
 
 from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.ids import host_of
+from ....protocol.ids import Address, host_of
+from ....protocol.messages.clients import Query, QueryResult
+from ....protocol.messages.health import HostMeasured
 from ....runtime.client import Client
+from ....runtime.connection import new_id
 from ...jobs.shell.orders import move_to_top
 from ...jobs.summary import task_id_of
 from .. import hostlist
@@ -29,6 +34,8 @@ if TYPE_CHECKING:
     from ....protocol.rows import JsonObject
 
 
+T = TypeVar("T")
+
 OPTIONS = SCONTROL
 NONE_TO_SHOW = {"reservation": sinfo.NO_RESERVATIONS, "licenses": "No licenses configured in Slurm."}
 CONFIG = {
@@ -37,8 +44,13 @@ CONFIG = {
     "MaxArraySize": MAX_ARRAY_TASKS + 1,
     "MpiDefault": "pmix",
     "MinJobAge": f"{cluster.MIN_JOB_AGE_S} sec",
+    "ProctrackType": "proctrack/cgroup",  # tools conclude that no process outlives its job, which holds on every host
+    "SelectTypeParameters": "CR_CPU_MEMORY",
     "SLURM_VERSION": SLURM_VERSION,
 }
+LOAD_TIMEOUT_S = 3
+MAX_ASKED_HOSTS = 200
+"""Each host is asked for its load over a connection of its own. Further hosts show N/A."""
 Record = Sequence[Mapping[str, object]]
 """The lines of one thing, each with its keys and values."""
 
@@ -111,15 +123,37 @@ def _describe_tres(cpus: int, mem_mib: int, gpus: int) -> str:
     return f"{text},gres/gpu={gpus}" if gpus else text
 
 
-def _node_record(host: Host) -> Record:
+async def _read_load(client: Client, host: Host) -> HostMeasured | None:
+    """None if the host does not answer, or does not exist yet."""
+    if host.state == "down" or not host.address:
+        return None
+
+    query = Query(new_id(), "load")
+    answer = await client.ask(Address(host.address), query, query.operation_id, LOAD_TIMEOUT_S)
+    if not isinstance(answer, QueryResult) or not answer.rows:
+        return None
+    return msgspec.json.decode(answer.rows[0], type=HostMeasured)
+
+
+async def _read_nodes(client: Client, text: str) -> list[Record]:
+    import asyncio
+
+    hosts = _select_records({host.name: host for host in await cluster.read_hosts(client)}, text)
+    loads = await asyncio.gather(*(_read_load(client, host) for host in hosts[:MAX_ASKED_HOSTS]))
+    return list(map(_node_record, hosts, chain(loads, repeat(None))))
+
+
+def _node_record(host: Host, load: HostMeasured | None) -> Record:
+    cpu_load = "N/A" if load is None else f"{load.load_milli / 1_000:.2f}"
+    free_mib = "N/A" if load is None else load.free_bytes >> 20
     lines: list[Mapping[str, object]] = [
         {"NodeName": host.name},
-        {"CPUAlloc": host.used_cpus, "CPUTot": host.cpus},
+        {"CPUAlloc": host.used_cpus, "CPUTot": host.cpus, "CPULoad": cpu_load},
         {"AvailableFeatures": host.attributes.get("features", NULL)},
         {"ActiveFeatures": host.attributes.get("features", NULL)},
         {"Gres": sinfo.gres(host)},
         {"NodeAddr": host.name, "NodeHostName": host.name},
-        {"RealMemory": host.mem_mib, "AllocMem": host.used_mib},
+        {"RealMemory": host.mem_mib, "AllocMem": host.used_mib, "FreeMem": free_mib},
         {"State": host.state.upper(), "TmpDisk": host.disk_mib},
         {"Partitions": ",".join(host.partitions)},
         {"CfgTRES": _describe_tres(host.cpus, host.mem_mib, host.gpus)},
@@ -130,6 +164,13 @@ def _node_record(host: Host) -> Record:
     return lines
 
 
+def _partition_tres(members: Sequence[Host]) -> str:
+    cpus = sum(host.cpus for host in members)
+    mem_mib = sum(host.mem_mib for host in members)
+    gpus = sum(host.gpus for host in members)
+    return f"{_describe_tres(cpus, mem_mib, gpus)},node={len(members)}" if members else NULL
+
+
 def _partition_records(hosts: Sequence[Host], times: Mapping[str, cluster.PartitionTimes]) -> dict[str, Record]:
     names = partitions_of(hosts)
     records: dict[str, Record] = {}
@@ -138,16 +179,18 @@ def _partition_records(hosts: Sequence[Host], times: Mapping[str, cluster.Partit
         default_s, max_s = times.get(name, cluster.PartitionTimes())
         records[name] = [
             {"PartitionName": name},
+            {"AllowAccounts": "ALL"},
             {"Default": "YES" if name == names[0] else "NO"},
             {"DefaultTime": duration(default_s) if default_s else "NONE"},
             {"MaxTime": duration(max_s) if max_s else "UNLIMITED"},
             {"Nodes": hostlist.compress(host.name for host in members)},
             {"State": "UP", "TotalCPUs": sum(host.cpus for host in members), "TotalNodes": len(members)},
+            {"TRES": _partition_tres(members)},
         ]
     return records
 
 
-def _select_records(records: Mapping[str, Record], text: str) -> list[Record]:
+def _select_records(records: Mapping[str, T], text: str) -> list[T]:
     """Return the records that a list names; for an empty one, all. Raises NotFound."""
     names = hostlist.expand(text) or list(records)
     for name in names:
@@ -205,9 +248,7 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
 
         _print_records(describe_steps(text), is_one_line)
     elif subject == "node":
-        hosts = cluster.connection().ask(cluster.read_hosts)
-        records = {host.name: _node_record(host) for host in hosts}
-        _print_records(_select_records(records, text), is_one_line)
+        _print_records(cluster.connection().call(lambda client: _read_nodes(client, text)), is_one_line)
     elif subject == "partition":
         hosts, times = cluster.connection().ask(cluster.read_partitions)
         _print_records(_select_records(_partition_records(hosts, times), text), is_one_line)

@@ -8,7 +8,7 @@ from .. import hostlist
 from ..allocation import CLUSTER_NAME
 from ..hosts import natural
 from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, Entry, parse_ids
-from ..options import Options, split_gres
+from ..options import BadOption, Options, split_gres
 from ..tables.fields import SQUEUE_CONSTANTS
 from ..tables.queries import SQUEUE
 from . import cluster, formats
@@ -201,6 +201,8 @@ def main(options: Options, words: list[str]) -> None:
     """List the jobs that wait or run."""
     if "me" in options:
         options["user"] = cluster.user_name()
+    if options.keys() >= {"json", "steps"}:
+        raise BadOption("--json lists only jobs; for steps, use --format")
     if "steps" in options:
         from .steps.lines import print_queue
 
@@ -227,9 +229,15 @@ def main(options: Options, words: list[str]) -> None:
 
     entries = [part for entry in entries for part in entry.by_component()]
     entries = formats.filter_entries(entries, options, _wanted_states(options), expands="array" in options)
+    default_order = "S,-Q" if "start" in options else "P,t,-Q"
+    entries = table.sorted(entries, options.get("sort", default_order))
+    if "json" in options:
+        from .reports.queue_json import print_jobs
+
+        print_jobs(entries)
+        return
 
     has_header = "noheader" not in options
     if has_header and options.keys() & {"long", "iterate"}:
         print(time.strftime("%a %b %d %H:%M:%S %Y"))
-    default_order = "S,-Q" if "start" in options else "P,t,-Q"
-    table.print(table.sorted(entries, options.get("sort", default_order)), has_header)
+    table.print(entries, has_header)

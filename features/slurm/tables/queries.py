@@ -13,14 +13,14 @@ SQUEUE = Table(
     done(
         """account,accounts|A= array|r Format|O= format|o= help iterate|i= jobs|j= licenses|L= long|l me name|n=
         noconvert noheader|h nodelist,nodes,node|w= partition,partitions|p= qos|q= reservation|R= sort|S= start
-        states|t= steps|s? usage user,users|u= version|V"""
+        states|t= json steps|s? usage user,users|u= version|V"""
     ),
     harmless("clusters,cluster|M= federation local sibling,sib", _ONE_CLUSTER),
     harmless("array-unique", "the waiting tasks of an array share a line anyway"),
     harmless("priority|P", "a job has one priority in all of its partitions"),
     _NONE_HIDDEN,
     _VERBOSE,
-    _JSON,
+    refused("yaml", "use --json"),
     variables="""SLURM_CLUSTERS SQUEUE_ACCOUNT SQUEUE_ALL SQUEUE_ARRAY SQUEUE_FEDERATION SQUEUE_FORMAT
         SQUEUE_FORMAT2:Format SQUEUE_LICENSES SQUEUE_LOCAL SQUEUE_NAMES:name SQUEUE_PARTITION SQUEUE_PRIORITY SQUEUE_QOS
         SQUEUE_SIBLING SQUEUE_SORT SQUEUE_STATES SQUEUE_USERS""",

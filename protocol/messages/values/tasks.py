@@ -191,6 +191,9 @@ class Task(Value, frozen=True):
     """The queued task starts only right after this one has finished, or is DROPPED."""
     tolerated_failures: int = 0
     """If its command fails, its queue goes on, unless more than so many of the queue's commands have then failed."""
+    idle_limit_ms: int = 0
+    """A command task is killed with FAILED / IDLE_LIMIT_REACHED after it has been idle for this long. 0: never, or
+    the default of its role. The ranks of a gang of several are exempt. (Mesos: none)"""
 
     @property
     def has_checks(self) -> bool:

@@ -51,3 +51,13 @@ def test_every_command_shows_the_default_and_refuses_more_than_the_maximum(clust
 
     cluster.ok("time-limit", "remove", "--partition", "main")
     cluster.ok("update", job, "--time-limit", "3h")
+
+
+def test_a_roles_idle_limit_warns_and_then_ends_a_run(cluster: Cluster) -> None:
+    cluster.ok("time-limit", "set", "--role", "lab", "--idle", "2s")
+    cluster.ok("time-limit", "set", "--role", "lab", "--max", "1h")  # leaves the idle limit as it is
+
+    done = cluster.cli("run", "--role", "lab", "--", "sleep", "600")
+
+    assert done.returncode == 124
+    assert done.stderr.index("Idle, and will be ended") < done.stderr.index("Ended at its idle limit")

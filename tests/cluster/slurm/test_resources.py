@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import os
 import tempfile
 from pathlib import Path
 
@@ -27,6 +29,64 @@ sacct -nXP -o ReqTRES --units=M
 sacct -nXP -o ALL | wc -l
 scancel 0 2>&1; echo "status $?"
 """
+TOLD = """
+chmod 777 .
+cat >job <<'END'
+#!/bin/sh
+#PBS -S /bin/bash
+[ "$SLURM_JOB_UID:$SLURM_JOB_GID" = "$(id -u):$(id -g)" ] && ids=own
+echo $(nproc) $ids $((SLURM_JOB_END_TIME - SLURM_JOB_START_TIME)) ${GOMAXPROCS-unset}
+grep Cpus_allowed: /proc/self/status >mask.$SLURM_JOB_ID
+sleep 600
+END
+plain=$(sbatch --parsable -t 10 -w n1 -o plain job)
+wide=$(sbatch --parsable -t 10 -N2 --hold -o wide job)
+scontrol update JobId=$wide TimeLimit=20
+squeue -j $wide --json | tr -d '\\n'; echo
+scontrol release $wide
+until [ -s mask.$plain ] && [ -s mask.$wide ]; do sleep 0.1; done
+srun --jobid $wide --overlap -N2 nproc | xargs >steps
+squeue -j $wide --json | tr -d '\\n'; echo
+cat plain wide steps
+srun --jobid $plain --overlap grep Cpus_allowed: /proc/self/status | cmp - mask.$plain && echo same
+sort -u mask.* | wc -l
+scancel $plain $wide
+srun --mem=0 sh -c 'echo ${SLURM_MEM_PER_NODE-unset}'
+scontrol show node n1 | grep -cE 'CPULoad=[0-9]|FreeMem=[0-9]'
+scontrol show partition | grep -o 'TRES=.*'
+"""
+
+
+def run_script(cluster: Cluster, script: str) -> tuple[str, str]:
+    env = cluster.environment()
+    env["PATH"] = f"{cluster.directory}/bin:{env['PATH']}"
+    env["SQUEUE_ALL_NAMES"] = ",".join(name for field in squeue.FIELDS for name in field.names.split())
+    env.pop("OMP_NUM_THREADS", None)  # nproc would print it
+
+    # A member's task has its own /tmp.
+    with tempfile.TemporaryDirectory(dir="/run" if can_have_members() else None) as directory:
+        Path(directory).chmod(0o755)
+        return run_case(script, Path(directory) / "case", env)
+
+
+def test_a_job_and_its_tools_are_told_what_it_has(bare: Cluster) -> None:
+    bare.start_master()
+    for name in ("n1", "n2"):
+        bare.start_agent(name, resources="cpus:2;mem:1024")
+    bare.ok("slurm", "install", str(bare.directory / "bin"))
+    become_member(bare)
+
+    output, errors = run_script(bare, TOLD)
+
+    lines = output.splitlines()
+    masks = str(min(2, len(os.sched_getaffinity(0))))
+    told = ["1 own 600 unset", "1 own 1200 unset", "1 1", "same", masks, "unset"]
+    assert lines[2:] == [*told, "2", "TRES=cpu=4,mem=2G,node=2"], errors
+
+    held, running = (json.loads(line)["jobs"][0] for line in lines[:2])
+    assert (held["job_state"], held["job_resources"], running["job_state"]) == (["PENDING"], None, ["RUNNING"])
+    assert running["time_limit"] == {"set": True, "infinite": False, "number": 20}
+    assert [node["name"] for node in running["job_resources"]["nodes"]["allocation"]] == ["n1", "n2"]
 
 
 def test_a_member_gets_generic_resources(bare: Cluster) -> None:
@@ -35,14 +95,7 @@ def test_a_member_gets_generic_resources(bare: Cluster) -> None:
     bare.ok("slurm", "install", str(bare.directory / "bin"))
     become_member(bare)
     bare.ok("submit", "--hold", "--", "true")
-    env = bare.environment()
-    env["PATH"] = f"{bare.directory}/bin:{env['PATH']}"
-    env["SQUEUE_ALL_NAMES"] = ",".join(name for field in squeue.FIELDS for name in field.names.split())
-
-    # A member's task has its own /tmp.
-    with tempfile.TemporaryDirectory(dir="/run" if can_have_members() else None) as directory:
-        Path(directory).chmod(0o755)
-        output, errors = run_case(SCRIPT, Path(directory) / "case", env)
+    output, errors = run_script(bare, SCRIPT)
 
     assert output.splitlines() == [
         "sbatch: warning: ignoring --hint: tasks are not bound to sockets, cores or threads",

@@ -16,7 +16,7 @@ from mesos_actor.isolation.confinement.hooks import run_hook
 from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.devices import discovery as gpus
 from mesos_actor.isolation.devices.discovery import Gpu, Node, allowed_nodes, discover
-from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule
+from mesos_actor.isolation.devices.filter import DEFAULT_RULES, FUSE_RULE, DeviceRule
 from mesos_actor.isolation.devices.isolator import GPU_VARIABLE, DevicesIsolator, GpuInventory, NotEnoughGpus
 from mesos_actor.isolation.devices.selection import GpuSelection
 from mesos_actor.isolation.docker.spec import engine_limits
@@ -227,7 +227,7 @@ def test_gpus_come_with_nodes_rules_and_a_name(kernel: Recorder, tmp_path: Path)
     isolator = made(kernel, tmp_path)
 
     assert isolator.prepare(launch(A), "/box") == Contribution()
-    assert kernel.attached["/cgroup/a"] == DEFAULT_RULES
+    assert kernel.attached["/cgroup/a"] == (*DEFAULT_RULES, FUSE_RULE)
     contribution = isolator.prepare(launch(B, 2), "/box")
     assert contribution.env == {GPU_VARIABLE: "0000:00:00.0,0000:01:00.0"} | dict.fromkeys(VISIBLE_GPUS, "0,1")
     assert [node[0] for node in contribution.confine["devices"]] == [
@@ -408,8 +408,9 @@ def test_allowed_devices_pass_the_filter_and_enter_images(kernel: Recorder, tmp_
     isolator.start(kernel)
 
     assert isolator.prepare(launch(A), "/box") == Contribution()
-    assert kernel.attached[A] == (*DEFAULT_RULES, DeviceRule("c", 1, 7, "rw"))
+    assert kernel.attached[A] == (*DEFAULT_RULES, DeviceRule("c", 1, 7, "rw"), FUSE_RULE)
     assert isolator.prepare(launch(B, 0, IMAGE), "/box").confine == {"devices": [["/dev/full", "c", 1, 7, 0o666]]}
+    assert FUSE_RULE not in kernel.attached[B]
     for path in ("/dev", "/dev/missing", "/etc/passwd"):
         with pytest.raises(ConfigError, match=f"allowed_devices: {path} is neither"):
             allowed_nodes([path])

@@ -34,7 +34,7 @@ function entryOf(ui, params, isFinal) {
 export const read = (ui, params, isFinal = () => false) => entryOf(ui, params, isFinal).value;
 export const rowsOf = (answer) => (Array.isArray(answer) ? answer : []);
 
-/** The containers on the first of these hosts: id -> { job, cpus, bytes }. `cpus` is null until two readings differ. */
+/** The containers on the first of these hosts: id -> { job, cpus, bytes, gpuPercent, gpuBytes }. `cpus` is null until two readings differ. */
 export function measured(ui, agentIds) {
   const found = new Map();
   for (const host of [...new Set(agentIds)].sort().slice(0, MAX_MEASURED_HOSTS)) {
@@ -44,7 +44,7 @@ export function measured(ui, agentIds) {
       const then = earlier.get(row.container_id);
       const us = then ? row.timestamp_us - then.timestamp_us : 0;
       const cpus = us > 0 ? Math.max(0, (1000 * (row.cpu_time_ms - then.cpu_time_ms)) / us) : null;
-      found.set(row.container_id, { job: row.framework_id, cpus, bytes: row.rss_bytes });
+      found.set(row.container_id, { job: row.framework_id, cpus, bytes: row.rss_bytes, gpuPercent: row.gpu_percent, gpuBytes: row.gpu_memory_bytes });
     }
   }
   return found;

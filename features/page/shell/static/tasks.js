@@ -48,13 +48,20 @@ function files(ui, t) {
 
 /** The measured use of a running task against what it was given; the totals of an ended one, if they were measured. */
 function use(ui, t, launch) {
-  if (!isLive(t)) return [fact("CPU time", launch?.cpu_time_ms != null && `${number(launch.cpu_time_ms / 1000)} s`), fact("Peak memory", launch?.memory_peak_bytes != null && bytes(launch.memory_peak_bytes))];
+  const time = (ms) => ms != null && `${number(ms / 1000)} s`;
+  if (!isLive(t)) return [fact("CPU time", time(launch?.cpu_time_ms)), fact("GPU time", time(launch?.gpu_time_ms)), fact("Peak memory", launch?.memory_peak_bytes != null && bytes(launch.memory_peak_bytes))];
   const now = measured(ui, [t.agent_id]).get(t.container_id);
   const meter = (used, kind) => {
     const text = `${amount(used, kind)} of ${amount(t.resources[kind], kind)}`;
     return html`<span class="roll">${bar([[used, "fill"]], Math.max(used, t.resources[kind]), text)}${text}</span>`;
   };
-  return now ? [fact("CPUs used", now.cpus === null ? "measuring …" : meter(now.cpus, 0)), fact("Memory used", meter(now.bytes / 2 ** 20, 1))] : nothing;
+  if (!now) return nothing;
+  return [
+    fact("CPUs used", now.cpus === null ? "measuring …" : meter(now.cpus, 0)),
+    fact("Memory used", meter(now.bytes / 2 ** 20, 1)),
+    fact("GPUs used", t.resources[2] > 0 && (now.gpuPercent == null ? "not measured" : meter(now.gpuPercent / 100, 2))),
+    fact("GPU memory", now.gpuBytes != null && bytes(now.gpuBytes)),
+  ];
 }
 
 export function output(ui, heading) {

@@ -55,7 +55,7 @@ def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
             nodes = [node._replace(name=address) for node, address in zip(job.nodes, addresses, strict=True)]
             job = job._replace(nodes=nodes)
 
-    return script.build_environment(job, task_env, submitted_env, directory)
+    return script.build_environment(job, task_env, submitted_env, directory, (os.getuid(), os.getgid()))
 
 
 def _start_script(job: Allocation) -> int:

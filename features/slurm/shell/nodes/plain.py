@@ -14,6 +14,7 @@ from __future__ import annotations
 import binascii
 import functools
 import json
+import os
 import posixpath
 import threading
 import time
@@ -24,6 +25,7 @@ import msgspec
 
 from .....isolation.exec_sessions.stand_in import ASKS_FOR_SIGNAL, StandIn
 from .....isolation.launcher.program import Shortcut
+from .....isolation.pipeline.command import owner_of
 from .....protocol.environment import SANDBOX
 from .....protocol.errors import MesosActorError
 from .....protocol.messages.values import Command
@@ -92,9 +94,14 @@ def plan_shortcut(command: Command, env: Mapping[str, str], hostname: str) -> Sh
         job = _read_job(env)
         if sum(job.request.layout) > 1 and not _look_up(hostname).is_set():
             return None  # `node.enter_job` may have to give the tasks an address by which they find each other
-        return _plan(job, _read_passed(env[PACKED]), env, carried.data or b"")
+        return _plan(job, _read_passed(env[PACKED]), env, carried.data or b"", _ids_of(command.user))
     except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError, MesosActorError):
         return None
+
+
+def _ids_of(user: str) -> tuple[int, int]:
+    owner = owner_of(user)  # the launch has looked the account up already
+    return (os.getuid(), os.getgid()) if owner is None else (owner.user_id, owner.group_id)
 
 
 @functools.lru_cache(maxsize=1)
@@ -137,11 +144,13 @@ def _read_passed(packed: str) -> _Passed:
     return passed
 
 
-def _plan(job: Allocation, passed: _Passed, task_env: Mapping[str, str], content: bytes) -> Shortcut:
+def _plan(
+    job: Allocation, passed: _Passed, task_env: Mapping[str, str], content: bytes, ids: tuple[int, int]
+) -> Shortcut:
     directory_env = {}
     if "TMPDIR" in passed.env:  # it may not exist on this host
         directory_env["TMPDIR"] = passed.env.pop("TMPDIR")
-    env = script.build_environment(job, script.without_our_defaults(task_env), passed.env, passed.directory)
+    env = script.build_environment(job, script.without_our_defaults(task_env), passed.env, passed.directory, ids)
 
     # The commands are links to one file, because creating a file is among the largest costs of a short task.
     folder = f"{task_env[SANDBOX]}/{sandbox.FOLDER}"

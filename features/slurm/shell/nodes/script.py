@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Mapping
 
 from .....protocol.environment import OF_THREADS, SANDBOX
-from ...allocation import NODES, PACKED, Allocation
+from ...allocation import NODES, PACKED, TIME_LIMIT, Allocation
 from .. import sandbox
 
 BASH_ENV = f'PATH="${SANDBOX}/{sandbox.FOLDER}/bin:$PATH"; unset BASH_ENV\n'.encode()
@@ -15,6 +16,8 @@ BASH_ENV = f'PATH="${SANDBOX}/{sandbox.FOLDER}/bin:$PATH"; unset BASH_ENV\n'.enc
 DUE_TO_LIMIT = " DUE TO TIME LIMIT"
 LIMIT_TOLERANCE_S = 2
 """A kill carries no cause, so the time limit is recognised by when it comes."""
+UNLIMITED_S = 365 * 86_400
+"""Slurm expects a job without a time limit to end after a year."""
 _IS_OUR_DEFAULT = re.compile(
     rf"{OF_THREADS}|(LOCAL_)?(RANK|WORLD_SIZE)|MASTER_(ADDR|PORT)|PORTS?\d*|GLOO_SOCKET_IFNAME|{PACKED}"
 ).fullmatch
@@ -27,15 +30,22 @@ def without_our_defaults(task_env: Mapping[str, str]) -> dict[str, str]:
 
 
 def build_environment(
-    job: Allocation, task_env: dict[str, str], submitted_env: dict[str, str], directory: str
+    job: Allocation, task_env: dict[str, str], submitted_env: dict[str, str], directory: str, ids: tuple[int, int]
 ) -> dict[str, str]:
-    """Return the script's variables."""
+    """Return the variables of a script that starts now. `ids` are those of its Unix user and group."""
     if task_env.get("USER") != job.request.user:  # the job runs as another user than its submitter
         submitted_env = {name: value for name, value in submitted_env.items() if name not in _USER_VARIABLES}
 
     env = task_env | submitted_env | job.variables()
     env[NODES] = json.dumps(job.nodes)
     env["PWD"] = directory
+    env["SLURM_JOB_UID"], env["SLURM_JOB_GID"] = map(str, ids)
+
+    start_s = int(time.time())
+    limit_s = int(task_env.get(TIME_LIMIT, job.request.limit_s))
+    env["SLURM_JOB_START_TIME"] = str(start_s)
+    env["SLURM_JOB_END_TIME"] = str(start_s + (limit_s or UNLIMITED_S))
+
     if job.request.gpus:
         env["SLURM_JOB_GPUS"] = task_env.get("CUDA_VISIBLE_DEVICES", "")
     env["PATH"] = sandbox.with_commands(env["PATH"], task_env[SANDBOX])

@@ -46,6 +46,7 @@ from ..protocol.task_state import Reason
 from ..protocol.validation.task_queue import array_error
 from .actor import Actor, Context, anybody, handles
 from .agent_health import Health
+from .agent_idle_limits import IdleLimits
 from .agent_parts.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
 from .agent_parts.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
 from .agent_parts.arrays import delete_ended
@@ -57,7 +58,6 @@ from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
 from .agent_parts.gpu_use import GpuUse
-from .agent_parts.idle_limits import IdleLimits
 from .agent_parts.image_lookups import ImageLookups
 from .agent_parts.launches import CONTAINERIZER
 from .agent_parts.leaving.departure import Departure
@@ -153,6 +153,7 @@ class Agent(Actor):
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.tasks.health = self.health
         self.tasks.watch_idleness = self.idle_limits.watch
+        self.idle_limits.send_pong = self.send_pong
         self.tasks.warn = self.sessions.warn
         self.reports.on_framework_left = self.send_pong
         self.registration.on_removed = lambda ctx, text: self._shut_down(ctx, ShutdownAgent(text, end_tasks=True))

@@ -33,6 +33,8 @@ _SMALLEST: dict[str, dict[str, Any]] = {
     "readiness_check": {"tcp": True},
 }
 _NEEDS: dict[str, dict[str, Any]] = {
+    "gpu_model": {"gpus": 1},
+    "gpu_mem": {"gpus": 1},
     "start_timeout": {"gang": True},
     "warn_before": {"time_limit": "1h"},
     "warn_signal": {"time_limit": "1h", "warn_before": "1m"},

@@ -13,6 +13,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from msgspec.structs import replace
+
+from ...protocol.durations import exact_text
 from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId
 from ...protocol.messages.agents import KillTaken, KillTask, ShutdownExecutor, ShutdownFramework
 from ...protocol.messages.containers import KillContainer
@@ -48,6 +51,15 @@ def sidecar_failure(run: TaskRun, outcome: TaskOutcome) -> str:
         see = f"; see: mesos-actor logs {run.task.task_id}" if run.pid else ""
         return f"Its init step {run.task.name} has failed: {why}{see}"
     return f"Its sidecar {run.task.task_id} has failed: {why}" if why and run.task.sidecar else ""
+
+
+def idle_outcome(run: TaskRun, killed: TaskOutcome) -> TaskOutcome:
+    """Return the outcome of a task that was killed for its idle limit."""
+    text = (
+        f"Ended at its idle limit: for {exact_text(run.task.idle_limit_ms)} it had next to no CPU or GPU use, and no "
+        "traffic in a session. For longer pauses, raise --idle-limit"
+    )
+    return replace(killed, state=TaskState.FAILED, reason=Reason.IDLE_LIMIT_REACHED, message=text)
 
 
 class TaskKills:

@@ -37,7 +37,6 @@ from ..settings import AgentSettings
 from ..task_ports import unchecked_port
 from .agent_resources import AgentResources
 from .executors import Executors
-from .idle_limits import idle_outcome
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -54,7 +53,7 @@ from .launches import (
 from .registration import Registration
 from .shares import choose_gpus, with_share
 from .status_updates import COMPLETION_TIMER, StatusUpdates
-from .task_kills import TaskKills, sidecar_failure
+from .task_kills import TaskKills, idle_outcome, sidecar_failure
 from .task_queues import NOT_STARTED, TaskQueues
 from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
 

@@ -25,16 +25,17 @@ def read_gpus(gpus: Sequence[Gpu], root: str = "/") -> list[GpuReading]:
     return [readings.get(gpu.address, unsupported) for gpu in gpus]
 
 
-def _read_amd(device: Path) -> GpuReading:
-    def number(name: str) -> int | None:
-        text = text_of(device / name)
-        return int(text) if text.isdecimal() else None
+def _read_number(file: Path) -> int | None:
+    text = text_of(file)
+    return int(text) if text.isdecimal() else None
 
-    busy_percent = number("gpu_busy_percent")
+
+def _read_amd(device: Path) -> GpuReading:
+    busy_percent = _read_number(device / "gpu_busy_percent")
     return GpuReading(
         model=text_of(device / "product_name"),  # only cards for servers have it
-        memory_bytes=number("mem_info_vram_total") or 0,
-        used_bytes=number("mem_info_vram_used"),
+        memory_bytes=_read_number(device / "mem_info_vram_total") or 0,
+        used_bytes=_read_number(device / "mem_info_vram_used"),
         busy_percent=busy_percent,
         error=f"cannot read {device}/gpu_busy_percent" if busy_percent is None else "",
     )

@@ -145,7 +145,7 @@ class Pong(Message, frozen=True):
     slow_starts: Few[SlowStart] = ()
     """The starts that hang. A Pong is also sent when they change."""
     idle_tasks: Few[tuple[Id[FrameworkId], Id[TaskId]]] = ()
-    """The tasks that have been warned of their idle limit."""
+    """The tasks that have been warned of their idle limit. A Pong is also sent after a warning."""
 
 
 class Vacated(Message, frozen=True):

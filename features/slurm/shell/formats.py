@@ -14,7 +14,7 @@ from .. import hostlist
 from ..allocation import Allocation, Node
 from ..hosts import natural
 from ..listing import LIVE, PENDING, STATES, Entry
-from ..options import Options
+from ..options import Options, split_gres
 from ..tables.fields import NULL as NULL
 from ..tables.fields import Constant
 from .cluster import belongs_to
@@ -386,3 +386,49 @@ def _find_field(fields: Mapping[str, T], name: str, option: str) -> T:
     if name not in fields:
         raise InvalidInput(f"{option}: the field {name!r} is not supported; there are: {' '.join(fields)}")
     return fields[name]
+
+
+def _real_or_expected_start_s(entry: Entry) -> int:
+    return started_s(entry) or (entry.place.start_us or 0) // 1_000_000
+
+
+def start_s(entry: Entry) -> int:
+    """When it has started, is expected to, or may at the earliest; 0 if that is not known."""
+    if entry.place.place:  # its --begin has passed
+        return _real_or_expected_start_s(entry)
+    return started_s(entry) or entry.job.begin_s
+
+
+def scheduled_nodes(entry: Entry) -> str:
+    """Where it is expected to start."""
+    return hostlist.compress(sorted(entry.place.hosts, key=natural)) or NULL
+
+
+def priority(entry: Entry) -> int:
+    """As in Slurm, the highest goes first, and a held job has 0. Any other job outside the queue has 1."""
+    if entry.job.is_held:
+        return 0
+    if not entry.place.place:
+        return 1
+    return 2 + entry.place.length - entry.place.place
+
+
+def end_s(entry: Entry) -> int:
+    """When it has ended, or will reach its time limit; 0 if that is not known."""
+    if entry.state not in LIVE:
+        return ended_s(entry)
+
+    begin_s = _real_or_expected_start_s(entry)
+    if begin_s and entry.job.limit_s:
+        return begin_s + entry.job.limit_s
+    return 0
+
+
+def gres(entry: Entry) -> str:
+    """Its generic resources on each node."""
+    asked = split_gres(entry.job.request.noted.get("gres", ""))
+    if asked:
+        return ",".join(f"gres:{item}" for item in asked)
+    if not entry.job.request.gpus:
+        return "N/A"
+    return f"gres:gpu:{entry.job.request.gpus}"

@@ -26,7 +26,7 @@ from ..options import Options, parse_time_limit, read_count, read_nice
 from ..request import MAX_ARRAY_TASKS
 from ..tables.queries import SCONTROL, SCONTROL_COMMANDS, SCONTROL_SUBJECTS
 from ..tables.rows import Table
-from . import cluster, formats, sinfo, squeue
+from . import cluster, formats, sinfo
 from .commands import SLURM_VERSION, UnknownJob
 from .formats import NULL, date, duration
 
@@ -66,7 +66,7 @@ def _job_record(entry: Entry) -> Record:
         {**ids, "JobName": request.name},
         {
             "UserId": entry.job.user,
-            "Priority": squeue.priority(entry),
+            "Priority": formats.priority(entry),
             "Nice": entry.job.nice,
             "Account": request.account or NULL,
             "QOS": formats.qos(entry),
@@ -80,12 +80,12 @@ def _job_record(entry: Entry) -> Record:
         },
         {"RunTime": duration(formats.elapsed_s(entry)), "TimeLimit": formats.limit(entry)},
         {"SubmitTime": date(request.submitted_s)},
-        {"StartTime": date(squeue.start_s(entry)), "EndTime": date(squeue.end_s(entry))},
+        {"StartTime": date(formats.start_s(entry)), "EndTime": date(formats.end_s(entry))},
         {"Partition": request.partition},
         {"NodeList": formats.nodes(entry) or NULL},
     ]
     if entry.place.hosts:
-        lines.append({"SchedNodeList": squeue.scheduled_nodes(entry)})
+        lines.append({"SchedNodeList": formats.scheduled_nodes(entry)})
     if entry.runs:
         lines.append({"BatchHost": entry.runs[0].host})
 
@@ -110,7 +110,7 @@ def _job_record(entry: Entry) -> Record:
         {"StdOut": formats.file(entry, 1)},
     ]
     if request.gpus or request.gres:
-        lines.append({"TresPerNode": squeue.gres(entry)})
+        lines.append({"TresPerNode": formats.gres(entry)})
     if request.mail_types:
         lines.append({"MailUser": request.mail_user or entry.job.user, "MailType": ",".join(request.mail_types)})
     return lines

@@ -4,16 +4,26 @@ from __future__ import annotations
 
 import time
 
-from .. import hostlist
 from ..allocation import CLUSTER_NAME
-from ..hosts import natural
 from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, Entry, parse_ids
-from ..options import BadOption, Options, split_gres
+from ..options import BadOption, Options
 from ..tables.fields import SQUEUE_CONSTANTS
 from ..tables.queries import SQUEUE
 from . import cluster, formats
 from .commands import UnknownJob
-from .formats import NULL, Field, Format, date, duration, elapsed_s, started_s
+from .formats import (
+    NULL,
+    Field,
+    Format,
+    date,
+    duration,
+    elapsed_s,
+    end_s,
+    gres,
+    priority,
+    scheduled_nodes,
+    start_s,
+)
 
 OPTIONS = SQUEUE
 SHORT = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R"
@@ -31,56 +41,10 @@ def _of_component(entry: Entry, value: object) -> object:
     return "N/A" if entry.job.component is None else value
 
 
-def _real_or_expected_start_s(entry: Entry) -> int:
-    return started_s(entry) or (entry.place.start_us or 0) // 1_000_000
-
-
-def start_s(entry: Entry) -> int:
-    """When it has started, is expected to, or may at the earliest; 0 if that is not known."""
-    if entry.place.place:  # its --begin has passed
-        return _real_or_expected_start_s(entry)
-    return started_s(entry) or entry.job.begin_s
-
-
-def scheduled_nodes(entry: Entry) -> str:
-    """Where it is expected to start."""
-    return hostlist.compress(sorted(entry.place.hosts, key=natural)) or NULL
-
-
-def priority(entry: Entry) -> int:
-    """As in Slurm, the highest goes first, and a held job has 0. Any other job outside the queue has 1."""
-    if entry.job.is_held:
-        return 0
-    if not entry.place.place:
-        return 1
-    return 2 + entry.place.length - entry.place.place
-
-
-def end_s(entry: Entry) -> int:
-    """When it has ended, or will reach its time limit; 0 if that is not known."""
-    if entry.state not in LIVE:
-        return formats.ended_s(entry)
-
-    begin_s = _real_or_expected_start_s(entry)
-    if begin_s and entry.job.limit_s:
-        return begin_s + entry.job.limit_s
-    return 0
-
-
 def _nodes_or_reason(entry: Entry) -> str:
     if entry.state in (RUNNING, COMPLETING, COMPLETED) or entry.reason == "None":
         return formats.nodes(entry)
     return f"({entry.reason})"
-
-
-def gres(entry: Entry) -> str:
-    """Its generic resources on each node."""
-    asked = split_gres(entry.job.request.noted.get("gres", ""))
-    if asked:
-        return ",".join(f"gres:{item}" for item in asked)
-    if not entry.job.request.gpus:
-        return "N/A"
-    return f"gres:gpu:{entry.job.request.gpus}"
 
 
 def _noted_field(letter: str, name: str, header: str, option: str, otherwise: str) -> Field[Entry]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from ...allocation import CLUSTER_NAME
 from ...listing import Entry
-from .. import formats, squeue
+from .. import formats
 
 if TYPE_CHECKING:
     from .....protocol.rows import JsonObject
@@ -52,14 +52,14 @@ def _progress(entry: Entry) -> JsonObject:
     return {
         "job_state": [entry.state],
         "state_reason": entry.reason,
-        "priority": _number(squeue.priority(entry)),
+        "priority": _number(formats.priority(entry)),
         "restart_cnt": entry.restarts,
         "submit_time": _number(entry.job.request.submitted_s),
         "eligible_time": _number(formats.eligible_s(entry)),
-        "start_time": _number(squeue.start_s(entry)),
-        "end_time": _number(squeue.end_s(entry)),
+        "start_time": _number(formats.start_s(entry)),
+        "end_time": _number(formats.end_s(entry)),
         "nodes": formats.nodes(entry),
-        "scheduled_nodes": _text(squeue.scheduled_nodes(entry)),
+        "scheduled_nodes": _text(formats.scheduled_nodes(entry)),
         "batch_host": formats.batch_host(entry, otherwise=""),
         "tres_alloc_str": formats.resources(entry) if entry.runs else "",
         "job_resources": _allocation(entry) if entry.runs else None,
@@ -98,7 +98,7 @@ def _request(entry: Entry) -> JsonObject:
         "cpus": _number(formats.cpus(entry)),
         "memory_per_node": _number(request.mem_mib),
         "tres_req_str": formats.resources(entry),
-        "tres_per_node": _text(squeue.gres(entry)).replace("gres:", "gres/"),
+        "tres_per_node": _text(formats.gres(entry)).replace("gres:", "gres/"),
         "command": request.command,
         "current_working_directory": request.directory,
         "standard_input": formats.file(entry, 0),

@@ -8,8 +8,7 @@ from ...listing import PENDING, Entry, parse_ids
 from ...options import Options
 from ...tables.queries import SPRIO
 from .. import cluster, formats
-from ..formats import Field, Format
-from ..squeue import priority
+from ..formats import Field, Format, priority
 
 OPTIONS = SPRIO
 SHORT = "%.15i %9r %.10Y %.10S %.10F"

@@ -10,26 +10,24 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
-from msgspec.structs import replace
 
-from ...protocol.durations import exact_text
-from ...protocol.environment import GANG_SIZE
-from ...protocol.ids import ContainerId, FrameworkId, TaskId
-from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.containers import Usage
-from ...protocol.task_state import IDLE_WARNING, Reason, TaskState
-from ..actor import SECOND_US, Context
-from ..composition import timer
-from .client_requests import ClientRequests
-from .gpu_use import MAX_AGE_US, GpuUse
-from .launches import TaskOutcome
-from .status_updates import StatusUpdates
-from .task_kills import TaskKills
-from .update_streams import WINDOW
-from .workload import TaskRun, Workload
+from ..protocol.durations import exact_text
+from ..protocol.environment import GANG_SIZE
+from ..protocol.ids import ContainerId, FrameworkId, TaskId
+from ..protocol.messages.bounds import MAX_FEW
+from ..protocol.messages.containers import Usage
+from ..protocol.task_state import IDLE_WARNING, TaskState
+from .actor import SECOND_US, Context
+from .agent_parts.client_requests import ClientRequests
+from .agent_parts.gpu_use import MAX_AGE_US, GpuUse
+from .agent_parts.status_updates import StatusUpdates
+from .agent_parts.task_kills import TaskKills
+from .agent_parts.update_streams import WINDOW
+from .agent_parts.workload import TaskRun, Workload
+from .composition import timer
 
 IDLE_TIMER = "idle"
 MIN_INTERVAL_US = 2 * SECOND_US
@@ -39,15 +37,6 @@ MAX_IDLE_CPU_PERCENT = 2
 """Of one core. A notebook server that only waits stays below this."""
 MAX_IDLE_BYTES_PER_S = 100_000
 UNMEASURED = "Its idle limit has no effect, because the use of its GPUs cannot be measured"
-
-
-def idle_outcome(run: TaskRun, killed: TaskOutcome) -> TaskOutcome:
-    """Return the outcome of a task that was killed for its idle limit."""
-    text = (
-        f"Ended at its idle limit: for {exact_text(run.task.idle_limit_ms)} it had next to no CPU or GPU use, and no "
-        "traffic in a session. For longer pauses, raise --idle-limit"
-    )
-    return replace(killed, state=TaskState.FAILED, reason=Reason.IDLE_LIMIT_REACHED, message=text)
 
 
 def _interval_us(run: TaskRun) -> int:
@@ -89,6 +78,9 @@ class _Watch(msgspec.Struct):
 
 class IdleLimits:
     """Measures only while a task has an idle limit, and all containers at once."""
+
+    send_pong: Callable[[Context], None]
+    """Tells the leader of a change of `warned_tasks`."""
 
     def __init__(
         self, reports: StatusUpdates, kills: TaskKills, requests: ClientRequests, gpu_use: GpuUse, workload: Workload
@@ -135,12 +127,16 @@ class IdleLimits:
         return not self._workload.frameworks[run.framework_id].leaving
 
     def _on_usage(self, ctx: Context, usages: Mapping[ContainerId, Usage]) -> None:
+        warned = self.warned_tasks()
         for watch in self._watches.values():
             # Another task's short limit must not make this one's average so short that a moment's work counts.
             is_due = ctx.now_us - watch.measured_us >= _interval_us(watch.run) // 2
             if is_due and self._is_limited(watch.run) and watch.run.stream.state is TaskState.RUNNING:
                 self._note_activity(watch, usages, ctx.now_us)
                 self._apply_limit(ctx, watch)
+
+        if self.warned_tasks() != warned:
+            self.send_pong(ctx)
 
     def _members(self, run: TaskRun) -> Iterable[TaskRun]:
         group = self._workload.frameworks[run.framework_id].groups.get(run.task.group)

@@ -35,7 +35,7 @@ TIME_LIMITS = (
     Column("NAME", "name"),
     Column("DEFAULT", lambda row: _format_limit(row["default_ms"]), right=True),
     Column("MAX", lambda row: _format_limit(row["max_ms"]), right=True),
-    Column("IDLE", lambda row: _format_limit(row["idle_ms"]) if row["idle_ms"] else "", right=True, optional=1),
+    Column("IDLE", lambda row: _format_limit(row["idle_ms"]), right=True),
 )
 
 

@@ -23,7 +23,7 @@ def test_every_command_shows_the_default_and_refuses_more_than_the_maximum(clust
 
     cluster.ok("time-limit", "set", "--partition", "main", "--max", "2h")
     cluster.ok("time-limit", "set", "--partition", "main", "--default", "30m")
-    assert cluster.ok("time-limit", "list").split()[-4:] == ["partition", "main", "30m", "2h"]
+    assert cluster.ok("time-limit", "list").split()[-5:] == ["partition", "main", "30m", "2h", "none"]
     assert slurm("sinfo -h -o %L/%l") == "30:00/2:00:00"
     assert "DefaultTime=00:30:00 MaxTime=02:00:00" in slurm("scontrol -o show partition")
 
@@ -59,5 +59,5 @@ def test_a_roles_idle_limit_warns_and_then_ends_a_run(cluster: Cluster) -> None:
 
     done = cluster.cli("run", "--role", "lab", "--", "sleep", "600")
 
-    assert done.returncode == 124
-    assert done.stderr.index("Idle, and will be ended") < done.stderr.index("Ended at its idle limit")
+    assert done.status == 124
+    assert done.err.index("Idle, and will be ended") < done.err.index("Ended at its idle limit")

@@ -3,8 +3,8 @@
 Guarded: the clocks of `time`, `time.sleep`, the functions of `random`, a `random.Random` without a seed, `uuid1` and
 `uuid4`, `secrets`, `os.urandom`, threads, sockets and processes. The guards are installed when `World.run` or `until`
 begins and removed when it ends, so the rest of a test may use all of them. They miss functions imported by name earlier
-(`from time import time`), and `datetime.now`, which is written in C. Threads that were started before the simulation are
-no part of it, and are not guarded.
+(`from time import time`), and `datetime.now`, which is written in C. Threads that were started before the
+simulation are no part of it, and are not guarded.
 """
 
 from __future__ import annotations

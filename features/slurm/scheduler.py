@@ -27,7 +27,7 @@ from ..jobs.batch.scheduler import Batch
 from ..jobs.batch.state import BatchState
 from ..jobs.specs.fields import parse_indexes
 from ..jobs.specs.jobs import BatchSpec, batch_spec
-from .allocation import NODES, REQUEST
+from .allocation import NODES, REQUEST, TIME_LIMIT
 from .dependencies import IMPOSSIBLE, MET, REASONS, UNMET, combine_verdicts, encode_verdicts, read_verdicts, record_key
 from .hosts import natural
 from .listing import QUERY, Job, checked_request, jobs_of
@@ -38,7 +38,11 @@ POLL = "awaited-tasks/"
 """The timer that polls the jobs of task dependencies. With a job's number, the id of that query."""
 MIN_POLL_S = 1.0
 MAX_POLL_S = 15.0
-_LIMITS = {Reason.MAX_COMPLETION_TIME_REACHED: "TIMEOUT 0:0", Reason.CONTAINER_LIMITATION_MEMORY: "OUT_OF_MEMORY 0:125"}
+_LIMITS = {
+    Reason.IDLE_LIMIT_REACHED: "TIMEOUT 0:0",
+    Reason.MAX_COMPLETION_TIME_REACHED: "TIMEOUT 0:0",
+    Reason.CONTAINER_LIMITATION_MEMORY: "OUT_OF_MEMORY 0:125",
+}
 
 
 def ending_of(status: Status) -> str:
@@ -301,7 +305,7 @@ class SlurmJob(Batch):
         super().on_offers(sorted(offers, key=lambda offer: natural(offer.hostname)))
 
     def _prepare_launches(self, parts: Sequence[tuple[Offer, list[Launch]]]) -> Sequence[tuple[Offer, list[Launch]]]:
-        """Tell each task the names and the CPUs of its job's nodes."""
+        """Tell each task the names and the CPUs of its job's nodes, and hold the task to its CPUs."""
         gang_nodes = []
         if len(self.request.layout) > 1:
             for offer, launches in parts:
@@ -330,8 +334,8 @@ def _with_nodes(launch: Launch, offer: Offer, gang_nodes: list[tuple[str, int]])
     for task in launch.tasks:
         assert task.command is not None
         nodes = gang_nodes or [_node_of(offer, task)]
-        env = task.command.env | {NODES: json.dumps(nodes)}
+        env = task.command.env | {NODES: json.dumps(nodes), TIME_LIMIT: str(task.max_completion_ms // 1_000)}
         if gang_nodes:
             env[MPI] = "none"  # its steps are MPI worlds, but its nodes are not
-        tasks.append(replace(task, command=replace(task.command, env=env)))
+        tasks.append(replace(task, command=replace(task.command, env=env, binds_cpus=True)))
     return replace(launch, tasks=tuple(tasks))

@@ -2,7 +2,7 @@
 # OpenSSH 9.2: whether ssh tells the server that its output is closed depends on the name that the server gives itself.
 #
 # The request eow@openssh.com is not negotiated. ssh sends it only if the server's version begins with "OpenSSH", and
-# otherwise discards the output in silence. So with other servers, `ssh HOST COMMAND | head` does not stop the command.
+# otherwise discards the output in silence. So other servers never learn that nobody reads.
 #
 # Seen: the same asyncssh server gets the request as "OpenSSH_compatible", and not as "AsyncSSH".
 set -euo pipefail

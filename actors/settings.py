@@ -108,6 +108,8 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How long `mesos-actor history` keeps ended tasks, frameworks and daily usage. 0: no history is recorded."""
     history_max_bytes: int = 1 << 30
     """Limit on a master's history file. Above it, the oldest ended tasks are deleted; their usage stays."""
+    max_backups: int = 7
+    """How many daily backups are kept in `backup_dir`."""
     results_max_age_ms: int = 7 * 24 * 3600 * 1000
     """How long the masters keep the output files and logs that leaving hosts have saved."""
     results_max_bytes: int = 10 << 30

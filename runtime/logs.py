@@ -8,6 +8,7 @@ written are counted in `lost`. In a program that embeds us, the lines go to Pyth
 from __future__ import annotations
 
 import logging
+import os
 import string
 import sys
 import time
@@ -35,6 +36,7 @@ MAX_FIELD_CHARS = 4_096
 """A longer value is cut, with a mark. A traceback may be four times as long."""
 
 _RANK = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+_SYSLOG_LEVELS = {"debug": 7, "info": 6, "warning": 4, "error": 3}
 _COLOURS = {"debug": "\033[2m", "info": "", "warning": "\033[33m", "error": "\033[31m"}
 
 
@@ -56,6 +58,7 @@ class Log:
         if level not in _RANK:
             raise ConfigError(f"log level {level!r}: must be one of {', '.join(_RANK)}")
         self._stream = stream
+        self._is_journal = _is_journal(stream or sys.stderr)
         self._json = json
         self._threshold = _RANK[level]
         self._wall_s = wall_s
@@ -160,11 +163,12 @@ class Log:
     def _write(self, now_s: float, level: str, event: str, actor: str, cause: str, fields: Mapping[str, Any]) -> None:
         stream = self._stream or sys.stderr
         try:
-            stream.write(
+            text = (
                 _json_line(now_s, level, event, actor, cause, fields)
                 if self._json
                 else _text_line(now_s, level, event, actor, cause, fields, stream.isatty())
             )
+            stream.write(_with_syslog_level(text, level) if self._is_journal else text)
             stream.flush()
         except (OSError, ValueError):  # a full disk, a closed pipe, a closed stream
             self.lost += 1
@@ -222,6 +226,25 @@ class _Seen(Struct, eq=False):
     event: str
     actor: str
     count: int = 0
+
+
+def _is_journal(stream: TextIO) -> bool:
+    """Whether systemd's journal reads the stream. A process with another stream may have inherited the variable."""
+    journal = os.environ.get("JOURNAL_STREAM")
+    if not journal:
+        return False
+
+    try:
+        found = os.fstat(stream.fileno())
+    except (OSError, ValueError):  # a stream in memory, or a closed one
+        return False
+    return journal == f"{found.st_dev}:{found.st_ino}"
+
+
+def _with_syslog_level(text: str, level: str) -> str:
+    """Begin each line with the prefix of sd-daemon(3), which the journal takes off."""
+    number = _SYSLOG_LEVELS.get(level, _SYSLOG_LEVELS["error"])
+    return "".join(f"<{number}>{line}\n" for line in text.removesuffix("\n").split("\n"))
 
 
 def _plain(value: Any) -> Any:

@@ -23,6 +23,7 @@ from .store import is_unused
 STOP_SIGNAL = signal.SIGUSR1
 """Tells the process in a work directory to end with its tasks. SIGTERM leaves them running."""
 STORE_FILE = "state.sqlite3"
+HISTORY_DIRECTORY = "history"
 REGISTRY_DIRECTORY = "registry"
 LAUNCHER_DIRECTORY = "launcher"
 IMAGE_FILE = "disk.img"

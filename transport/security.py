@@ -54,6 +54,9 @@ ASK_FOR_INVITATION = (
     "ask an operator for an invitation (`mesos-actor invite user NAME`), or name your keys with --key-dir"
 )
 
+SERVICE_USER = "mesos-actor"
+"""The Unix user of the master's systemd unit. Root shares that user's key directory, so that a host needs only one."""
+
 AGENT_SUFFIX = ".agent"
 _KEY_LENGTH = 40
 _SEALING_KEY_BYTES = 32
@@ -394,8 +397,37 @@ def _check_private(path: Path) -> None:
     if mode & 0o077:
         fix = "0700" if stat.S_ISDIR(found.st_mode) else "0600"
         raise SecurityError(f"{path} is open to others (mode {mode:04o}): chmod {fix} {path}")
-    if found.st_uid not in (os.geteuid(), 0):
+    if found.st_uid not in (os.geteuid(), 0) and not _is_shared_with_root(found):
         raise SecurityError(f"{path} belongs to user {found.st_uid}: it must be yours (chown {os.geteuid()} {path})")
+
+
+def _is_shared_with_root(found: os.stat_result) -> bool:
+    """Whether this process is root, and the file belongs to SERVICE_USER."""
+    if os.geteuid() != 0 or found.st_uid == 0:
+        return False
+    import pwd
+
+    try:
+        return pwd.getpwnam(SERVICE_USER).pw_uid == found.st_uid
+    except KeyError:
+        return False
+
+
+def _give_to_service(descriptor: int, path: Path) -> None:
+    """Give root's new file to SERVICE_USER if its directory is that user's, or the master could not read the file."""
+    if not _is_shared_with_root(path.parent.stat()):
+        return
+
+    # That user could exchange the directory for a link meanwhile, so find the file in the directory that is checked.
+    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        owner = os.fstat(directory)
+        if _is_shared_with_root(owner) and os.path.samestat(
+            os.lstat(path.name, dir_fd=directory), os.fstat(descriptor)
+        ):
+            os.fchown(descriptor, owner.st_uid, owner.st_gid)
+    finally:
+        os.close(directory)
 
 
 def read_or_create_secret(path: Path) -> bytes:
@@ -444,6 +476,7 @@ def _draft_of(path: Path, content: bytes, mode: int) -> Iterator[Path]:
     draft = path.with_name(f".{path.name}.{os.urandom(8).hex()}")
     try:
         with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
+            _give_to_service(file.fileno(), draft)
             file.write(content + b"\n")
             file.flush()
             os.fsync(file.fileno())

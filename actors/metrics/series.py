@@ -51,8 +51,8 @@ OF_LEADER = {
     "problems": Family("gauge", ("severity",), "Problems that need a person."),
     "problem_info": Family(
         "gauge",
-        ("kind", "severity", "subject", "title", "text", "remedy", "command"),
-        "1 for each of the first 100 problems, in the words of `mesos-actor status`.",
+        ("kind", "severity", "role", "subject", "title", "text", "remedy", "command"),
+        "1 for each of the first 100 problems, in the words of `mesos-actor status`. Only those of jobs have a role.",
     ),
     "agents": Family("gauge", ("state",), "Agents by state."),
     "agent_conditions": Family("gauge", ("kind",), "Agents that have a condition of this kind."),

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict, replace
 
+from ...protocol.access import DEFAULT_ROLE
 from ...protocol.ids import AgentId, FrameworkId, TaskId, id_number, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.containers import ONLY_LOOPBACK
@@ -416,13 +417,33 @@ def of_framework(
         if waits and is_served:
             continue
         if view.now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0) or (waits and is_hopeless):
+            if fault.kind == "starved":
+                obstacle = obstacle or _obstacle_of_gang(finder, framework)
+                if obstacle is None and _is_queued(view, framework):
+                    continue
             problem = _of_fault(view, framework, progress, fault, since_us, is_name_unique)
             cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
             yield replace(problem, **_advice(cause)) if cause else problem
     if obstacle is not None and is_hopeless and WAITING.isdisjoint(framework.faults_since_us):
-        title = f"A task of {framework.info.name} cannot start"
-        framework_id = framework.framework_id
-        yield Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
+        yield _unfit(framework, obstacle)
+
+
+def _unfit(framework: FrameworkEntry, obstacle: Obstacle) -> Problem:
+    title = f"A task of {framework.info.name} cannot start"
+    framework_id = framework.framework_id
+    return Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
+
+
+def _is_queued(view: View, batch: FrameworkEntry) -> bool:
+    """Whether the batch merely waits its turn. On an idle cluster, a batch that asks for room is behind nobody."""
+    cluster = view.cluster
+    return not batch.demands or bool(cluster.offers) or any(agent.tasks for agent in cluster.agents.values())
+
+
+def _obstacle_of_gang(finder: ObstacleFinder, batch: FrameworkEntry) -> Obstacle | None:
+    """What keeps the ranks of a gang from starting together, although each of them would fit."""
+    gangs = (Needs.of(demand) for demand in batch.demands[:MAX_DEMANDS] if demand.gang)
+    return next(filter(None, map(finder.obstacle, gangs)), None)
 
 
 def _number(framework: FrameworkEntry) -> str:
@@ -566,7 +587,7 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
     match fault.kind:
         case "starved":
             title = f"{name} has no running task"
-            text = f"It waits in the queue with {counted(fault.count, 'task')} of {_needs(progress)}."
+            text = f"Although no host is busy, it waits with {counted(fault.count, 'task')} of {_needs(progress)}."
             if fault.text:
                 text += f" It starts only together with the minimum of its services: {quoted(fault.text)}."
             remedy = "See its place, the reason and the expected start."
@@ -679,16 +700,27 @@ def problems(view: View) -> list[Problem]:
         if framework.framework_id in view.cluster.orphans:
             found.append(of_orphan(framework))
         elif framework.is_active and _waits_for_driver(view, framework):
-            continue
+            obstacle = _obstacle(finder, framework)
+            if obstacle is not None and obstacle.is_lasting:
+                found.append(_unfit(framework, obstacle))
         elif framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:
             found += of_framework(view, finder, framework, names[framework.info.name] == 1)
         if framework.job is not None and framework.job.properties.has_copies:
             found += _of_loopback(framework)
-    return sorted(found, key=lambda problem: problem.severity != "critical")
+    found.sort(key=lambda problem: problem.severity != "critical")
+    return [_with_role(view, problem) for problem in found]
+
+
+def _with_role(view: View, problem: Problem) -> Problem:
+    """Add the role of the problem's job, unless the cause is in a host or a master, which only an operator can mend."""
+    framework = view.cluster.frameworks.get(FrameworkId(problem.framework_id))
+    if framework is None or problem.agent_id or (problem.kind == "scheduler-away" and framework.scheduler_problem):
+        return problem
+    return replace(problem, role=next(iter(framework.info.roles), DEFAULT_ROLE))
 
 
 def _waits_for_driver(view: View, framework: FrameworkEntry) -> bool:
-    """Whether these are the workers of a driver that does not run. Any problem is then the driver's."""
+    """Whether these are the workers of a driver that does not run. Their wait is then the driver's."""
     if WORKERS_LABEL not in framework.info.labels:
         return False
     driver = view.cluster.frameworks.get(FrameworkId(framework.info.labels.get(PARENT_LABEL, "")))

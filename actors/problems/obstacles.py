@@ -86,7 +86,7 @@ class ObstacleFinder:
                 room += result.count
                 peers.add(spec, result.count)
                 if room >= needs.together:
-                    return self._of_limit(needs.role, needs.resources.scalars())
+                    return self._of_limit(needs.role, needs.resources.scalars(), needs.together)
 
         if room:
             # Under CLUSTER or GROUP_BY, the count depends on the order of the hosts, and so proves nothing.
@@ -103,13 +103,13 @@ class ObstacleFinder:
             return Obstacle(text, "add a lasting host", command("hosts"))
         return _of_constraints(list(unmet)) if unmet else None
 
-    def _of_limit(self, role: str, wanted: Mapping[str, int]) -> Obstacle | None:
+    def _of_limit(self, role: str, wanted: Mapping[str, int], together: int) -> Obstacle | None:
+        who = "a task" if together == 1 else "the gang"
         for quota in filter(None, (self._cluster.quotas.get(Role(name)) for name in lineage(role))):
             for name, limit in quota.limits.items():
-                if wanted.get(name, 0) > limit:
-                    text = (
-                        f"a task needs {_amount(name, wanted[name])}, and the quota of the role '{quota.role}' allows"
-                    )
+                needed = together * wanted.get(name, 0)
+                if needed > limit:
+                    text = f"{who} needs {_amount(name, needed)}, and the quota of the role '{quota.role}' allows"
                     remedy = "ask for less, or raise the quota"
                     return Obstacle(f"{text} {_amount(name, limit)} in all", remedy, command("quota", "list"))
         return None

@@ -37,6 +37,8 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     """The agent that it concerns, or the first of several."""
     framework_id: str = ""
     task_id: str = ""
+    role: str = ""
+    """The role of the job whose owner can mend it. Empty: it is the operators' problem."""
 
 
 def command(*words: str) -> str:

@@ -17,6 +17,7 @@ class Exit(enum.IntEnum):
     DONE = 0
     FAILED = 1
     WRONG_USE = 2
+    CRITICAL = 3
     AWAY = 69
     OUTPUT_LOST = 74
     NOT_YET = 75
@@ -30,6 +31,7 @@ MEANINGS = {
     Exit.DONE: "done; of `run` and `wait`: the work has finished",
     Exit.FAILED: "failed, or there is nothing of the name given; a line on standard error says which",
     Exit.WRONG_USE: "wrong use: an option, a value, a file or a setting that can never be right as it is",
+    Exit.CRITICAL: "`status`: it shows a critical problem",
     Exit.AWAY: "the cluster is away: nobody answered in time, or no master leads; the same may work later",
     Exit.OUTPUT_LOST: "`run`, `wait`: the work has finished, but a part of its output could not be brought here",
     Exit.NOT_YET: "`wait --for`: the time is over, and the work still runs",

@@ -23,7 +23,7 @@ from ...features.extensions import MASTER_EXTENSIONS
 from ...features.gateway.metrics.metered_master import MeteredMaster
 from ...features.gateway.shell.port_sharing.relay_port import RelayPort
 from ...features.history.shell.database import FileDatabase
-from ...features.history.shell.port import HistoryPort, Retention
+from ...features.history.shell.port import HistoryPort, NoHistoryPort, Retention
 from ...features.jobs.hosting.notifier import Notifier
 from ...features.jobs.shell.mail import NoticesPort
 from ...features.jobs.shell.port import SchedulersPort
@@ -41,10 +41,11 @@ from ...raft.node_settings import NodeSettings
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime
 from ...runtime.storage.reserve import Reserve
-from ...runtime.work_directory import REGISTRY_DIRECTORY, location_of
+from ...runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, location_of
 from ...transport import master_list
 from ...transport.security import Keys, published_text
 from ...transport.zmq import ZmqTransport
+from ..backups.port import BackupPlan, BackupPort
 from ..gateway.supervisor import GatewayConfig, GatewaySupervisor
 from .process_metrics import of_leader
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master
@@ -107,7 +108,6 @@ def return_long_blocks() -> None:
         mallopt(M_TRIM_THRESHOLD, KEPT_FREE_BYTES)
 
 
-HISTORY_DIRECTORY = "history"
 LOW_FACTOR = 2
 """The history stops at this multiple of `disk_low_bytes`, before the master reports a full disk."""
 
@@ -154,6 +154,10 @@ class MasterAssembly:
             self._history = self._history_port(runtime)
             self._registry.begin_copy_check = self._history.begin_copy_check
             runtime.add_port("history", self._history)
+        else:
+            runtime.add_port("history", NoHistoryPort())
+        if self.config.backup_dir:
+            runtime.add_port("backups", self._backup_port())
         self._results = ResultsPort(self._registry.own_and_others, self._results_database, self._results_retention())
         runtime.add_port("results", self._results)
         self.relay = RelayPort(
@@ -234,6 +238,18 @@ class MasterAssembly:
 
         tracer = _tracer(runtime, self.config.otlp_endpoint) if self.config.otlp_endpoint else None
         return HistoryPort(self._registry.own_and_others, database, self._retention(), tracer)
+
+    def _backup_port(self) -> BackupPort:
+        def plan() -> BackupPlan:
+            return BackupPlan(
+                master=self._master_addresses()[0],
+                key_dir="" if self._keys is None else str(self._keys.directory),
+                directory=str(self.config.backup_dir),
+                count=self.config.master.max_backups,
+                low_bytes=2 * LOW_FACTOR * self.config.master.disk_low_bytes,
+            )
+
+        return BackupPort(plan, lambda: self._registry.replica.engine.leads, lambda: time.time_ns() // 1_000)
 
     def _retention(self) -> Retention:
         return Retention(self.config.master.history_max_age_ms * 1_000, self.config.master.history_max_bytes)

@@ -38,7 +38,7 @@ def _with_options(command: Callable[..., None], **options: tuple[type, Any]) -> 
             raise BadParameter(f"--output: {output!r} is not one of wide, json")
         if output == "json":
             named["as_json"] = True
-        token = VIEW.set(View(output == "wide", sort))
+        token = VIEW.set(View(output == "wide", sort, watch))
         try:
             if watch:
                 from .screen import watch_command

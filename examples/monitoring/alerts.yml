@@ -5,9 +5,9 @@ groups:
       # The leader's own findings, in the words of `mesos-actor status` and the web page. The words are looked up in the
       # annotations: as labels they would start a new alert whenever a number in them changes.
       - alert: MesosActorProblem
-        expr: max by (kind, severity, subject) (mesos_actor_problem_info)
+        expr: max by (kind, severity, subject) (mesos_actor_problem_info{role=""})
         for: 30s
-        annotations:
+        annotations: &words
           summary: >-
             {{ with printf "mesos_actor_problem_info{kind=%q,subject=%q}" $labels.kind $labels.subject | query }}{{ . | first | label "title" }}{{ end }}
           description: >-
@@ -15,6 +15,12 @@ groups:
             {{ . | first | label "remedy" }}{{ end }}
           command: >-
             {{ with printf "mesos_actor_problem_info{kind=%q,subject=%q}" $labels.kind $labels.subject | query }}{{ . | first | label "command" }}{{ end }}
+
+      # The same for the faults of jobs. Route every alert that has a `role` to that role's team.
+      - alert: MesosActorJobProblem
+        expr: max by (kind, severity, role, subject) (mesos_actor_problem_info{role!=""})
+        for: 30s
+        annotations: *words
 
       # What a leader cannot report.
       - alert: MesosActorNoLeader

@@ -16,9 +16,13 @@ tests:
       - {series: 'mesos_actor_process_max_fds{process="agent"}', values: 100x21}
       - {series: 'mesos_actor_agent_history_unconfirmed_tasks{instance="a"}', values: 3x5 30000x15}
       - {series: 'mesos_actor_problem_info{kind="k",severity="warning",subject="s"}', values: _x6 1x15}
+      - {series: 'mesos_actor_problem_info{kind="j",severity="critical",role="ads",subject="t"}', values: _x6 1x15}
     promql_expr_test:
       - expr: count(ALERTS)
         eval_time: 5m
       - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 20m
-        exp_samples: [{labels: "{}", value: 9}]
+        exp_samples: [{labels: "{}", value: 10}]
+      - expr: count by (alertname, role) (ALERTS{kind="j"})
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="MesosActorJobProblem",role="ads"}', value: 1}]

@@ -227,6 +227,32 @@ class HistoryRead(Message, frozen=True):
     text: str = ""
 
 
+# -- between a backup's client and a history port ---------------------------------------------------------------------
+
+
+class ExportHistory(Message, frozen=True):
+    """Requests the rows that changed after a position of the receiver's store. Answer: ExportedHistory, or Refused."""
+
+    operation_id: Id[OperationId]
+    after: int = 0
+    pull: int = 0
+    """That of the page before; 0 begins an export."""
+
+
+class ExportedHistory(Message, frozen=True):
+    """A page of an export. With the defaults, it says that this master keeps no history."""
+
+    operation_id: Id[OperationId]
+    store: Id[str] = ""
+    position: int = 0
+    pull: int = 0
+    """The number of the store's first PullHistory since the export began."""
+    rows: HistoryRows = HistoryRows()
+    more: bool = False
+    has_caught_up: bool = True
+    """The store has all rows that were confirmed when the export began."""
+
+
 # -- between the history ports of two masters -------------------------------------------------------------------------
 
 

@@ -11,6 +11,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Leader, QueryResult
 from ...protocol.messages.containers import FileData, FileList
 from ...protocol.messages.exec_sessions import ExecResult
+from ...protocol.messages.history import ExportedHistory
 from ...protocol.messages.raft import MemberDescription, RegistryPiece
 from ...protocol.messages.scheduler import OperationResult, Refused
 from ...protocol.ports import Outlet
@@ -24,7 +25,18 @@ from ..loop import Runtime
 from . import Report
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
-    (Leader, QueryResult, OperationResult, FileData, FileList, ExecResult, MemberDescription, RegistryPiece, Refused),
+    (
+        Leader,
+        QueryResult,
+        OperationResult,
+        FileData,
+        FileList,
+        ExecResult,
+        MemberDescription,
+        RegistryPiece,
+        ExportedHistory,
+        Refused,
+    ),
     Sender.ASKED,
 )
 """A client accepts only answers to its own requests."""

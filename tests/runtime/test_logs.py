@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -211,3 +212,17 @@ def test_the_program_chooses_the_level_at_any_time(caplog: pytest.LogCaptureFixt
     log.event("info", "wanted", {"name": "100%s"})
 
     assert caplog.messages == ["wanted name=100%s"]
+
+
+def test_only_the_journal_gets_the_level_of_each_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    journal, other = tmp_path / "journal", tmp_path / "other"
+    journal.touch()
+    monkeypatch.setenv("JOURNAL_STREAM", f"{journal.stat().st_dev}:{journal.stat().st_ino}")
+    for path in (journal, other):
+        with path.open("w") as stream:
+            Log(stream).event("info", "began")
+            Log(stream, json=True).event("warning", "slow")
+            Log(stream).event("error", "failed", {"text": "two\nlines"})
+
+    assert [line[:3] for line in journal.read_text().splitlines()] == ["<6>", "<4>", "<3>", "<3>", "<3>"]
+    assert "<" not in other.read_text()

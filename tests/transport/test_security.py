@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import multiprocessing
+import os
+import shutil
 import stat
 from pathlib import Path
 
@@ -158,3 +160,19 @@ def test_authorized_clients_are_named_by_their_files(tmp_path: Path) -> None:
     (authorized / "cluster.pub").write_text(public)
     with pytest.raises(SecurityError, match="'cluster' is reserved"):
         security.read_authorized(authorized)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_root_shares_the_keys_of_the_masters_user_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    keys = tmp_path / "keys"
+    create_cluster_key(keys)
+    for path in (keys, *keys.iterdir()):
+        shutil.chown(path, "nobody")
+    with pytest.raises(SecurityError, match="it must be yours"):
+        load_keys(keys)
+
+    monkeypatch.setattr("mesos_actor.transport.security.SERVICE_USER", "nobody")
+    rotate(keys)
+
+    assert load_keys(keys).previous_secret
+    assert {path.owner() for path in keys.iterdir()} == {"nobody"}

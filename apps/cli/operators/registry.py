@@ -5,23 +5,26 @@ from __future__ import annotations
 import contextlib
 import os
 import pwd
+import shutil
 import sys
-import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, BinaryIO
 
 import msgspec
 
-from ....protocol.messages.raft import MAX_BACKUP_BYTES
-from ....protocol.messages.registry import RECORD_KINDS, FrameworkRecord
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.registry import RECORD_KINDS, ClusterRecord, FrameworkRecord, SecretRecord
 from ....raft.accounts import Accounts
 from ....raft.backup import Backup, decode_backup, digest, encode_backup
 from ....runtime.config_values import refused
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
 from ....runtime.registry_client import RegistryText, read_registry
-from ....runtime.work_directory import REGISTRY_DIRECTORY, STORE_FILE
+from ....runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, STORE_FILE
+from ....transport.security import SERVICE_USER, key_file, load_keys, user_key_dir
+from ...backups.file import BackupWriter, read_backup, replacing
 from ...terminal.parameters import Argument, BadParameter, Option
 from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Group
 from ..output import Column, Row, age, fail, note, print_object, print_rows
@@ -181,9 +184,10 @@ def export(
     work_dir: Annotated[
         str, Option(metavar="DIR", help="Read the work directory of a stopped master instead of a cluster.")
     ] = "",
+    no_history: Annotated[bool, Option("--no-history", help="Leave the history out, as when it is damaged.")] = False,
     cluster: Connection = SLOW_CLUSTER,
 ) -> None:
-    """Write the whole registry as one JSON file: a backup.
+    """Write a backup: one JSON file with the registry, the history, and the fingerprint of the cluster's key.
 
     From a running cluster it is everything that was acknowledged. With --work-dir it is what one disk has: for when a
     majority of the masters is lost for ever. It may lack what the lost masters had acknowledged without this one, and
@@ -196,22 +200,26 @@ def export(
     """
     if work_dir and stale:
         raise BadParameter("--stale asks a running master, --work-dir reads a stopped one; give one of them")
+    from ...backups.history import fetch_history, read_history
+
     if work_dir:
-        backup = _from_directory(Path(work_dir).expanduser().absolute())
-        data = encode_backup(backup.records, backup.index, backup.term, backup.exported_us)
+        place = _find_registry(Path(work_dir).expanduser().absolute())
+        backup = _from_directory(place)
+        with _writing(file, encode_backup(backup.records, backup.index, backup.term, backup.exported_us)) as writer:
+            if not no_history:
+                read_history(place.with_name(HISTORY_DIRECTORY), writer.add)
     else:
         text = _read_registry(cluster, stale)
-        data = text.data
         backup = decode_backup(text.data)
         if stale:
             note(f"warning: {_freshness(text)}: this may lack what was acknowledged since")
-    _write(file, data)
+        with _writing(file, text.data) as writer:
+            if not no_history:
+                cluster.call(lambda client: fetch_history(client, text.source, writer.add, stale))
     note(f"exported {_summary(backup)}")
 
 
-def _from_directory(work_dir: Path) -> Backup:
-    from ....raft.offline import export_directory
-
+def _find_registry(work_dir: Path) -> Path:
     places = [work_dir / "master" / REGISTRY_DIRECTORY, work_dir / REGISTRY_DIRECTORY]
     there = [place for place in places if place.is_dir()]
     if len(there) != 1:
@@ -220,7 +228,13 @@ def _from_directory(work_dir: Path) -> Backup:
             f"--work-dir: {work_dir} holds {number} registry ({places[0]} or {places[1]}); name the --work-dir that "
             "the master was started with"
         )
-    backup, lost = export_directory(there[0], int(time.time() * 1_000_000))
+    return there[0]
+
+
+def _from_directory(place: Path) -> Backup:
+    from ....raft.offline import export_directory
+
+    backup, lost = export_directory(place, int(time.time() * 1_000_000))
     if lost:
         note(f"warning: damaged, and read up to there: {lost}")
     note(
@@ -240,28 +254,27 @@ def _summary(backup: Backup) -> str:
     return f"cluster {backup.cluster_id} as of index {backup.index}: {listed}; digest {digest(backup)}"
 
 
-def _write(file: str, data: bytes) -> None:
-    """Write the file atomically. Only its owner can read it, because it contains framework labels."""
-    if file == "-":
-        sys.stdout.buffer.write(data)
-        sys.stdout.buffer.flush()
-        return
-    path = Path(file).expanduser().absolute()
+@contextlib.contextmanager
+def _writing(file: str, registry: bytes) -> Iterator[BackupWriter]:
+    """Yield a writer for the history, and complete the backup if the block succeeds."""
     try:
-        if path.exists() and not path.is_file():
-            path.write_bytes(data)  # a pipe or a device: it cannot be replaced, and need not be
-            return
-        descriptor, partial = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-        try:
-            with open(descriptor, "wb") as opened:
-                opened.write(data)
-                opened.flush()
-                os.fsync(opened.fileno())
-            Path(partial).replace(path)
-        finally:
-            Path(partial).unlink(missing_ok=True)
+        with _open_output(file) as opened, activity("writing the backup"):
+            writer = BackupWriter(opened, registry)
+            yield writer
+            writer.finish()
     except OSError as error:
-        fail(f"{path}: {error.strerror or error}")
+        if file == "-":
+            raise  # reported like any command's lost output
+        fail(f"{file}: {error.strerror or error}")
+
+
+def _open_output(file: str) -> contextlib.AbstractContextManager[BinaryIO]:
+    if file == "-":
+        return contextlib.nullcontext(sys.stdout.buffer)
+    path = Path(file).expanduser().absolute()
+    if path.exists() and not path.is_file():
+        return path.open("wb")  # a pipe or a device: it cannot be replaced, and need not be
+    return replacing(path)
 
 
 def import_(
@@ -275,8 +288,10 @@ def import_(
     port: Annotated[int | None, Option(help="As in start: says which of the masters this is.")] = None,
     advertise: Annotated[str | None, Option(metavar="HOST", help="As in start.")] = None,
     config: Annotated[str | None, Option(metavar="FILE.toml", help="As in start.")] = None,
+    key_dir: Annotated[str | None, Option(metavar="DIR", help="As in start: it must have the backup's key.")] = None,
+    new_key: Annotated[bool, Option("--new-key", help="The backup's key is lost: go on with another one.")] = False,
 ) -> None:
-    """Prepare the work directory of a master that begins with an exported registry.
+    """Prepare the work directory of a master that begins with a backup.
 
     Do this on every master, with the same file and an empty work directory each, while all of them are stopped; then
     start them as always. Newer work runs on, and `status` names it. The old disks must never be started again.
@@ -286,11 +301,12 @@ def import_(
       mesos-actor registry import saved.json --work-dir /var/lib/mesos-actor --config /etc/mesos-actor/master.toml
     """
     from ....raft.offline import import_directory
+    from ...backups.history import restore_history
     from ...daemon.config import load_config
     from ...daemon.start_config import own_hosts, own_master, role_of
 
     options = {"masters": masters, "as": role_as, "port": port, "advertise": advertise, "config": config}
-    settings = load_config({**options, "work_dir": work_dir})
+    settings = load_config({**options, "work_dir": work_dir, "key_dir": key_dir})
     own = own_hosts(settings.masters)
     part = role_of(settings, own)
     if part.role == "agent":
@@ -298,16 +314,19 @@ def import_(
         raise refused("masters", listed, "does not name this host", "run this on a master, with its --port or --as")
     member = own_master(settings, part, own)
     path = _new_place(settings.work_dir, alone=part.role == "both")
-    backup = decode_backup(_read(file))
-    created = [directory for directory in (path, *path.parents) if not directory.exists()]
+    history = path.with_name(HISTORY_DIRECTORY)
+    created = [directory for directory in (history, path, *path.parents) if not directory.exists()]
     owner = _masters_user(path, settings.work_dir, settings.key_dir)
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True, mode=WORK_DIR_MODE)
-    except OSError as error:
-        fail(f"work_dir: {path.parent} cannot be made: {error.strerror}; name a directory this user may write to")
-    import_directory(path, backup, member, settings.masters or (member,), time.time_ns() // 1_000)
+    with _reading(file) as opened, activity("restoring the backup"):
+        backup, pages = read_backup(opened)
+        _check_key(backup, None if settings.insecure else settings.key_dir or user_key_dir(), new_key)
+        with _new_history(history):
+            restore_history(history, pages)
+            # The registry comes last: without it, no master starts on half a restore.
+            import_directory(path, backup, member, settings.masters or (member,), time.time_ns() // 1_000)
+
     if owner is not None:
-        for made in (*path.glob("*"), *filter(Path.exists, (path, *created))):
+        for made in (*path.glob("*"), *history.glob("*"), *filter(Path.exists, (path, *created))):
             os.lchown(made, *owner)
     print(f"{path}: {_summary(backup)}")
     others = [master for master in settings.masters if master != member]
@@ -318,6 +337,53 @@ def import_(
         "warning: never start a former disk of these masters again: it knows another past of the same cluster. The new "
         "disks have ids of their own, so that the others refuse the former ones; remove those."
     )
+
+
+def _check_key(backup: Backup, key_dir: Path | None, accepts_new_key: bool) -> None:
+    """Raise InvalidInput unless the master has the backup's key. `key_dir` is None for a master without security."""
+    from ....actors.tables.secret_store import SecretStore
+
+    wanted = next(record.key_fingerprint for record in backup.records if isinstance(record, ClusterRecord))
+    if not wanted:
+        return
+
+    keys = load_keys(key_dir) if key_dir is not None and key_file(key_dir) else None
+    if keys is None or keys.fingerprint != wanted:
+        held = "no key" if keys is None else f"the key {keys.fingerprint}"
+        mismatch = f"the backup is of a cluster with the key {wanted}, and {key_dir or 'an insecure master'} has {held}"
+        cost = "all agents and users must be invited again, and all secrets set again"
+    else:
+        # A rotation keeps the fingerprint, so only the secrets can tell of one.
+        store = SecretStore(lambda: keys.sealing_keys)
+        lost = [
+            record.path for record in backup.records if isinstance(record, SecretRecord) and not store.key_of(record)
+        ]
+        if not lost:
+            return
+        mismatch = f"the key was rotated, and {key_dir} lacks the key of the backup's secrets, such as {lost[0]}"
+        cost = "these secrets must be set again"
+
+    if not accepts_new_key:
+        raise InvalidInput(f"{mismatch}; name the right key with --key-dir. If it is lost, add --new-key: then {cost}")
+    note(f"warning: {mismatch}, so {cost}")
+
+
+@contextlib.contextmanager
+def _new_history(directory: Path) -> Iterator[None]:
+    """Create the history's directory, and remove it if the block fails, so that the import can be repeated."""
+    try:
+        directory.parent.mkdir(parents=True, exist_ok=True, mode=WORK_DIR_MODE)
+        directory.mkdir(mode=0o700)
+    except FileExistsError as error:
+        raise refused("work_dir", error.filename, "exists", "move it away, or import into a new directory") from None
+    except OSError as error:
+        fail(f"work_dir: {directory.parent} cannot be made: {error.strerror}; name a directory this user may write to")
+
+    try:
+        yield
+    except BaseException:
+        shutil.rmtree(directory)
+        raise
 
 
 def _masters_user(path: Path, work_dir: Path, key_dir: Path | None) -> tuple[int, int] | None:
@@ -334,7 +400,7 @@ def _masters_user(path: Path, work_dir: Path, key_dir: Path | None) -> tuple[int
 
     if path.parent != work_dir:  # the unit runs no one-host cluster
         with contextlib.suppress(KeyError):
-            entry = pwd.getpwnam("mesos-actor")
+            entry = pwd.getpwnam(SERVICE_USER)
             return entry.pw_uid, entry.pw_gid
     return None
 
@@ -355,15 +421,16 @@ def _new_place(work_dir: Path, alone: bool) -> Path:
     return path
 
 
-def _read(file: Path) -> bytes:
+@contextlib.contextmanager
+def _reading(file: Path) -> Iterator[BinaryIO]:
     try:
         if str(file) == "-":
-            return sys.stdin.buffer.read(MAX_BACKUP_BYTES + 1)
-        with file.expanduser().open("rb") as opened:
-            return opened.read(MAX_BACKUP_BYTES + 1)
-    except (OSError, ValueError) as error:
-        reason = error.strerror if isinstance(error, OSError) else str(error)
-        fail(f"{file}: {reason}; name a file that `mesos-actor registry export` has written", 2)
+            yield sys.stdin.buffer
+        else:
+            with file.expanduser().open("rb") as opened:
+                yield opened
+    except OSError as error:
+        fail(f"{file}: {error.strerror}; name a file that `mesos-actor registry export` has written", 2)
 
 
 registry = Group("What the masters keep: show, export, import.", show, export, import_)

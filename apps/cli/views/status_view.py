@@ -10,6 +10,8 @@ from ....runtime.connection import Connection
 from ...terminal.cells import age, printable, usage
 from ...terminal.listing import watchable
 from ...terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
+from ...terminal.table import VIEW
+from ..exit_status import Exit
 from ..options import CLUSTER, AsJson
 from ..output import print_object
 from .tables import scalars
@@ -48,8 +50,10 @@ MAX_MISSING = 5
 
 @watchable
 def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The cluster on one screen: its problems with their remedies, then who leads, what runs and what is used."""
+    """The cluster on one screen: its problems with their remedies, then who leads, what runs and what is used.
 
+    Exits with 3 if it shows a critical problem, with 69 if no master leads, and with 0 if there are at most warnings.
+    """
     (row,) = cluster.query("status")
     missing = []
     if row["frameworks"]["disconnected"]:
@@ -57,9 +61,13 @@ def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
     if as_json:
         print_object({**row, "warnings": [*row["warnings"], *missing]}, as_json=True)
-        return
-    style = Style.of(sys.stdout)
-    print(*problem_lines(row, style), *summary_lines(row, style, missing), sep="\n")
+    else:
+        style = Style.of(sys.stdout)
+        print(*problem_lines(row, style), *summary_lines(row, style, missing), sep="\n")
+
+    is_critical = any(problem["severity"] == "critical" for problem in row["problems"])
+    if is_critical and not VIEW.get().is_watched:
+        sys.exit(Exit.CRITICAL)
 
 
 def _missing(frameworks: Sequence[JobRow]) -> list[str]:

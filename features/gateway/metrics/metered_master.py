@@ -32,11 +32,12 @@ def problem_series(found: Sequence[Problem]) -> Metrics:
     """Return the number of problems, and their words as labels. `kind` and `subject` together identify a problem."""
     severities = Counter(problem.severity for problem in found)
     result = {series("problems", name): float(severities[name]) for name in ("critical", "warning")}
-    for problem in found[:MAX_PROBLEMS]:
+    # However many problems the teams have, the operators must hear of their own.
+    for problem in sorted(found, key=lambda problem: bool(problem.role))[:MAX_PROBLEMS]:
         # A problem of agents names only the first of them, which changes; that of a master names it only in its title.
         subject = problem.framework_id or (problem.title if problem.kind.startswith(("master-", "pool-")) else "")
         words = (text[:MAX_PROBLEM_CHARS] for text in (problem.title, problem.text, problem.remedy, problem.command))
-        result[series("problem_info", problem.kind, problem.severity, subject, *words)] = 1.0
+        result[series("problem_info", problem.kind, problem.severity, problem.role, subject, *words)] = 1.0
     return result
 
 

@@ -21,6 +21,8 @@ from ....protocol.ids import Address, AgentId, OperationId, Principal, local
 from ....protocol.messages.base import Message
 from ....protocol.messages.containers import ReportCondition
 from ....protocol.messages.history import (
+    ExportedHistory,
+    ExportHistory,
     HistoryRead,
     HistoryReplicated,
     HistoryRows,
@@ -41,6 +43,7 @@ T = TypeVar("T")
 ACCEPTS: dict[type[Message], Sender] = {
     StoreHistory: Sender.PORT,
     ReadHistory: Sender.PORT,
+    ExportHistory: Sender.KEY_HOLDER,
     PullHistory: Sender.KEY_HOLDER,
     PulledHistory: Sender.KEY_HOLDER,
 }
@@ -107,6 +110,25 @@ class _Query(Struct, eq=False):
     since_us: int
 
 
+class NoHistoryPort:
+    """The mailbox of a master that keeps no history. It tells a backup so, to which silence would be a failure."""
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, ExportHistory) and may_send(ACCEPTS, principal, message):
+            self._outlet.send(sender, ExportedHistory(message.operation_id))
+        else:
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+
+    def on_flush(self) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+
 class HistoryPort:
     """`members()` returns this master's `host:port`, and those of the others. `make_database` is called at the start.
     `on_ended`, if given, is called on the writing thread with the tasks whose end an agent has newly reported to this
@@ -134,6 +156,7 @@ class HistoryPort:
         #: author -> the position that a majority must reach, and the number of its request
         self.unreplicated: dict[AgentId, tuple[int, int]] = {}
         self._queries: dict[tuple[Address, OperationId], _Query] = {}
+        self._exports = 0
         self._running: _Query | None = None
         self._is_opening = self._is_writing = self._is_pruning = self._is_closed = False
         self._pulls = self._prune_at_us = self._quiet_ticks = 0
@@ -152,6 +175,8 @@ class HistoryPort:
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
         elif isinstance(message, ReadHistory):
             self._on_read(message)
+        elif isinstance(message, ExportHistory):
+            self._on_export(sender, message)
         elif self.store is None and not self._is_opening:
             return
         elif isinstance(message, StoreHistory) and self._queued_rows < MAX_QUEUED_ROWS:
@@ -396,6 +421,38 @@ class HistoryPort:
             self._run(work, merged)
         else:
             merged(is_stored=True)
+
+    # -- backups ------------------------------------------------------------------------------------------------------
+
+    def _on_export(self, client: Address, request: ExportHistory) -> None:
+        def refuse() -> None:
+            self._outlet.send(client, Refused("unavailable", self.problem, operation_id=request.operation_id))
+
+        store = self.store
+        if store is None and self.problem:
+            refuse()
+        if store is None or self._exports >= MAX_QUERIES:
+            return  # the client asks again
+
+        pull = request.pull or self._pulls + 1
+        has_caught_up = self._has_caught_up(pull)
+        if not has_caught_up:
+            self._pull_all()
+
+        def read() -> ExportedHistory:
+            rows, position = store.changes(request.after)
+            more = position < store.position
+            return ExportedHistory(request.operation_id, store.id, position, pull, rows, more, has_caught_up)
+
+        def send(page: ExportedHistory | None) -> None:
+            self._exports -= 1
+            if page is None:
+                refuse()
+            else:
+                self._outlet.send(client, page)
+
+        self._exports += 1
+        self._run(read, send)
 
     # -- queries ------------------------------------------------------------------------------------------------------
 

@@ -153,13 +153,15 @@ class HistoryStore:
         if member:
             self.cursors[member] = cursor
 
-    def changes(self, after: int, reader: str) -> tuple[HistoryRows, int]:
+    def changes(self, after: int, reader: str | None = None) -> tuple[HistoryRows, int]:
         """Return a page of the rows that changed after a position, and the position up to which it is complete. Rows
         that came from the store `reader` are left out."""
         position = self.position
         found = {}
         for table in TABLES:
-            found[table.name], last = self._select(table, "position > ? AND source != ?", (after, reader), PAGE_ROWS)
+            found[table.name], last = self._select(
+                table, "position > ? AND source IS NOT ?", (after, reader), PAGE_ROWS
+            )
             if len(found[table.name]) == PAGE_ROWS:
                 position = min(position, last)
         return HistoryRows(**found), position

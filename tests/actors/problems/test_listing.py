@@ -76,6 +76,46 @@ def test_a_batch_that_cannot_start_and_a_failed_cron_run_are_warnings() -> None:
     ]
 
 
+def batch(name: str, **task: Any) -> dict[str, Any]:
+    return {"name": name, "role": "ads", "task": [{"name": "t", "command": ["sleep", "9000"], "cpus": 3} | task]}
+
+
+@pytest.mark.parametrize("agents", [1, 3], ids=["for room", "for the quota"])
+def test_batches_that_wait_their_turn_are_no_problem(agents: int) -> None:
+    sim = cluster(agents=agents)
+    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("ads"), limits={"cpus": 6_000}),)))
+    for number in range(4):
+        submit(sim, "batch", batch(f"job{number}"))
+    sim.run(90)
+
+    assert len(rows(sim, "tasks")) == min(agents, 2)
+    assert titles(sim) == []
+
+
+@pytest.mark.parametrize(("agents", "words"), [(2, "can hold 2 at once"), (4, "gang needs 9 cpus")])
+def test_a_gang_whose_turn_never_comes_is_a_problem_on_a_busy_cluster(agents: int, words: str) -> None:
+    sim = cluster(agents=agents)
+    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("ads"), limits={"cpus": 6_000}),)))
+    submit(sim, "batch", batch("runs"))
+    submit(sim, "batch", batch("gang", instances=3, gang=True))
+    sim.run(90)
+
+    (problem,) = rows(sim, "problems")
+    assert words in problem["text"]
+
+
+def test_the_fault_of_a_job_has_its_role_and_that_of_a_host_has_none() -> None:
+    sim = cluster(agents=2)
+    sim.run(2)
+    sim.agents[0].host.crash()
+    sim.run(40)
+    submit(sim, "service", WEB | {"role": "ads/web", "command": ["exit", "3"]})
+    sim.run(15)
+
+    roles = {problem["kind"]: problem["role"] for problem in rows(sim, "problems")}
+    assert roles == {"service-failing": "ads/web", "agent-unreachable": ""}
+
+
 def test_hosts_with_the_same_problem_share_a_row_and_a_new_leader_knows_the_jobs_problems() -> None:
     sim = cluster(agents=3, masters=3, master={"reregister_window_ms": 30_000, "outage_window_ms": 0})
     submit(sim, "service", WEB | {"instances": 1, "cpus": 64})

@@ -28,6 +28,7 @@ from mesos_actor.protocol.ids import (
     node_of,
 )
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.history import ExportedHistory
 from mesos_actor.protocol.messages.raft import (
     DescribeMember,
     MemberDescription,
@@ -58,7 +59,7 @@ NAMES = ("h1:5050", "h2:5050", "h3:5050")
 BRIEFLY = ("--timeout", "0.2")
 ANN = Principal("ann")
 RECORDS: tuple[AnyClusterRecord, ...] = (
-    ClusterRecord(ClusterId("c"), 1, 2, "k"),
+    ClusterRecord(ClusterId("c"), 1, 2),
     MemberRecord("h1:5050", "d1" * 16, 5),
     AgentRecord(AgentId("c-S0"), AgentInfo("web", Address("tcp://h9:1/agent"), Resources.parse("cpus:1")), "r0"),
     FrameworkRecord(FrameworkId("c-0000"), FrameworkInfo("etl", principal=ANN), deadline_us=1),
@@ -169,6 +170,8 @@ class FakeClient(Client):
         self.replicas = replicas
 
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
+        if actor_of(to) == "history":
+            return ExportedHistory(operation_id)
         assert actor_of(to) == "registry"
         answer = self.replicas.answer(node_of(to).removeprefix("tcp://"), message)
         if answer is None:

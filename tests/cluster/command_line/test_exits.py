@@ -6,7 +6,7 @@ import signal
 from pathlib import Path
 
 from mesos_actor.apps.cli.exit_status import Exit
-from tests.cluster.real_cluster import Cluster, gate
+from tests.cluster.real_cluster import Cluster, gate, until
 
 
 def test_the_table_of_exit_statuses_holds(shared: Cluster, tmp_path: Path) -> None:
@@ -39,3 +39,16 @@ def test_the_table_of_exit_statuses_holds(shared: Cluster, tmp_path: Path) -> No
         (arguments, status) for status, arguments in cases
     ]
     assert {status for status, _ in cases} >= set(Exit) - {Exit.SIGNAL, Exit.INTERRUPTED}
+
+
+def test_status_exits_with_3_at_a_critical_problem_unless_it_watches(bare: Cluster) -> None:
+    bare.start_master()
+    until(lambda: bare.cli("status").status == Exit.CRITICAL, "the lack of hosts is critical")
+    assert bare.cli("status", "--json").status == Exit.CRITICAL
+    watching = bare.spawn_cli("status", "--watch")
+    until(lambda: "CRITICAL" in watching.out, "the problem is shown")
+
+    bare.start_agent("h1")
+
+    until(lambda: "No problems" in watching.out, "the watch goes on")
+    assert bare.cli("status").status == Exit.DONE

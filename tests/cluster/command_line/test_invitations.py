@@ -83,3 +83,20 @@ def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, reque
     shutil.copy(cluster.key_dir / "cluster.pub", bob)
     until(lambda: is_answered(bob, cluster.ready("alone")["address"]), "the agent remembers bob")
     assert not is_answered(ann.parent, cluster.ready("alone")["address"])
+
+
+def test_an_agent_exchanges_the_clusters_key_for_its_own_and_keeps_its_task(bare: Cluster) -> None:
+    bare.start_master()
+    agent = bare.start_agent("h1")
+    bare.ok("submit", "--cpus", "0.1", "--", "sleep", "999")
+    (task,) = until(lambda: bare.rows("tasks", state="RUNNING"), "the task runs")
+    keys = str(bare.directory / "own-keys")
+    token = bare.ok("invite", "agent").split()[-1]
+    bare.ok("join", token, "--no-start", "--key-dir", keys, "--work-dir", str(bare.directory / "h1"))
+
+    agent.stop()
+    bare.start_agent("h1", "--key-dir", keys)
+
+    bare.ok("run", "--cpus", "0.1", "--", "true")
+    assert [host["agent_id"] for host in bare.rows("agents")] == [task["agent_id"]]
+    assert bare.task(task["task_id"])["state"] == "RUNNING"

@@ -16,7 +16,9 @@ from tests.patience import PATIENCE_S
 
 def leader_address(cluster: LocalCluster) -> str:
     command = [*MESOS_ACTOR, "status", "--json", "--timeout", str(PATIENCE_S)]
-    return str(json.loads(subprocess.check_output(command, env=cluster.environment()))["leader"])
+    ended = subprocess.run(command, env=cluster.environment(), stdout=subprocess.PIPE, check=False)
+    assert ended.returncode in (0, 3)  # after a few seconds, a cluster without hosts has a critical problem
+    return str(json.loads(ended.stdout)["leader"])
 
 
 @pytest.mark.parametrize("master_count", [1, pytest.param(3, marks=pytest.mark.thorough)])

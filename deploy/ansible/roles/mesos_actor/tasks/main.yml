@@ -10,13 +10,11 @@
     state: directory
     mode: "0755"
 
-- name: Copy the keys
-  ansible.builtin.copy:
-    src: "{{ mesos_actor_key_dir }}/"
-    dest: /etc/mesos-actor/keys/
-    mode: "0600"
-    directory_mode: "0700"
-  diff: false
+- name: Look for the agent's own key
+  ansible.builtin.stat:
+    path: "{{ mesos_actor_agent_keys }}/agent.key"
+    get_checksum: false
+  register: mesos_actor_agent_key
 
 - name: Find the roles of this host
   ansible.builtin.set_fact:
@@ -41,14 +39,23 @@
   ansible.builtin.include_tasks: master.yml
   when: "'master' in mesos_actor_roles"
 
+- name: Let the agent join
+  ansible.builtin.include_tasks: join.yml
+  when: mesos_actor_has_own_key | bool and not mesos_actor_agent_key.stat.exists
+
 - name: Run the services with these settings
   ansible.builtin.systemd_service:
     name: mesos-actor-{{ item.item }}
     enabled: true
-    state: "{{ 'restarted' if item.changed else 'started' }}"
+    state: "{{ 'restarted' if item.changed or mesos_actor_joined is defined else 'started' }}"
   loop: "{{ mesos_actor_files.results }}"
   loop_control:
     label: "{{ item.item }}"
+
+- name: Remove the copy of the cluster's key that the role of 0.3.0 has made
+  ansible.builtin.file:
+    path: /etc/mesos-actor/{{ "keys" if mesos_actor_has_own_key | bool else "master-keys" }}
+    state: absent
 
 # The play goes on to the next master only after this. A new cluster has no leader until its last master runs.
 - name: Wait until all masters vote

@@ -1,11 +1,19 @@
 - name: Copy the keys for the master's user
   ansible.builtin.copy:
     src: "{{ mesos_actor_key_dir }}/"
-    dest: /etc/mesos-actor/master-keys/
+    dest: /etc/mesos-actor/keys/
     owner: mesos-actor
     mode: "0600"
     directory_mode: "0700"
   diff: false
+
+# The copy leaves the owner of a directory that exists already.
+- name: Give the key directory to the master's user
+  ansible.builtin.file:
+    path: /etc/mesos-actor/keys
+    owner: mesos-actor
+    recurse: true
+    follow: false
 
 - name: Look for the registry
   ansible.builtin.stat:

@@ -1,0 +1,75 @@
+"""The leader's child process that writes today's backup, and deletes the oldest. It prints the path, or the failure."""
+
+from __future__ import annotations
+
+import errno
+import shutil
+import sys
+import time
+from pathlib import Path
+
+import msgspec
+
+from ...protocol.errors import MesosActorError
+from ...protocol.messages.history import HistoryRows
+from ...raft.backup import decode_backup
+from ...runtime.client import Client
+from ...runtime.connection import Connection
+from ...runtime.registry_client import read_registry
+from .file import BackupWriter, replacing
+from .history import fetch_history
+from .port import BackupPlan
+
+TIMEOUT_S = 60.0
+
+
+async def back_up(client: Client, plan: BackupPlan) -> Path:
+    """Write today's backup unless it exists, and return its path. Raises MesosActorError, OSError."""
+    directory = Path(plan.directory)
+    directory.mkdir(mode=0o700, exist_ok=True)
+    registry = await read_registry(client)
+
+    # With the id in the name, a cluster that was founded anew by mistake does not delete its predecessor's backups.
+    cluster_id = decode_backup(registry.data).cluster_id
+    pattern = f"{cluster_id}-????-??-??.json"
+    path = directory / f"{cluster_id}-{time.strftime('%Y-%m-%d', time.gmtime())}.json"
+    for draft in directory.glob(f".{pattern}.*"):
+        draft.unlink(missing_ok=True)
+
+    if not path.exists():
+        _check_room(plan, len(registry.data))
+        with replacing(path) as file:
+            writer = BackupWriter(file, registry.data)
+
+            def add(rows: HistoryRows) -> None:
+                _check_room(plan)
+                writer.add(rows)
+
+            await fetch_history(client, registry.source, add)
+            writer.finish()
+
+    others = sorted(set(directory.glob(pattern)) - {path}, reverse=True)
+    for old in others[plan.count - 1 :]:
+        old.unlink(missing_ok=True)
+    return path
+
+
+def _check_room(plan: BackupPlan, needed_bytes: int = 0) -> None:
+    disk = shutil.disk_usage(plan.directory)
+    if disk.free - needed_bytes < min(plan.low_bytes, disk.total // 5):
+        raise OSError(errno.ENOSPC, "the disk is nearly full")
+
+
+def main() -> int:
+    plan = msgspec.json.decode(sys.argv[1], type=BackupPlan)
+    cluster = Connection(plan.master, plan.key_dir, insecure=not plan.key_dir, timeout_s=TIMEOUT_S)
+    try:
+        print(cluster.call(lambda client: back_up(client, plan)))
+    except (MesosActorError, OSError) as error:
+        print(error)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,79 @@
+"""Daily backups, and their restore with the history and the right key."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from mesos_actor.transport import key_files
+from mesos_actor.transport.security import create_cluster_key, load_keys
+from tests.cluster.real_cluster import Cluster, until
+
+
+def start_master(cluster: Cluster, settings: str) -> None:
+    config = cluster.directory / "master.toml"
+    config.write_text(settings)
+    cluster.start_master("--config", str(config))
+
+
+def test_the_daily_backup_replaces_the_oldest_and_restores_the_accounts(bare: Cluster) -> None:
+    backups = bare.directory / "mount" / "backups"
+    settings = f'backup_dir = "{backups}"\n[master]\nmax_backups = 2'
+    start_master(bare, settings)
+    agent = bare.start_agent("h1")
+    bare.ok("run", "--name", "paid", "--", "true")
+    tasks = until(lambda: bare.json("history", "--state", "finished"), "the task is in the history")
+    until(lambda: "daily backup" in bare.ok("status"), "status warns of the missing directory")
+
+    cluster_id = bare.rows("status")[0]["cluster_id"]
+    agent.stop()
+    usage = bare.json("history", "usage")
+    bare.master.stop()
+    backups.mkdir(parents=True)
+    kept = {backups / f"{cluster_id}-2020-01-02.json", backups / "another-2020-01-01.json"}
+    oldest = backups / f"{cluster_id}-2020-01-01.json"
+    for path in (*kept, oldest, backups / f".{oldest.name}.draft"):
+        path.touch()
+    start_master(bare, settings)
+    until(lambda: not oldest.exists(), "the oldest backup is deleted")
+    bare.master.stop()
+    (backup,) = set(backups.iterdir()) - kept
+    assert all(path.exists() for path in kept)
+
+    work = bare.directory / "master"
+    assert json.loads(bare.ok("registry", "export", "--work-dir", str(work)))["history"]
+    work.rename(bare.directory / "master.old")
+    options = ("--work-dir", str(work), "--port", bare.masters.rpartition(":")[2])
+    cut = bare.directory / "cut.json"
+    cut.write_bytes(backup.read_bytes()[:-20])
+    assert "cut short" in bare.cli("registry", "import", str(cut), *options).err
+    bare.ok("registry", "import", str(backup), *options)
+    bare.start_master()
+
+    assert bare.json("history", "--state", "finished") == tasks
+    assert usage and bare.json("history", "usage") == usage
+
+
+def test_a_restore_with_another_key_is_refused_by_name(bare: Cluster, tmp_path: Path) -> None:
+    bare.key_dir = tmp_path / "own"
+    other = tmp_path / "other"
+    for directory in (bare.key_dir, other):
+        create_cluster_key(directory)
+    start_master(bare, "[master]\nhistory_max_age_ms = 0")
+    (tmp_path / "value").write_text("x")
+    bare.ok("secret", "set", "db", "--file", str(tmp_path / "value"))
+    bare.ok("registry", "export", "saved.json")
+    bare.master.stop()
+    work = tmp_path / "new"
+    restore = ("registry", "import", "saved.json", "--work-dir", str(work), "--port", bare.masters.rpartition(":")[2])
+
+    refused = bare.cli(*restore, "--key-dir", str(other))
+    assert refused.status == 2
+    assert load_keys(other).fingerprint in refused.err and load_keys(bare.key_dir).fingerprint in refused.err
+    assert "has no key" in bare.cli(*restore, "--key-dir", str(tmp_path / "none")).err
+    key_files.rotate(bare.key_dir)
+    key_files.retire(bare.key_dir)
+    assert "the key was rotated" in bare.cli(*restore).err
+    assert not work.exists()
+
+    bare.ok(*restore, "--key-dir", str(other), "--new-key")

@@ -436,8 +436,7 @@ def _unfit(framework: FrameworkEntry, obstacle: Obstacle) -> Problem:
 
 def _is_queued(view: View, batch: FrameworkEntry) -> bool:
     """Whether the batch merely waits its turn. On an idle cluster, a batch that asks for room is behind nobody."""
-    cluster = view.cluster
-    return not batch.demands or bool(cluster.offers) or any(agent.tasks for agent in cluster.agents.values())
+    return not batch.demands or len(view.offers) > 0 or any(agent.tasks for agent in view.cluster.agents.values())
 
 
 def _obstacle_of_gang(finder: ObstacleFinder, batch: FrameworkEntry) -> Obstacle | None:

@@ -136,7 +136,7 @@ async def measure(cluster: LocalCluster, key_dir: str, seconds: float) -> Waits:
                 process = await asyncio.create_subprocess_exec(
                     sys.executable, "-m", "mesos_actor", *words, stdout=DEVNULL, stderr=DEVNULL
                 )
-                if await process.wait() == 0:
+                if await process.wait() in (0, 3):  # 3: `status` has answered, with a critical problem
                     times.append(time.monotonic() - began)
                 else:
                     waits.unanswered += 1

@@ -14,7 +14,7 @@ from zmq.utils import z85
 
 from mesos_actor.protocol.errors import SecurityError
 from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.transport import security
+from mesos_actor.transport import key_files, security
 
 
 def mode(path: Path) -> int:
@@ -165,14 +165,14 @@ def test_authorized_clients_are_named_by_their_files(tmp_path: Path) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_root_shares_the_keys_of_the_masters_user_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     keys = tmp_path / "keys"
-    create_cluster_key(keys)
+    security.create_cluster_key(keys)
     for path in (keys, *keys.iterdir()):
         shutil.chown(path, "nobody")
     with pytest.raises(SecurityError, match="it must be yours"):
-        load_keys(keys)
+        security.load_keys(keys)
 
     monkeypatch.setattr("mesos_actor.transport.security.SERVICE_USER", "nobody")
-    rotate(keys)
+    key_files.rotate(keys)
 
-    assert load_keys(keys).previous_secret
+    assert security.load_keys(keys).previous_secret
     assert {path.owner() for path in keys.iterdir()} == {"nobody"}

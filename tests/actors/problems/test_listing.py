@@ -83,7 +83,7 @@ def batch(name: str, **task: Any) -> dict[str, Any]:
 @pytest.mark.parametrize("agents", [1, 3], ids=["for room", "for the quota"])
 def test_batches_that_wait_their_turn_are_no_problem(agents: int) -> None:
     sim = cluster(agents=agents)
-    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("ads"), limits={"cpus": 6_000}),)))
+    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("ads"), limits={"cpus": 6_000}),)), "cluster")
     for number in range(4):
         submit(sim, "batch", batch(f"job{number}"))
     sim.run(90)
@@ -94,8 +94,8 @@ def test_batches_that_wait_their_turn_are_no_problem(agents: int) -> None:
 
 @pytest.mark.parametrize(("agents", "words"), [(2, "can hold 2 at once"), (4, "gang needs 9 cpus")])
 def test_a_gang_whose_turn_never_comes_is_a_problem_on_a_busy_cluster(agents: int, words: str) -> None:
-    sim = cluster(agents=agents)
-    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("ads"), limits={"cpus": 6_000}),)))
+    sim = cluster(agents=agents, resources="cpus:4;mem:1024;ports:[31000-31099]")
+    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("ads"), limits={"cpus": 6_000}),)), "cluster")
     submit(sim, "batch", batch("runs"))
     submit(sim, "batch", batch("gang", instances=3, gang=True))
     sim.run(90)

@@ -59,7 +59,7 @@ NAMES = ("h1:5050", "h2:5050", "h3:5050")
 BRIEFLY = ("--timeout", "0.2")
 ANN = Principal("ann")
 RECORDS: tuple[AnyClusterRecord, ...] = (
-    ClusterRecord(ClusterId("c"), 1, 2),
+    ClusterRecord(ClusterId("c"), 1, 2, "k"),
     MemberRecord("h1:5050", "d1" * 16, 5),
     AgentRecord(AgentId("c-S0"), AgentInfo("web", Address("tcp://h9:1/agent"), Resources.parse("cpus:1")), "r0"),
     FrameworkRecord(FrameworkId("c-0000"), FrameworkInfo("etl", principal=ANN), deadline_us=1),
@@ -68,6 +68,9 @@ RECORDS: tuple[AnyClusterRecord, ...] = (
 )
 TEXT = encode_backup(RECORDS, 40, 3, 9)
 BACKUP = decode_backup(TEXT)
+KEYLESS_TEXT = encode_backup((ClusterRecord(ClusterId("c"), 1, 2), *RECORDS[1:]), 40, 3, 9)
+"""The backup of a cluster without keys, which a master with any key may import."""
+KEYLESS = decode_backup(KEYLESS_TEXT)
 
 
 def address_of(name: str) -> Address:
@@ -557,7 +560,7 @@ def imports(monkeypatch: pytest.MonkeyPatch) -> Imports:
 
 @pytest.fixture
 def saved(tmp_path: Path) -> str:
-    (tmp_path / "saved.json").write_bytes(TEXT)
+    (tmp_path / "saved.json").write_bytes(KEYLESS_TEXT)
     return str(tmp_path / "saved.json")
 
 
@@ -570,10 +573,10 @@ def test_import_prepares_one_of_several_masters(cli: Cli, imports: Imports, save
 
     path = work / "master" / "registry"
     assert ended.status == 0, ended
-    assert imports.calls == [(path, BACKUP, "127.0.0.1:5051", tuple(THREE.split(",")))]
+    assert imports.calls == [(path, KEYLESS, "127.0.0.1:5051", tuple(THREE.split(",")))]
     assert path.parent.is_dir()
     assert ended.out.startswith(f"{path}: cluster c as of index 40")
-    assert digest(BACKUP) in ended.out
+    assert digest(KEYLESS) in ended.out
     assert "next: import the same file on 127.0.0.1:5050, 127.0.0.1:5052" in ended.err
     assert "without --initialize" in ended.err
     assert "never start a former disk" in ended.err
@@ -597,11 +600,11 @@ def test_roots_import_belongs_to_the_owner_of_the_masters_key(cli: Cli, saved: s
 def test_import_prepares_a_cluster_of_one_host(
     cli: Cli, imports: Imports, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(TEXT)))
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(KEYLESS_TEXT)))
     ended = cli("registry", "import", "-", "--work-dir", str(tmp_path / "w"))
 
     assert ended.status == 0, ended
-    assert imports.calls == [(tmp_path / "w" / "registry", BACKUP, "127.0.0.1:5050", ("127.0.0.1:5050",))]
+    assert imports.calls == [(tmp_path / "w" / "registry", KEYLESS, "127.0.0.1:5050", ("127.0.0.1:5050",))]
     assert "then: start it as always" in ended.err
 
 

@@ -46,9 +46,9 @@ def test_status_exits_with_3_at_a_critical_problem_unless_it_watches(bare: Clust
     until(lambda: bare.cli("status").status == Exit.CRITICAL, "the lack of hosts is critical")
     assert bare.cli("status", "--json").status == Exit.CRITICAL
     watching = bare.spawn_cli("status", "--watch")
-    until(lambda: "CRITICAL" in watching.out, "the problem is shown")
+    until(lambda: "CRITICAL" in watching.out(), "the problem is shown")
 
     bare.start_agent("h1")
 
-    until(lambda: "No problems" in watching.out, "the watch goes on")
+    until(lambda: "No problems" in watching.out(), "the watch goes on")
     assert bare.cli("status").status == Exit.DONE

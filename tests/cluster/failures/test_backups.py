@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import json
+import subprocess
 from pathlib import Path
 
 from mesos_actor.transport import key_files
 from mesos_actor.transport.security import create_cluster_key, load_keys
-from tests.cluster.real_cluster import Cluster, until
+from tests.cluster.real_cluster import MESOS_ACTOR, Cluster, until
 
 
 def start_master(cluster: Cluster, settings: str) -> None:
     config = cluster.directory / "master.toml"
     config.write_text(settings)
-    cluster.start_master("--config", str(config))
+    cluster.start_master(env={"MESOS_ACTOR_CONFIG": str(config)})
 
 
 def test_the_daily_backup_replaces_the_oldest_and_restores_the_accounts(bare: Cluster) -> None:
@@ -60,8 +61,7 @@ def test_a_restore_with_another_key_is_refused_by_name(bare: Cluster, tmp_path: 
     for directory in (bare.key_dir, other):
         create_cluster_key(directory)
     start_master(bare, "[master]\nhistory_max_age_ms = 0")
-    (tmp_path / "value").write_text("x")
-    bare.ok("secret", "set", "db", "--file", str(tmp_path / "value"))
+    subprocess.run([*MESOS_ACTOR, "secret", "set", "db"], input=b"x", env=bare.environment(), check=True)
     bare.ok("registry", "export", "saved.json")
     bare.master.stop()
     work = tmp_path / "new"

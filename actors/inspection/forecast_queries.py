@@ -53,7 +53,7 @@ class ForecastQueries(TermPart):
         self.forecasts.is_awaited = False
         if not self.forecasts.is_busy:
             return False
-        self.timers.arm(ctx, "forecast", PAUSE_US)
+        self.keep_going(ctx)
 
         owners = (waiting.principal for waiting in self._waiting)
         if not is_early or is_full_for(ctx.principal, len(self._waiting), MAX_WAITING, owners):
@@ -63,6 +63,11 @@ class ForecastQueries(TermPart):
         if not is_repeated:
             self._waiting.append(_Waiting(sender, ctx.principal, query, ctx.now_us + MAX_HOLD_US))
         return True
+
+    def keep_going(self, ctx: Context) -> None:
+        """See that a forecast which has been begun is finished."""
+        if self.forecasts.is_busy:
+            self.timers.arm(ctx, "forecast", PAUSE_US)
 
     @timer("forecast")
     def go_on(self, ctx: Context, _rest: str) -> None:

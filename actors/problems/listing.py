@@ -419,24 +419,15 @@ def of_framework(
         if view.now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0) or (waits and is_hopeless):
             if fault.kind == "starved":
                 obstacle = obstacle or _obstacle_of_gang(finder, framework)
-                if obstacle is None and _is_queued(view, framework):
-                    continue
+                if obstacle is None and not view.forecasts.is_hopeless(framework.framework_id, view.now_us):
+                    continue  # it merely waits its turn
             problem = _of_fault(view, framework, progress, fault, since_us, is_name_unique)
             cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
             yield replace(problem, **_advice(cause)) if cause else problem
     if obstacle is not None and is_hopeless and WAITING.isdisjoint(framework.faults_since_us):
-        yield _unfit(framework, obstacle)
-
-
-def _unfit(framework: FrameworkEntry, obstacle: Obstacle) -> Problem:
-    title = f"A task of {framework.info.name} cannot start"
-    framework_id = framework.framework_id
-    return Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
-
-
-def _is_queued(view: View, batch: FrameworkEntry) -> bool:
-    """Whether the batch merely waits its turn. On an idle cluster, a batch that asks for room is behind nobody."""
-    return not batch.demands or len(view.offers) > 0 or any(agent.tasks for agent in view.cluster.agents.values())
+        title = f"A task of {framework.info.name} cannot start"
+        framework_id = framework.framework_id
+        yield Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
 
 
 def _obstacle_of_gang(finder: ObstacleFinder, batch: FrameworkEntry) -> Obstacle | None:
@@ -586,10 +577,10 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
     match fault.kind:
         case "starved":
             title = f"{name} has no running task"
-            text = f"Although no host is busy, it waits with {counted(fault.count, 'task')} of {_needs(progress)}."
+            text = f"Waiting will make no room for its {counted(fault.count, 'task')} of {_needs(progress)}."
             if fault.text:
                 text += f" It starts only together with the minimum of its services: {quoted(fault.text)}."
-            remedy = "See its place, the reason and the expected start."
+            remedy = "See the reason. Then ask for less, or add hosts."
             line = why
         case "not-scaling":
             title = f"{name} cannot read the number by which it scales"
@@ -699,9 +690,7 @@ def problems(view: View) -> list[Problem]:
         if framework.framework_id in view.cluster.orphans:
             found.append(of_orphan(framework))
         elif framework.is_active and _waits_for_driver(view, framework):
-            obstacle = _obstacle(finder, framework)
-            if obstacle is not None and obstacle.is_lasting:
-                found.append(_unfit(framework, obstacle))
+            continue
         elif framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:
             found += of_framework(view, finder, framework, names[framework.info.name] == 1)
         if framework.job is not None and framework.job.properties.has_copies:
@@ -719,7 +708,7 @@ def _with_role(view: View, problem: Problem) -> Problem:
 
 
 def _waits_for_driver(view: View, framework: FrameworkEntry) -> bool:
-    """Whether these are the workers of a driver that does not run. Their wait is then the driver's."""
+    """Whether these are the workers of a driver that does not run. Any problem is then the driver's."""
     if WORKERS_LABEL not in framework.info.labels:
         return False
     driver = view.cluster.frameworks.get(FrameworkId(framework.info.labels.get(PARENT_LABEL, "")))

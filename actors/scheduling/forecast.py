@@ -433,6 +433,16 @@ class Forecasts:
             return None
         return self.at(now_us).statuses.get(framework_id)
 
+    def is_hopeless(self, framework_id: FrameworkId, now_us: int) -> bool:
+        """Whether waiting for a turn does not help the framework, by the last finished forecast. This begins the next
+        forecast if that is due, but does not make the question wait for it."""
+        was_awaited = self.is_awaited
+        self.at(now_us)
+        self.is_awaited = was_awaited
+
+        status = self._finished.statuses.get(framework_id)
+        return status is not None and status.reason in HOPELESS
+
     def add_trial(self, forecaster: Forecaster) -> None:
         """Make a further forecast, which is not shared with other questions."""
         forecaster.advance()

@@ -8,7 +8,7 @@ from mesos_actor.actors.problems import explanations, listing
 from mesos_actor.features.slurm.hosts import count_hosts, kinds_of
 from mesos_actor.features.slurm.listing import QUERY, jobs_of
 from mesos_actor.testing import SimCluster
-from tests.features.jobs.job_cluster import rows
+from tests.features.jobs.job_cluster import rows, submit
 from tests.features.slurm.simulated import FOREVER, sbatch, slurm_cluster
 from tests.simulation.judge.scenes import batch, hosts
 
@@ -72,7 +72,8 @@ def test_status_examines_few_of_many_equal_waiting_jobs_and_misses_no_other(monk
     monkeypatch.setattr(listing, "MAX_REPEATED_JOBS", 2)
     sim = hosts("cpus:1")
     waiting = [batch(5 + number, f"waiting{number}", 10, user=f"user{number}") for number in range(6)]
-    sim.play([batch(0, "long", 1_000), *waiting, batch(15, "unfit", 10, user="zoe", cpus=8)])
+    submit(sim, "service", {"name": "web", "command": ["sleep", "9000"], "cpus": 1})
+    sim.play([*waiting, batch(15, "unfit", 10, user="zoe", cpus=8)])
     sim.run(150)
 
     def named_to(asker: str) -> set[str]:

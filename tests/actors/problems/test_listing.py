@@ -104,6 +104,16 @@ def test_a_gang_whose_turn_never_comes_is_a_problem_on_a_busy_cluster(agents: in
     assert words in problem["text"]
 
 
+def test_a_batch_whose_room_a_service_holds_is_a_problem() -> None:
+    sim = cluster(agents=1)
+    submit(sim, "service", WEB)
+    sim.run(5)
+    submit(sim, "batch", batch("late"))
+    sim.run(90)
+
+    assert titles(sim) == [("warning", "batch-starved", "late has no running task")]
+
+
 def test_the_fault_of_a_job_has_its_role_and_that_of_a_host_has_none() -> None:
     sim = cluster(agents=2)
     sim.run(2)

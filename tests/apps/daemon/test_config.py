@@ -96,6 +96,7 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "http_trust": "alice=10.0.0.0/8",
         "announce": "zk://h1:2181/mesos",
         "mail_program": "/usr/bin/mail",
+        "backup_dir": "/var/backups",
         "otlp_endpoint": "http://collector:4318",
         "hostname": "worker-7",
         "work_dir": str(tmp_path / "w"),

@@ -55,7 +55,8 @@ def test_each_question_is_answered_within_the_terminal(
         with pytest.raises(SystemExit) as ended:
             app.run(list(arguments))
         out, err = capsys.readouterr()
-        assert ended.value.code == 0, (arguments, err)
+        is_critical = arguments[0] == "status" and "CRITICAL" in out
+        assert ended.value.code == (3 if is_critical else 0), (arguments, err)
         return out
 
     def progress() -> tuple[int, int]:

@@ -1,11 +1,18 @@
-"""A backup has neither tasks nor saved results. `wait` says so, and `submit --again` makes the files anew."""
+"""A backup has no saved results. `wait` says so, and `submit --again` makes the files anew."""
 
 from __future__ import annotations
+
+import pytest
 
 from tests.cluster.real_cluster import Cluster, until
 
 
-def test_after_a_restore_only_the_instances_whose_files_are_missing_run_again(bare: Cluster) -> None:
+@pytest.mark.parametrize(
+    ("options", "cause"), [([], "the masters have no copy"), (["--no-history"], "as after a restore")]
+)
+def test_after_a_restore_only_the_instances_whose_files_are_missing_run_again(
+    bare: Cluster, options: list[str], cause: str
+) -> None:
     bare.start_master()
     bare.start_agent("h1")
     out = bare.directory / "out"
@@ -21,7 +28,7 @@ def test_after_a_restore_only_the_instances_whose_files_are_missing_run_again(ba
     bare.ok("drain", "h1", "--mark-gone", "--watch", "--timeout", "60")
 
     backup = str(bare.directory / "backup.json")
-    bare.ok("registry", "export", backup)
+    bare.ok("registry", "export", backup, *options)
     bare.master.stop()
     work = bare.directory / "master"
     work.rename(bare.directory / "master.old")
@@ -35,7 +42,7 @@ def test_after_a_restore_only_the_instances_whose_files_are_missing_run_again(ba
 
     waited = bare.cli("wait", "saved")
     assert waited.status == 74
-    assert "as after a restore" in waited.err and "--again" in waited.err and "cancelled" not in waited.err
+    assert cause in waited.err and "--again" in waited.err and "cancelled" not in waited.err
     assert "those of 2 instances" in bare.ok("show", "saved")
 
     bare.ok("wait", bare.ok("submit", "--again", "saved").strip())

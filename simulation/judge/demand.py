@@ -59,13 +59,15 @@ def succeeded(facts: Facts, job: Job, group: Group, time_s: float) -> set[int]:
     }
 
 
-def may_have_failed(facts: Facts, job: Job, time_s: float) -> bool:
-    """Whether an instance may have used up its retries, or have been lost too often."""
+def may_have_failed(facts: Facts, job: Job, time_s: float, besides: Process | None = None) -> bool:
+    """Whether an instance may have used up its retries, or have been lost too often. The end of `besides` does not
+    count, so that a kill cannot be its own cause."""
     for instance in {facts.instance_of[process] for process in facts.of_job[job] if not process.has_succeeded}:
         (group, *_) = facts.groups(job, instance.group, 0, 0)
         peers = facts.of_group(job, group) if group.gang else facts.attempts[instance]
         attempts = [peer for peer in peers if peer.start_s <= time_s]
         ended = (attempt for attempt in attempts if attempt.works_until_s <= time_s and facts.has_failed(attempt))
+        ended = (attempt for attempt in ended if attempt is not besides)
         failures = sum(not (group.gang and _has_lost_a_peer(attempt, attempts)) for attempt in ended)
         failures += sum(facts.has_failed_helper(attempt, time_s) for attempt in attempts)
         unannounced = (attempt for attempt in attempts if not _is_stopped_in_order(facts, attempt))

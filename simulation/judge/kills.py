@@ -153,7 +153,7 @@ def _cause_in_batch(facts: Facts, job: Job, group: Group, process: Process) -> E
         return Exemption.REVOKED
     if group.gang and _has_lost_a_rank(facts, job, group, process):
         return Exemption.GANGS_FATE
-    return Exemption.BATCH_HAS_FAILED if may_have_failed(facts, job, time_s) else None
+    return Exemption.BATCH_HAS_FAILED if may_have_failed(facts, job, time_s, besides=process) else None
 
 
 def _has_lost_a_rank(facts: Facts, job: Job, group: Group, process: Process) -> bool:

@@ -128,4 +128,4 @@ def test_the_judge_notices_a_wrong_verdict(
 ) -> None:
     monkeypatch.setattr(idle_limits, "_was_quiet", lambda *_: is_quiet)
 
-    assert promise in promises_broken_in(lambda: notebook(hosts("cpus:1"), command=command, retries=5), for_s=200)
+    assert promise in promises_broken_in(lambda: notebook(hosts("cpus:1"), command=command), for_s=200)

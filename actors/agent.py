@@ -13,6 +13,8 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import chain
 
+from msgspec.structs import replace
+
 from ..protocol.ids import Address, ContainerId, Node, address
 from ..protocol.location import copied
 from ..protocol.messages.agents import (
@@ -461,6 +463,8 @@ class Agent(Actor):
         """The command never ran. Report a full disk before the task's end, which may trigger a relaunch."""
         if message.reason in ("full", "fetch-full"):
             self.disk.on_refused(ctx, message.text)
+        if message.text.startswith("user: "):  # accounts differ between hosts, and the port does not know our name
+            message = replace(message, text=message.text.replace("this host", f"the host {self.settings.hostname}"))
         if message.reason == "host":
             self.health.after_count(ctx, message.container_id, partial(self.tasks.on_launch_failed, message=message))
         else:

@@ -54,6 +54,7 @@ from .sharing.past_use import PastUseWriter
 from .sharing.preemption import Preemptor
 from .sharing.quotas import Quotas
 from .sharing.startup_gate import StartupGate
+from .sharing.teams import TeamOrders
 from .sharing.time_limits import TimeLimits
 from .tables.consistency import contradictions
 from .tables.term_tables import Replies, TermFacts, TermPart, TermTables
@@ -142,6 +143,7 @@ class LeaderTerm:
         self.ended_copies = EndedCopies(tables, self.offers)
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.time_limits = TimeLimits(tables, self.registry, self.offers, self.operators)
+        self.team_orders = TeamOrders(tables, self.authorizer, self.quotas, self.time_limits, self.operators)
         self.authorizer.on_change = self.offers.apply_access
         self.preemptor = Preemptor(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)

@@ -26,7 +26,7 @@ from .validation.team_limits import team_limits_error
 
 RIGHTS = {
     "view": "see the jobs, tasks, labels and usage of all roles",
-    "kill": "kill, tear down and scale what it sees",
+    "kill": "kill, tear down and scale what it sees, and preempt colleagues by priority",
     "exec": "read the sandboxes of the tasks that it sees, and run commands in them",
     "hosts": "cordon, drain and remove agents, and plan maintenance",
     "roles": "set the weights, quotas and reservations of all roles",
@@ -47,6 +47,8 @@ ORDER_RIGHTS = {
 GROUP_PREFIX = "@"
 AGENT_USER = ":agent"
 """In a rule's users: the user of the agent's own process. No Unix user can have this name."""
+OWN_USER = ":own"
+"""In a rule's users: for each principal, the Unix user of the same name, if that is a person's account."""
 DEFAULT_ROLE = "*"
 
 
@@ -80,7 +82,9 @@ class Access:
         for rule in sorted(table.rules if self.enforced else (), key=is_group):
             for name in rule.members if is_group(rule) else (rule.name,):
                 rules.setdefault(name, []).append(rule)
-        self._grants = {name: Grant(*(_union(own, field) for field in Grant._fields)) for name, own in rules.items()}
+        listed = {name: Grant(*(_union(own, field) for field in Grant._fields)) for name, own in rules.items()}
+        self._grants = {name: _with_own_user(name, grant) for name, grant in listed.items()}
+        self._listed_as_users = frozenset(name for name, grant in listed.items() if name in grant.users)
         self._networks = {name: next((rule.network for rule in own if rule.network), "") for name, own in rules.items()}
         self._segments = {name: next((rule.segment for rule in own if rule.segment), "") for name, own in rules.items()}
         tops = {name: [role.partition("/")[0] for role in grant.roles] for name, grant in self._grants.items()}
@@ -142,6 +146,12 @@ class Access:
         users = self.grant(principal).users
         return user in users if user else bool(users)
 
+    def needs_personal_account(self, principal: str, user: str) -> bool:
+        """Whether nothing but `:own` could let `principal` run as `user`. Only a host knows what kind of account has
+        that name, so the host must then refuse a system account."""
+        is_listed = principal in TRUSTED or principal in self._listed_as_users
+        return self.enforced and user == principal and not is_listed
+
     def default_role(self, principal: str, volume_owner: str = "") -> Role:
         """The role of the principal's work that names none: `*` if it may use that, or else its first. No volume can
         belong to `*`, so for a service with one, its name `volume_owner` takes that place."""
@@ -197,8 +207,8 @@ class Access:
         return self.may_read(principal, framework)
 
     def granting_role(self, principal: str, role: str) -> str:
-        """The role in the principal's rules that includes `role`; `role` itself if there is none."""
-        return next((own for own in self.grant(principal).roles if role.startswith(f"{own}/")), role)
+        """The outermost role in the principal's rules that includes `role`; `role` itself if there is none."""
+        return min((own for own in self.grant(principal).roles if role.startswith(f"{own}/")), key=len, default=role)
 
     def may(self, principal: str, right: str, framework: FrameworkInfo) -> bool:
         """Whether `principal` may use `right` (`kill` or `exec`) on a framework. Its owner always may."""
@@ -300,6 +310,14 @@ def command_of(task: Task) -> Command:
 
 def is_group(rule: AccessRule) -> bool:
     return rule.name.startswith(GROUP_PREFIX)
+
+
+def _with_own_user(principal: str, grant: Grant) -> Grant:
+    """Put the principal's name in place of `:own`. A name of digits would mean whoever has that user id."""
+    users = grant.users
+    if principal == "root" or principal.isdigit():
+        return grant._replace(users=tuple(user for user in users if user != OWN_USER))
+    return grant._replace(users=tuple(principal if user == OWN_USER else user for user in users))
 
 
 def _union(rules: Iterable[AccessRule], field: str) -> tuple[str, ...]:

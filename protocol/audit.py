@@ -79,6 +79,8 @@ def _text(value: object) -> str:
     if isinstance(value, Quota):  # its amounts are thousandths
         guarantees = amounts_text(value.guarantees, ";")
         limits = amounts_text(value.limits, ";")
+        if value.user_limits:
+            limits += f" user_limits={amounts_text(value.user_limits, ';')}"
         return f"(role={value.role} guarantees={guarantees} limits={limits})"[:MAX_CHARS]
     if isinstance(value, bytes):
         return f"({len(value)} bytes)"

@@ -45,8 +45,8 @@ from ..protocol.messages.registry import (
 from ..protocol.validation.access import changed_table
 from ..protocol.validation.hosts import check_maintenance, pool_error
 from ..protocol.validation.quotas import update_error
+from ..protocol.validation.teams import MAX_WEIGHT_MILLI
 from ..protocol.validation.time_limits import time_limits_error
-from .registry_state import MAX_WEIGHT_MILLI
 
 FORMAT = "mesos-actor registry"
 VERSION = 1

@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from ..protocol.access import ORDER_RIGHTS
+from ..protocol.access import ORDER_RIGHTS, OWN_USER
 from ..protocol.ids import Principal, dns_name, id_number, qualified_name
 from ..protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
 from ..protocol.messages.registry import (
@@ -30,7 +30,9 @@ from ..protocol.messages.registry import (
     RemoveKeys,
     SetAccess,
     SetPoolState,
+    SetQuotas,
     SetSecret,
+    SetTeams,
     TransferJob,
     UpdateFramework,
 )
@@ -63,6 +65,10 @@ def _first_version(command: Command) -> int:
     version = FIRST_VERSION.get(type(command), 1)
     if isinstance(command, CreateJob):
         return max(version, command.job.properties.registry_version)
+    if isinstance(command, SetQuotas) and any(quota.user_limits for quota in command.quotas):
+        return FIRST_VERSION[SetTeams]
+    if isinstance(command, SetAccess) and any(OWN_USER in rule.users for rule in command.rules):
+        return FIRST_VERSION[SetTeams]
     return version
 
 
@@ -126,7 +132,8 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
         case _:
             # The leader has checked the order's own right, but perhaps before a change of the table was committed.
             needs_all = isinstance(
-                command, SetAccess | AddInvitation | AddJobKey | RemoveKeys | PutPool | DropPool | SetPoolState
+                command,
+                SetAccess | SetTeams | AddInvitation | AddJobKey | RemoveKeys | PutPool | DropPool | SetPoolState,
             )
             rights = ("all",) if needs_all else ("all", *ORDER_RIGHTS.values())
             allowed = any(state.access.has(principal, right) for right in rights)

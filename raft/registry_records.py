@@ -12,6 +12,7 @@ from typing import Any
 from ..protocol.access import Access
 from ..protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
 from ..protocol.keys import principal_of
+from ..protocol.messages.access import Teams
 from ..protocol.messages.base import Record
 from ..protocol.messages.hosts import Cordon
 from ..protocol.messages.registry import (
@@ -28,6 +29,7 @@ from ..protocol.messages.registry import (
     MemberRecord,
     QuotaRecord,
     SecretRecord,
+    TimeLimitsRecord,
     WeightRecord,
     key_of,
     name_in_key,
@@ -35,14 +37,15 @@ from ..protocol.messages.registry import (
 from ..protocol.messages.values import FrameworkInfo
 from ..protocol.ownership import LOCAL
 from ..protocol.passed_variables import is_passed
+from ..protocol.validation.teams import make_teams
 from .accounts import Account, Accounts, size_of
 
-VERSION = 7
+VERSION = 8
 """The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer
 may change anything, and ids are sequential. 2: clients may change only their own records, framework ids are
 unguessable, and each principal's frameworks are limited. 3: cordons, maintenance, jobs and the event journal. 4
 and 5: see docs/internals/registry.md. 6: a job may reserve numbers, and small passed variables count less. 7: past use,
-dormant jobs; batches and passed variables have limits of their own."""
+dormant jobs; batches and passed variables have limits of their own. 8: files of teams, `:own`, limits for each user."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, the longest unreachable one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000
@@ -145,6 +148,13 @@ class RegistryState:
         else:
             self.size_bytes += _size(record) - _size(before)
         self._enter(record)
+
+    def teams(self) -> Teams:
+        """Return the access table, the quotas, the weights and the time limits."""
+        quotas = (record.quota for record in self.quotas.values())
+        weights_milli = {role: record.weight_milli for role, record in self.weights.items()}
+        time_limits: TimeLimitsRecord = self.tables[TimeLimitsRecord].get("", TimeLimitsRecord(()))
+        return make_teams(self.access.table, quotas, weights_milli, time_limits.limits)
 
     def cordon_of_host(self, hostname: str) -> Cordon | None:
         """Return the cordon that a new agent with this host name inherits. A removal, and an ephemeral agent's drain

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from ..protocol import audit, passed_variables
 from ..protocol.errors import InvalidInput
-from ..protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, id_number, role_error
+from ..protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, id_number
 from ..protocol.keys import PUBLIC_KEY, UNKNOWN_INVITATION, key_id, redemption_error
 from ..protocol.messages.access import MAX_SECRET_BYTES
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
@@ -69,6 +69,7 @@ from ..protocol.messages.registry import (
     SetPoolState,
     SetQuotas,
     SetSecret,
+    SetTeams,
     SetWeight,
     TimeLimitsRecord,
     TransferJob,
@@ -76,13 +77,15 @@ from ..protocol.messages.registry import (
     UpdateFramework,
     WeightRecord,
     key_of,
+    name_in_key,
 )
 from ..protocol.ownership import JOB_PRINCIPAL, LOCAL, TRUSTED
-from ..protocol.resources.bundle import shared
+from ..protocol.resources.bundle import MILLI, shared
 from ..protocol.resources.ranges import canonical
 from ..protocol.validation.access import changed_table
 from ..protocol.validation.hosts import MAX_POOLS, NOT_CORDONED, changed_maintenance, cordon_error, pool_error
 from ..protocol.validation.quotas import update_error
+from ..protocol.validation.teams import digest_of, quota_changes, teams_error, weight_error
 from ..protocol.validation.time_limits import time_limits_error
 from .command_rules import (
     existing_job,
@@ -113,7 +116,6 @@ MAX_USER_KEYS = 10_000
 """Every agent holds them all."""
 MAX_REMOVED_MEMBERS = 32
 """Removed masters that are remembered, so that one that returns can be told."""
-MAX_WEIGHT_MILLI = 1_000_000_000
 
 _GROWING = (AdmitAgent, UpdateAgent, AdmitFramework, SetWeight)
 """Commands that version 1 of the rules refuses when the registry is full."""
@@ -657,12 +659,8 @@ def _set_pool_state(state: RegistryState, _cluster: ClusterRecord, command: SetP
 
 
 def _set_weight(state: RegistryState, _cluster: ClusterRecord, command: SetWeight) -> Applied | NotApplied:
-    if problem := role_error(command.role):
+    if problem := weight_error(command.role, command.weight_milli):
         return NotApplied("invalid", problem)
-    if not 0 < command.weight_milli <= MAX_WEIGHT_MILLI:
-        return NotApplied(
-            "invalid", f"weight_milli {command.weight_milli} must be from 1 to {MAX_WEIGHT_MILLI} thousandths"
-        )
     if command.role not in state.weights and len(state.weights) >= MAX_WEIGHTS:
         return NotApplied("full", f"{MAX_WEIGHTS} roles have a weight, the most there may be")
     record = WeightRecord(command.role, command.weight_milli)
@@ -691,7 +689,9 @@ def _set_quotas(state: RegistryState, _cluster: ClusterRecord, command: SetQuota
     if problem := update_error({role: record.quota for role, record in state.quotas.items()}, command.quotas):
         return NotApplied("invalid", problem)
     records = tuple(
-        QuotaRecord(quota.role, quota.guarantees, quota.limits) for quota in command.quotas if not quota.is_empty
+        QuotaRecord(quota.role, quota.guarantees, quota.limits, quota.user_limits)
+        for quota in command.quotas
+        if not quota.is_empty
     )
     if problem := next(filter(None, map(state.room_error, records)), None):
         return NotApplied("full", problem)
@@ -699,6 +699,32 @@ def _set_quotas(state: RegistryState, _cluster: ClusterRecord, command: SetQuota
         state.put(record)
     cleared = [state.quotas[quota.role] for quota in command.quotas if quota.is_empty and quota.role in state.quotas]
     return Applied(records, (*map(state.drop, cleared), *state.make_room()))
+
+
+def _set_teams(state: RegistryState, cluster: ClusterRecord, command: SetTeams) -> Applied | NotApplied:
+    before = state.teams()
+    after = command.teams
+    if command.based_on != digest_of(before):
+        return NotApplied("invalid", "Somebody has changed the teams meanwhile; run the command again")
+    if problem := teams_error(after):
+        return NotApplied("invalid", problem)
+
+    weights_milli = {weight.role: MILLI for weight in before.weights}
+    weights_milli |= {weight.role: weight.weight_milli for weight in after.weights}
+    if len(state.weights.keys() | weights_milli.keys()) > MAX_WEIGHTS:
+        return NotApplied("full", f"At most {MAX_WEIGHTS} roles may have a weight")
+
+    # This is the last step that can refuse, and the first that changes anything.
+    of_quotas = _set_quotas(state, cluster, SetQuotas(quota_changes(before, after)))
+    if isinstance(of_quotas, NotApplied):
+        return of_quotas
+
+    wanted: list[AnyClusterRecord] = [AccessRecord(after.table), TimeLimitsRecord(after.time_limits)]
+    wanted += (WeightRecord(role, milli) for role, milli in weights_milli.items())
+    changed = [record for record in wanted if record != state.known(type(record), name_in_key(record))]
+    for record in changed:
+        state.put(record)
+    return Applied((*of_quotas.records, *changed), of_quotas.removed)
 
 
 def _put_time_limit(state: RegistryState, _cluster: ClusterRecord, command: PutTimeLimit) -> Applied | NotApplied:
@@ -807,6 +833,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     SetMaintenance: _set_maintenance,
     AppendEvents: _append_events,
     SetAccess: _set_access,
+    SetTeams: _set_teams,
     AddJobKey: _add_job_key,
     SetSecret: _set_secret,
     AppendAudit: _append_audit,

@@ -213,16 +213,21 @@ class Authorizer(TermPart):
     @after_commit(SetAccess)
     def access_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         record = next(record for record in committed.records if isinstance(record, AccessRecord))
+        self.change_table(ctx, record)
+        self.registry.answer_done(ctx, operation)
+
+    def change_table(self, ctx: Context, record: AccessRecord) -> None:
+        """Apply a committed table, and send it to the agents."""
         self.use_table(ctx, record)
         self.on_change(ctx)
         connected = [agent for agent in self.cluster.agents.values() if agent.connected]
         for agent in connected[: MAX_PUSHED_BYTES // len(msgspec.msgpack.encode(record))]:
             agent.send_access(ctx, self.term.number, self.access)
-        self.registry.answer_done(ctx, operation)
 
     @recovers(AccessRecord)
     def use_table(self, _ctx: Context, record: AccessRecord) -> None:
         self.access.load(record.table)
+        self.scheduling.apply_access()
         self.cluster.changes.note(("master",))
 
 

@@ -128,7 +128,8 @@ def with_access(
         if access.is_kept_off_host_network(owner):
             launch = replace(_off_host_network(launch), has_team_network=True)
         segment = access.segment_of(owner)
-        return replace(launch, private=True, secrets=named, segment=segment)
+        is_personal = access.needs_personal_account(owner, launch.command.user)
+        return replace(launch, private=True, secrets=named, segment=segment, needs_personal_account=is_personal)
     return replace(launch, prefers_private=owner not in TRUSTED, secrets=named)
 
 

@@ -7,10 +7,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from ...protocol.ids import Role
+from ...protocol.messages.values import FrameworkInfo
 from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.resources.details import REVOCABLE
 from ...protocol.resources.text import scalar_text
 from ...protocol.validation.quotas import lineage
+from ..scheduling.queue.quota_book import Meter
+from ..scheduling.quota_rules import user_limit_text
 from ..tables.cluster_state import ClusterState
 from .queries import Candidate, View
 
@@ -74,24 +77,40 @@ def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Ca
             "role": role,
             "guarantees": _numbers(quota.guarantees),
             "limits": _numbers(quota.limits),
+            "user_limits": _numbers(quota.user_limits),
             "consumed": _numbers(in_use[role]),
             "offered": _numbers(offered[role]),
         }
         yield role, row.copy, 1
 
 
-def limit_in_the_way(view: View, roles: Iterable[str], wanted: Iterable[Resources]) -> str:
-    """Describe a limit of `roles`, or of the roles above them, that leaves no room for one of the tasks in `wanted`.
-    Empty if there is none."""
+def limit_in_the_way(view: View, info: FrameworkInfo, wanted: Iterable[Resources]) -> str:
+    """Describe a limit of a job's roles, or of the roles above them, that leaves no room for one of the tasks in
+    `wanted`. Empty if there is none."""
     quotas = view.cluster.quotas
-    limited = dict.fromkeys(Role(name) for role in roles for name in lineage(role) if name in quotas)
+    limited = dict.fromkeys(Role(name) for role in info.roles for name in lineage(role) if name in quotas)
     needs = [(name, milli) for task in wanted for name, milli in task.scalars().items() if milli]
     for role, in_use in consumed(view.cluster, limited).items() if limited and needs else ():
         for name, milli in needs:
             limit = quotas[Role(role)].limits.get(name)
             if limit is not None and in_use[name] + milli > limit:
                 return f"role '{role}' consumes {name}:{scalar_text(in_use[name])} of its limit of {scalar_text(limit)}"
+
+    for role, name, meter in (limit for own in info.roles for limit in user_limits_of(view, own, info.principal)):
+        if any(name == needed and milli > meter.room() for needed, milli in needs):
+            return user_limit_text(role, name, meter)
     return ""
+
+
+def user_limits_of(view: View, role: str, principal: str) -> Iterator[tuple[Role, str, Meter]]:
+    """Yield the role, the resource and the meter of each limit for one user that binds the principal's work in `role`.
+    Nothing while a new leader does not know what the users hold."""
+    book = view.scheduling.state.book
+    if book is None or book.is_paused:
+        return
+    for allowance in book.account_of_user(role, principal).allowances:
+        for name, meter in zip(book.indexes, allowance.meters, strict=True):
+            yield allowance.role, name, meter
 
 
 def _numbers(amounts_milli: Mapping[str, int]) -> dict[str, int | float]:

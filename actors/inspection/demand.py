@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from ...protocol.ids import FrameworkId
+from ...protocol.ids import FrameworkId, Role
 from ...protocol.messages.values import Demand
 from ...protocol.resources.bundle import MILLI
 from ...protocol.validation.quotas import lineage
 from ..metrics.series import UNITS, Metrics, series
-from .consumption import consumed, consumption
+from .consumption import consumed, consumption, user_limits_of
 from .queries import Candidate, View, amounts
 
 if TYPE_CHECKING:
@@ -32,6 +32,7 @@ class Unmet(NamedTuple):
     framework_id: FrameworkId
     demands: tuple[Demand, ...]
     is_gang: bool
+    owner: str = ""
 
 
 class QuotaRoom:
@@ -39,7 +40,10 @@ class QuotaRoom:
 
     def __init__(self, view: View) -> None:
         limits = {role: quota.limits for role, quota in view.cluster.quotas.items() if quota.limits}
+        self._view = view
         self._left: dict[str, dict[str, int]] = {}
+        #: By role and principal.
+        self._left_for_user: dict[tuple[str, str], dict[str, int]] = {}
         if not limits:
             return
 
@@ -48,20 +52,35 @@ class QuotaRoom:
         for role, limit in limits.items():
             self._left[role] = {name: milli - in_use[role][name] - offered[role][name] for name, milli in limit.items()}
 
-    def count_allowed(self, demand: Demand) -> int:
+    def count_allowed(self, demand: Demand, owner: str) -> int:
         """How many of the tasks fit in the limits."""
         count = demand.count
-        for left, name, milli in self._limits_on(demand):
+        for left, name, milli in self._limits_on(demand, owner):
             count = min(count, left[name] // milli)
         return max(0, count)
 
-    def charge(self, demand: Demand, count: int) -> None:
+    def charge(self, demand: Demand, owner: str, count: int) -> None:
         """Count so many of the tasks as running. A negative number takes that back."""
-        for left, name, milli in self._limits_on(demand):
+        for left, name, milli in self._limits_on(demand, owner):
             left[name] -= count * milli
 
-    def _limits_on(self, demand: Demand) -> Iterator[tuple[dict[str, int], str, int]]:
-        for left in filter(None, map(self._left.get, lineage(demand.role))):
+    def _left_for(self, role: str, owner: str) -> dict[str, int]:
+        """What the role's limit for each user leaves the owner, also of resources that no host has yet."""
+        quota = self._view.cluster.quotas.get(Role(role))
+        if quota is None or not quota.user_limits:
+            return {}
+
+        if (role, owner) not in self._left_for_user:
+            left = self._left_for_user[role, owner] = dict(quota.user_limits)
+            for limited_role, name, meter in user_limits_of(self._view, role, owner):
+                if limited_role == role and name in left:
+                    left[name] -= meter.consumed
+        return self._left_for_user[role, owner]
+
+    def _limits_on(self, demand: Demand, owner: str) -> Iterator[tuple[dict[str, int], str, int]]:
+        roles = lineage(demand.role)
+        of_owner = (self._left_for(role, owner) for role in roles)
+        for left in filter(None, (*map(self._left.get, roles), *of_owner)):
             yield from ((left, name, milli) for name, milli in demand.shape.scalars().items() if milli and name in left)
 
 
@@ -72,10 +91,11 @@ def waiting_work(view: View) -> Iterator[Unmet]:
         assert job.pending is not None
         missing = [replace(need.request.demand, count=need.count, spare=0) for need in job.pending.missing()]
         missing = [demand for demand in missing if not demand.shape.revocable()]  # an empty host lends nothing
+        owner = job.user.principal
         if not job.pending.is_gang:
-            yield from (Unmet(job.framework_id, (demand,), is_gang=False) for demand in missing)
+            yield from (Unmet(job.framework_id, (demand,), is_gang=False, owner=owner) for demand in missing)
         elif missing:
-            yield Unmet(job.framework_id, tuple(missing), is_gang=True)
+            yield Unmet(job.framework_id, tuple(missing), is_gang=True, owner=owner)
 
 
 def unmet_demand(view: View) -> Iterator[Unmet]:
@@ -84,12 +104,12 @@ def unmet_demand(view: View) -> Iterator[Unmet]:
     for work in waiting_work(view):
         allowed = []
         for demand in work.demands:
-            allowed.append(replace(demand, count=room.count_allowed(demand)))
-            room.charge(demand, allowed[-1].count)
+            allowed.append(replace(demand, count=room.count_allowed(demand, work.owner)))
+            room.charge(demand, work.owner, allowed[-1].count)
 
         if work.is_gang and tuple(allowed) != work.demands:
             for demand in allowed:
-                room.charge(demand, -demand.count)
+                room.charge(demand, work.owner, -demand.count)
         elif allowed[0].count:
             yield work._replace(demands=tuple(allowed))
 

@@ -238,7 +238,8 @@ def _may_see_share(view: View, viewer: Viewer, row: ShareRow) -> bool:
 
 def _ranked_shares(state: SchedulingState, now_us: int) -> dict[UsageKey, ShareRow]:
     """Those who have no job now are ranked too: their past use will count for their next."""
-    held = {(path, ""): role.amounts for path, role in state.tree.roles.items()}
+    sharing = {path for user in state.tree.users() for path in lineage(user.role.path)}
+    held = {(path, ""): role.amounts for path, role in state.tree.roles.items() if path in sharing}
     held |= {(user.role.path, user.principal or "-"): user.amounts for user in state.tree.users()}
     for role, principal in state.usage.averages(now_us):
         if principal:

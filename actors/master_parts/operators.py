@@ -69,8 +69,12 @@ class Operators(TermPart):
 
     @after_commit(SetWeight)
     def weight_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
-        """Rescind the role's offers, which were based on the old weight, and allocate again."""
         record = next(r for r in committed.records if isinstance(r, WeightRecord))
+        self.change_weight(ctx, operation, record)
+        self.registry.answer_done(ctx, operation)
+
+    def change_weight(self, ctx: Context, operation: Operation, record: WeightRecord) -> None:
+        """Rescind the role's offers, which were based on the old weight, and allocate again."""
         self.set_weight(ctx, record)
         cause = f"ordered by '{operation.principal}': role {record.role}, weight {record.weight_milli / 1_000:g}"
         self.journal.add(ctx, "weight-set", cause)
@@ -82,7 +86,6 @@ class Operators(TermPart):
         ]
         self.offers.rescind(ctx, stale, "quota")
         self.offers.schedule_allocation(ctx)
-        self.registry.answer_done(ctx, operation)
 
     @recovers(WeightRecord)
     def set_weight(self, _ctx: Context, record: WeightRecord) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 from itertools import islice
 
 from ...protocol.ids import FrameworkId, id_number
@@ -11,7 +11,7 @@ from ...protocol.messages.values import Demand
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
-from ..inspection.consumption import consumption
+from ..inspection.consumption import Holding, consumption
 from ..inspection.queries import View
 from ..scheduling import ALL_SLOTS, HostSpec, Peers, Request, fit
 from ..tables.entries import FrameworkEntry
@@ -40,8 +40,8 @@ def of_drivers(view: View) -> Iterator[Problem]:
     lasting = services | {driver.framework_id for driver in blocked}
     stuck = []
     for driver in islice(blocked, MAX_CHECKED):
-        demands = _demands_of(blocked[driver])
-        if _fits_beside(view, demands, services) and not _fits_beside(view, demands, lasting):
+        job = blocked[driver]
+        if _fits_beside(view, job, services) and not _fits_beside(view, job, lasting):
             stuck.append(driver)
     if not stuck:
         return
@@ -83,17 +83,20 @@ def _demands_of(job: FrameworkEntry) -> tuple[Demand, ...]:
     return job.demands[:MAX_CHECKED] or tuple(Demand(role, SMALLEST_TASK, 1) for role in job.info.roles[:1])
 
 
-def _fits_beside(view: View, demands: Iterable[Demand], lasting: Collection[str]) -> bool:
-    """Whether the hosts and the limits would have room for one of the demands, if only `lasting` jobs ran."""
-    for demand in demands:
+def _fits_beside(view: View, job: FrameworkEntry, lasting: Collection[str]) -> bool:
+    """Whether the hosts and the limits would have room for one of the job's demands, if only `lasting` jobs ran."""
+    of_owner = {entry.framework_id for entry in view.cluster.frameworks_of[job.info.principal]}.intersection(lasting)
+    for demand in _demands_of(job):
         needed = demand.count if demand.gang else 1
         request = Request.of(demand)
         peers = Peers(request)
         room = 0
         held: list[tuple[str, Resources]] = []
+        held_by_owner: list[tuple[str, Resources]] = []
         for agent in view.cluster.agents.values():
             own = [(role, used) for (framework_id, role), used in agent.used.items() if framework_id in lasting]
             held += own
+            held_by_owner += [(role, used) for (holder, role), used in agent.used.items() if holder in of_owner]
             if agent.ready and room < needed:
                 spec = HostSpec.of(agent.agent_id, agent.info)
                 free = agent.total.without(total(used for _, used in own)).for_role(demand.role)
@@ -103,16 +106,16 @@ def _fits_beside(view: View, demands: Iterable[Demand], lasting: Collection[str]
                 peers.add(spec, count)
                 room += count
 
-        if room >= needed and _is_within_limits(view, demand, needed, held):
+        if room >= needed and _is_within_limits(view, demand, needed, held, held_by_owner):
             return True
     return False
 
 
-def _is_within_limits(view: View, demand: Demand, count: int, held: list[tuple[str, Resources]]) -> bool:
+def _is_within_limits(view: View, demand: Demand, count: int, held: list[Holding], of_owner: list[Holding]) -> bool:
     quotas = [quota for role, quota in view.cluster.quotas.items() if role in lineage(demand.role)]
-    consumed = consumption([quota.role for quota in quotas], held)
-    return all(
-        consumed[quota.role][name] + count * demand.shape.scalar(name) <= limit
-        for quota in quotas
-        for name, limit in quota.limits.items()
-    )
+    for quota in quotas:
+        for limits, holdings in ((quota.limits, held), (quota.user_limits, of_owner)):
+            consumed = consumption([quota.role], holdings)[quota.role]
+            if any(consumed[name] + count * demand.shape.scalar(name) > limit for name, limit in limits.items()):
+                return False
+    return True

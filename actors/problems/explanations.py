@@ -348,7 +348,7 @@ def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
     info = framework.info
     # The scheduler core names one reason for each agent, so a busy or offered agent would hide the limit.
     waiting = (pending.resources for pending in framework.progress.pending) if framework.progress else ()
-    limit = limit_in_the_way(view, info.roles, waiting)
+    limit = limit_in_the_way(view, info, waiting)
 
     text = _standing(view, framework)
     place = queue.queue_row_of(view, framework.framework_id)

@@ -466,7 +466,7 @@ def _obstacle(finder: ObstacleFinder, framework: FrameworkEntry) -> Obstacle | N
 
 
 def _of_quota(view: View, framework: FrameworkEntry, progress: Progress) -> Obstacle | None:
-    text = limit_in_the_way(view, framework.info.roles, (pending.resources for pending in progress.pending))
+    text = limit_in_the_way(view, framework.info, (pending.resources for pending in progress.pending))
     remedy = "wait for the role's other tasks to end, or raise the quota"
     return Obstacle(f"a quota holds it back: {text}", remedy, command("quota", "list")) if text else None
 

@@ -63,8 +63,9 @@ def _shares_of_quotas(view: View, needs: Needs) -> Iterator[int]:
     """A default must not be what keeps a task or a gang outside its quota."""
     for role in lineage(needs.role):
         quota = view.cluster.quotas.get(Role(role))
-        if quota is None or "mem" not in quota.limits:
-            continue
-        yield quota.limits["mem"] // max(1, needs.together)
-        if quota.limits.get("cpus"):
-            yield quota.limits["mem"] * needs.resources.millicpus() // quota.limits["cpus"]
+        for limits in () if quota is None else (quota.limits, quota.user_limits):
+            if "mem" not in limits:
+                continue
+            yield limits["mem"] // max(1, needs.together)
+            if limits.get("cpus"):
+                yield limits["mem"] * needs.resources.millicpus() // limits["cpus"]

@@ -112,6 +112,11 @@ class ObstacleFinder:
                     )
                     remedy = "ask for less, or raise the quota"
                     return Obstacle(f"{text} {_amount(name, limit)} in all", remedy, command("quota", "list"))
+            for name, limit in quota.user_limits.items():
+                if wanted.get(name, 0) > limit:
+                    text = f"a task needs {_amount(name, wanted[name])}, and the role '{quota.role}' allows each user"
+                    remedy = "ask for less, or raise the quota"
+                    return Obstacle(f"{text} {_amount(name, limit)}", remedy, command("quota", "list"))
         return None
 
     def _of_closed(self, hosts: Sequence[AnyAgent], of_volume: bool) -> Obstacle:

@@ -360,7 +360,14 @@ class SchedulerCore:
         """Set a role's weight, in thousandths. Raises InternalError unless it is positive."""
         if weight_milli <= 0:
             raise InternalError(f"the weight of {role} is {weight_milli} thousandths; the master admits none below 1")
-        self.state.tree.set_weight(role, weight_milli)
+        tree = self.state.tree
+        tree.set_weight(role, weight_milli)
+        if role in tree.roles:
+            self.state.update_share_roles(tree.jobs_within(tree.roles[role]))
+
+    def apply_access(self) -> None:
+        """Take note of a new access table."""
+        self.state.update_share_roles(self.state.tree.jobs())
 
     # -- decisions
 
@@ -431,7 +438,7 @@ class SchedulerCore:
         for path in sorted(tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))):
             node = tree.roles[path]
             role = Role(path)
-            found.append((role, None, tree.share_of(node.amounts)))
+            found.append((role, None, tree.share_of(tree.held_in(node))))
             found += [(role, name, tree.share_of(node.jobs[name].amounts)) for name in sorted(node.jobs)]
         return found
 
@@ -440,7 +447,7 @@ class SchedulerCore:
         self.state.refresh()
         tree = self.state.tree
         paths = tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))
-        return {Role(path): tree.share_of(tree.roles[path].amounts) for path in sorted(paths)}
+        return {Role(path): tree.share_of(tree.held_in(tree.roles[path])) for path in sorted(paths)}
 
     def filter_counts(self) -> dict[Role, int]:
         """Return the number of active offer filters in each role that has frameworks."""

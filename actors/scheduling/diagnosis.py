@@ -54,11 +54,12 @@ class Diagnosis(msgspec.Struct, frozen=True):
 
 
 def _limits_of(search: Search) -> list[Meter]:
-    """The meters of the job's role and those above, for the resources that it needs."""
+    """The meters of the job's user, role and the roles above, for the resources that it needs."""
     if search.job.account is None:
         return []
     size = search.size()
-    meters = (meter for account in search.job.account.chain[1:] for meter in account.meters)
+    accounts = (*search.job.account.chain[1:], *search.job.account.allowances)
+    meters = (meter for account in accounts for meter in account.meters)
     return [meter for meter in meters if size[meter.resource_index]]
 
 

@@ -42,6 +42,14 @@ class Occupant(msgspec.Struct, eq=False):
 class HostFacts:
     """The facts of a scheduler core that has no master, as in a unit test: no task runs, and no host goes away."""
 
+    def may_kill_for_team(self, principal: str) -> bool:
+        """Whether the principal may end the work of the other users of its roles."""
+        return False
+
+    def granting_role(self, principal: str, role: str) -> str:
+        """The role that the operator has given the principal, and that includes `role`; or else `role` itself."""
+        return role
+
     def are_roles_teams(self) -> bool:
         """Whether only the members of a team can use its role."""
         return False

@@ -193,7 +193,7 @@ class Forecaster:
         pending = self._pending[job]
         if job.holds or pending.declined_until_us or not job.preferences.is_queued:
             return job.role, job.framework_id
-        return job.role, pending.signature
+        return job.role, job.signature_of(pending)
 
     # -- positions
 

@@ -284,9 +284,12 @@ class _StartFinder:
         profiles = (self._timeline.profile(self._job, host) for host in active_hosts)
         releases = sorted((release for profile in profiles for release in profile.releases), key=attrgetter("time_us"))
 
-        found_us = self._find_quota_room(size, releases)
+        whole_size = tuple(map(sum, zip(*(load.vector for load in plan.hosts.values()), strict=True)))
+        found_us = self._find_quota_room(size, whole_size or size, releases)
         if found_us is None:
             return None
+        user_room = account.user_room(self._state.kinds.zero)
+        waits_for_own_limit = found_us > hosts_free_us and not contains(user_room, size)
         if found_us > hosts_free_us:
             plan = PlannedStart(self._job, self._expected_us(found_us), is_certain=found_us < SOMEDAY_US)
         found_us = max(found_us, hosts_free_us)
@@ -303,10 +306,12 @@ class _StartFinder:
             quotas.charge(holder, vector, -1)
         quotas.charge(self._job, size)
 
-        for meter, trial in zip(account.meters, quotas.copy_of(account).meters, strict=True):
-            for outer, outer_trial in zip(meter.chain, trial.chain, strict=True):
-                if size[meter.resource_index] and outer.limit < UNLIMITED:
-                    plan.spare_quota[outer] = outer_trial.limit - outer_trial.load
+        for meter, trial in zip(account.all_meters(), quotas.copy_of(account).all_meters(), strict=True):
+            # Who is at their own limit keeps no room in the role's quota, which colleagues could use meanwhile.
+            if waits_for_own_limit and not any(meter in allowance.meters for allowance in account.allowances):
+                continue
+            if size[meter.resource_index] and meter.limit < UNLIMITED:
+                plan.spare_quota[meter] = trial.limit - trial.load
         return plan
 
     def _unreserved_size(self, plan: PlannedStart) -> Vector:
@@ -319,15 +324,20 @@ class _StartFinder:
             total = tuple(map(add, total, added))
         return total
 
-    def _find_quota_room(self, size: Vector, releases: Sequence[Release]) -> int | None:
-        """Return the first time at which the quotas allow `size`; None if they never do."""
+    def _find_quota_room(self, size: Vector, whole_size: Vector, releases: Sequence[Release]) -> int | None:
+        """Return the first time at which the quotas allow `size`, and the limits for each user `whole_size`, which
+        includes reserved resources. None if they never do."""
         quotas = self._snapshot.trial_quotas()
-        if contains(quotas.room(self._job), size):
+
+        def has_room() -> bool:
+            return contains(quotas.room(self._job), size) and contains(quotas.user_room(self._job), whole_size)
+
+        if has_room():
             return self._now_us
 
         for release in releases:
             self._snapshot.work += 1
             quotas.charge(release.occupant.job, release.load.vector, -1)
-            if contains(quotas.room(self._job), size):
+            if has_room():
                 return release.time_us
         return None

@@ -56,9 +56,9 @@ class PlannedStart(msgspec.Struct, eq=False):
         if job.account is None:
             return []
 
-        meters = [outer for meter in job.account.meters for outer in meter.chain if outer in self.spare_quota]
+        meters = [meter for meter in job.account.all_meters() if meter in self.spare_quota]
         if job.borrows_guarantees:
-            return [meter for meter in meters if meter.parent is not None]
+            return [meter for meter in meters if meter not in job.account.chain[0].meters]
         return meters
 
     def deduct(self, job: QueueEntry, host: Host, vector: Vector) -> None:

@@ -38,7 +38,8 @@ def within_quota(account: Account, bundle: Bundle, kinds: Kinds, *, borrows: boo
     """The part of `bundle` for which the account has room: `bundle` itself if that is all, None if it is useless."""
     resources, vector = bundle
     is_reserved = vector[0] and vector[1] and resources.entries[0].role == account.role != "*"
-    if (is_reserved and len(resources.roles()) == 1) or account.admits(vector):  # own reservations count already
+    is_counted = is_reserved and not account.allowances and len(resources.roles()) == 1
+    if is_counted or account.admits(vector):  # own reservations count already, but not for any one user
         return bundle
     rooms = {role: account.room(kinds.zero, role, borrows=borrows) for role in {"*", *resources.roles()}}
     if len(rooms) == 1 and not all(
@@ -46,13 +47,15 @@ def within_quota(account: Account, bundle: Bundle, kinds: Kinds, *, borrows: boo
     ):  # a role at its limit: no need to cut
         return None
     kept = {}
+    user_room = account.user_room(kinds.zero)
     for entry in sorted(resources.entries, key=lambda entry: (entry.role == "*", -len(entry.role))):
         resource_index = kinds.index_of(entry)
         if resource_index is not None:
-            amount = min(entry.scalar, rooms[entry.role][resource_index])
+            amount = min(entry.scalar, rooms[entry.role][resource_index], user_room[resource_index])
             if entry.details is not None and amount < entry.details.size_milli:
                 amount = 0  # a volume or a mount disk cannot be divided
             kept[entry] = amount
+            user_room[resource_index] -= amount
             if len(entry.role) < len(account.role):  # an ancestor's reservation is new to this account
                 for room in rooms.values():
                     room[resource_index] = max(0, room[resource_index] - amount)
@@ -74,6 +77,13 @@ def is_useless(bundle: Bundle, withheld: Iterable[int]) -> bool:
 def quota_text(book: QuotaBook, account: Account, pending: Vector) -> str:
     """Which limit or headroom leaves the account less than `pending`, in words."""
     names = {resource_index: name for name, resource_index in book.indexes.items()}
+    for allowance in account.allowances:
+        for own in allowance.meters:
+            if _room_millionths(own, pending) < 1_000_000:
+                if book.is_paused:
+                    return _paused_text(allowance)
+                return user_limit_text(allowance.role, names[own.resource_index], own)
+
     at = min(range(len(account.meters)), key=lambda at: _room_millionths(account.meters[at], pending))
     meter = account.meters[at]
     name = names[account.meters[at].resource_index]
@@ -83,13 +93,23 @@ def quota_text(book: QuotaBook, account: Account, pending: Vector) -> str:
         consumed = holder.meters[at].consumed
         if limit - consumed <= room:
             if book.is_paused:
-                return f"role '{holder.role}' has a limit, and not all agents have told the new leader what it consumes"
+                return _paused_text(holder)
             return f"role '{holder.role}' consumes {name}:{scalar_text(consumed)} of its limit of {scalar_text(limit)}"
     others = [other for other in book.guaranteed if other not in account.chain and other.meters[at].headroom]
     kept = ", ".join(f"'{other.role}' ({name}:{scalar_text(other.meters[at].headroom)})" for other in others[:3])
     if not kept:
         return f"the cluster has only {name}:{scalar_text(room)} left"
     return f"free {name} {KEPT_FOR} {kept}" + (" and others" if len(others) > 3 else "")
+
+
+def _paused_text(account: Account) -> str:
+    return f"role '{account.role}' has a limit, and not all agents have told the new leader what it consumes"
+
+
+def user_limit_text(role: str, name: str, meter: Meter) -> str:
+    """Describe the meter of the resource `name` in a user's allowance."""
+    limit = scalar_text(meter.limit)
+    return f"role '{role}' allows each user {name}:{limit}, and the job's owner holds {scalar_text(meter.consumed)}"
 
 
 def _room_millionths(meter: Meter, pending: Vector) -> int:

@@ -44,8 +44,11 @@ def _check_book(state: SchedulingState, book: QuotaBook) -> None:
     fresh = QuotaBook(state.quotas, state.kinds, book.is_paused)
     fresh.set_totals(state.totals)
     for job in state.tree.jobs():
-        assert job.account is book.account_of(job.role)
-        fresh.account_of(job.role).charge(job.amounts)
+        assert job.account is book.account_of_user(job.role, job.user.principal)
+        fresh.account_of_user(job.role, job.user.principal).charge(job.amounts)
+    for job in state.tree.jobs():
+        kept_room = book.account_of_user(job.role, job.user.principal).user_room(state.kinds.zero)
+        assert kept_room == fresh.account_of_user(job.role, job.user.principal).user_room(state.kinds.zero)
     for host in state.hosts.values():
         fresh.set_idle(host.agent_id, idle_charges(fresh, host, state.kinds))
     for role in ("", *book.accounts):
@@ -109,8 +112,11 @@ def _check_roles(tree: RoleTree, zero: Vector) -> None:
         assert (role.own is role) == (not role.children)
         own = zero
         for job in role.jobs.values():
-            assert job.user is role.users[job.preferences.principal]
-            own = tuple(map(add, own, job.amounts))
+            assert job.user.role.path in job.scopes
+            assert job.user is tree.roles[job.user.role.path].users[job.preferences.principal]
+        for job in tree.jobs_within(role):
+            if job.user.role is role:
+                own = tuple(map(add, own, job.amounts))
         of_users = zero
         for user in role.users.values():
             assert user.parent is role.own

@@ -483,7 +483,20 @@ class SchedulingState:
     def set_quotas(self, quotas: Mapping[Role, Quota], is_paused: bool = False) -> None:
         """Replace all quotas. With `is_paused`, roles get nothing more of a resource for which they have a limit."""
         self.quotas = dict(quotas)
+        self.tree.guaranteed = {role for role, quota in quotas.items() if quota.guarantees}
         self.rebuild_quota_book(is_paused)
+        self.update_share_roles(self.tree.jobs())
+
+    def update_share_roles(self, jobs: Iterable[QueueEntry]) -> None:
+        """Move those of the jobs whose share role has changed with the weights, the guarantees or the access table."""
+        for job in [job for job in jobs if "/" in job.role]:
+            share_role = self._share_role(job.role, job.preferences.principal)
+            if share_role != job.user.role.path:
+                self.tree.set_preferences(job, job.preferences, share_role)
+                self.update_job(job)
+
+    def _share_role(self, role: Role, principal: str) -> str:
+        return self.tree.share_role_of(role, self.facts.granting_role(principal, role))
 
     def set_revocable(self, agent: AgentId, revocable: Resources) -> None:
         """Set what an agent can lend, including what is lent already. An unknown agent is ignored."""
@@ -528,7 +541,11 @@ class SchedulingState:
         if preferences != job.preferences:
             job.is_elastic = preferences.min_tasks == 0
             job.borrows_guarantees = False
-            self.tree.set_preferences(job, preferences)
+            self.tree.set_preferences(job, preferences, self._share_role(job.role, preferences.principal))
+            if self.book is not None and job.account is not None:  # the job may have another owner now
+                job.account.charge_user(job.amounts, -1)
+                job.account = self.book.account_of_user(job.role, preferences.principal)
+                job.account.charge_user(job.amounts)
             if job.pending is not None:
                 job.pending.use_preferences(preferences)
             if job.holds:
@@ -544,7 +561,7 @@ class SchedulingState:
         job = state.jobs.get(role)
         if job is None:
             job = state.jobs[role] = self.tree.add_job(framework, role)
-            job.account = None if self.book is None else self.book.account_of(role)
+            job.account = None if self.book is None else self.book.account_of_user(role, "")
             self._apply_preferences(job, state.preferences)
         return job
 
@@ -593,7 +610,7 @@ class SchedulingState:
         if job.sort_key is not None and job.pending is not None:
             after = Waiting(_own_signature(job), job.preferences.priority, queue=None)
             if job.preferences.is_queued:
-                after = Waiting(job.pending.signature, job.preferences.priority, job.user.queue)
+                after = Waiting(job.signature_of(job.pending), job.preferences.priority, job.user.queue)
         if after == before:
             return
 
@@ -646,7 +663,9 @@ class SchedulingState:
         self.readings.clear()
         self.book = book = QuotaBook(self.quotas, self.kinds, is_paused) if self.quotas else None
         for job in self.tree.jobs():
-            job.account = None if book is None else book.account_of(job.role)
+            job.account = None if book is None else book.account_of_user(job.role, job.preferences.principal)
+            if job in self.waiting:
+                self._count_waiting(job)
             if job.account is not None:
                 job.account.charge(job.amounts)
         if book is not None:

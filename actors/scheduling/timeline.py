@@ -189,6 +189,7 @@ class Timeline:
         # The cluster's own account matters only for what it keeps free, and that is kept for the roles that are owed.
         root, *roles = job.account.chain
         accounts = [account for account in roles if any(meter.limit < UNLIMITED for meter in account.meters)]
+        accounts += job.account.allowances
         may_use_headroom = job.borrows_guarantees or any(account.is_owed() for account in roles)
         if any(meter.below for meter in root.meters) and not may_use_headroom:
             accounts.append(root)
@@ -199,7 +200,7 @@ class Timeline:
         return [self._quotas[account] for account in accounts]
 
     def _make_quota_profile(self, account: Account, hosts: Sequence[Host]) -> Profile:
-        is_root = len(account.chain) == 1
+        is_root = not account.role
         free = [UNLIMITED for _ in self._snapshot.state.kinds.zero]
         for meter in account.meters:
             free[meter.resource_index] = meter.limit - (meter.load if is_root else meter.consumed)
@@ -210,7 +211,8 @@ class Timeline:
             occupants = self._snapshot.view(host).occupants
             self._snapshot.work += 1 + len(occupants)
             for occupant in occupants:
-                if occupant.job.account is None or account not in occupant.job.account.chain:
+                charged = occupant.job.account
+                if charged is None or (account not in charged.chain and account not in charged.allowances):
                     continue
                 time_us = self._end_rule(host, occupant)
                 if time_us < NEVER_US:

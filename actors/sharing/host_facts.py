@@ -65,6 +65,12 @@ class MasterFacts(HostFacts):
         self._state.usage.half_life_us = settings.fair_share_half_life_ms * 1_000
         self._state.overdue_after_us = settings.overdue_after_ms * 1_000
 
+    def may_kill_for_team(self, principal: str) -> bool:
+        return self._cluster.access.has(principal, "kill")
+
+    def granting_role(self, principal: str, role: str) -> str:
+        return self._cluster.access.granting_role(principal, role)
+
     def are_roles_teams(self) -> bool:
         return self._cluster.access.enforced
 

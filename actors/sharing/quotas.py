@@ -7,11 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
+from ...protocol.access import Access
 from ...protocol.ids import Address, Role
 from ...protocol.messages.quotas import Quota, UpdateQuotas
 from ...protocol.messages.registry import Committed, QuotaRecord, SetQuotas, read_key
 from ...protocol.senders import Sender
 from ...protocol.validation.quotas import INVALID, amounts_text, excess, lineage, overcommitment, update_error, updated
+from ...protocol.validation.teams import unused_role_error
 from ..actor import Context, handles
 from ..composition import after_commit, recovers, timer
 from ..inspection.consumption import capacity, consumed
@@ -60,20 +64,27 @@ class Quotas(TermPart):
 
     @handles(UpdateQuotas, sender=Sender.OPERATOR)
     def on_update_quotas(self, ctx: Context, sender: Address, message: UpdateQuotas) -> None:
-        problem = update_error(self.cluster.quotas, message.quotas)
+        quotas = tuple(map(self._with_user_limits, message.quotas)) if message.keeps_user_limits else message.quotas
+        problem = update_error(self.cluster.quotas, quotas)
         if problem is None and not message.force:
-            problem = self._fit_error(message.quotas)
+            problem = self.fit_error(quotas, self.cluster.access)
         if problem is not None:
             self.replies.refuse(ctx, sender, message, "invalid", problem)
             return
         # Without the id, a delayed duplicate could undo a later request.
         request_id = f"{ctx.principal} {message.operation_id}" if message.operation_id else ""
         subject = ("quotas", request_id or self.registry.proposals)
-        self.registry.propose(ctx, subject, SetQuotas(message.quotas), request_of(ctx, sender, message), request_id)
+        self.registry.propose(ctx, subject, SetQuotas(quotas), request_of(ctx, sender, message), request_id)
 
-    def _fit_error(self, changes: Sequence[Quota]) -> str | None:
-        """Why the changes do not fit the cluster as it is, or None. Guarantees may always be lowered."""
+    def _with_user_limits(self, quota: Quota) -> Quota:
+        return replace(quota, user_limits=self.cluster.quotas.get(quota.role, quota).user_limits)
+
+    def fit_error(self, changes: Sequence[Quota], access: Access) -> str | None:
+        """Why the changes do not fit the cluster and its teams, or None. Guarantees may always be lowered."""
         known = self.cluster.quotas
+        if problem := unused_role_error(access, [quota for quota in changes if quota.role not in known]):
+            return problem
+
         for operation in self.registry.pending.all():
             if isinstance(operation.command, SetQuotas):
                 known = updated(known, operation.command.quotas)
@@ -94,6 +105,10 @@ class Quotas(TermPart):
 
     @after_commit(SetQuotas)
     def quotas_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        self.change_quotas(ctx, operation, committed)
+        self.registry.answer_done(ctx, operation)
+
+    def change_quotas(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         """Apply the committed quotas, and rescind the offers that they may forbid: those of the changed roles or, if
         there are guarantees, all."""
         changes = [record.quota for record in committed.records if isinstance(record, QuotaRecord)]
@@ -104,6 +119,8 @@ class Quotas(TermPart):
             cause = (
                 f"role {quota.role}, guarantees {amounts_text(quota.guarantees)}, limits {amounts_text(quota.limits)}"
             )
+            if quota.user_limits:
+                cause += f", for each user {amounts_text(quota.user_limits)}"
             self.journal.add(ctx, "quota-set", f"ordered by '{operation.principal}': {cause}")
         if changes:
             self.cluster.quotas = updated(self.cluster.quotas, changes)
@@ -113,4 +130,3 @@ class Quotas(TermPart):
             stale = [offer.offer_id for offer in offers if everybody or not roles.isdisjoint(lineage(offer.role))]
             self.offers.rescind(ctx, stale, "quota")
             self._apply(ctx)
-        self.registry.answer_done(ctx, operation)

@@ -112,7 +112,7 @@ class StartupGate(TermPart):
         book = self._state.book
         if book is None or self.outstanding.count_of(service.framework_id):
             return True
-        room = book.account_of(role).room(self._state.kinds.zero)
+        room = book.account_of_user(role, service.info.principal).room(self._state.kinds.zero)
         return all(map(ge, room, self._state.kinds.vector(copy.resources)))
 
 

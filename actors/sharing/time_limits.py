@@ -55,12 +55,16 @@ class TimeLimits(TermPart):
     def time_limit_put(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         for record in committed.records:
             if isinstance(record, TimeLimitsRecord):
-                self.recover(ctx, record)
+                self.change_limits(ctx, record)
+        self.registry.answer_done(ctx, operation)
+
+    def change_limits(self, ctx: Context, record: TimeLimitsRecord) -> None:
+        """Apply committed time limits."""
+        self.recover(ctx, record)
 
         # Offers name the old maximum, and a launch that trusted it would fail for good.
         self.offers.rescind(ctx, [held.offer.offer_id for held in self.outstanding.all()], "quota")
         self.offers.apply_time_limits(ctx)
-        self.registry.answer_done(ctx, operation)
 
 
 def _list_limits(view: View, _match: Mapping[str, str], after: str) -> Iterable[Candidate]:

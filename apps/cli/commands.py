@@ -25,7 +25,7 @@ SECTIONS = {
             "Run a command in the foreground, with its input and output.",
             options_first=True,
         ),
-        "apply": Entry("submission.apply.apply", "Start or change a service, batch, cron job or pool by file."),
+        "apply": Entry("submission.apply.apply", "Apply the file of a service, batch, cron job, pool or teams."),
         "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its number."),
         "service": Entry("services.service", "Keep copies of a task running, and update them one by one."),
         "cron": Entry("cron.cron", "Run a batch on a schedule."),
@@ -90,6 +90,7 @@ SECTIONS = {
         "demand": Entry("operators.pool.demand", "List the waiting tasks that more hosts would start."),
     },
     "Share the cluster": {
+        "team": Entry("operators.team.team", "Add and remove members, and print the teams as a file."),
         "access": Entry("operators.access.access", "Set what users and groups may do."),
         "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
         "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),

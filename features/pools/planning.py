@@ -151,7 +151,7 @@ class Plan:
     def place(self, work: Unmet, sources: Sequence[Source]) -> Outcome:
         """Place as many tasks as possible, or the whole of a gang, on lasting hosts and those of `sources`."""
         has_peers = any(demand.group for demand in work.demands)
-        key = (work.demands, has_peers and work.framework_id, *sources)
+        key = (work.demands, work.owner, has_peers and work.framework_id, *sources)
         if key in self._unplaced or self._work > MAX_WORK:
             return self._unplaced.get(key, Outcome([], []))
 
@@ -160,14 +160,15 @@ class Plan:
         lacking = None
         for demand, peers in zip(work.demands, self._count_peers(work), strict=True):
             self._work += len(sources) * (1 + len(demand.constraints))
-            allowed = self._quota.count_allowed(demand)
+            allowed = self._quota.count_allowed(demand, work.owner)
             placed = self._place_tasks(replace(demand, count=allowed, gang=work.is_gang), peers, sources)
+            self._quota.charge(demand, work.owner, sum(part.tasks for part in placed))
             parts += placed
             if sum(part.tasks for part in placed) < allowed:
                 lacking = next((source for source in sources if source.hosts_left <= 0 and source.serves(demand)), None)
 
         if work.is_gang and sum(part.tasks for part in parts) < sum(demand.count for demand in work.demands):
-            self._take_back(parts, known, sources)
+            self._take_back(parts, work.owner, known, sources)
             parts = []
 
         outcome = Outcome(list(dict.fromkeys(part.room for part in parts)), self._rooms[known:], lacking)
@@ -175,10 +176,10 @@ class Plan:
             self._unplaced[key] = outcome
         return outcome
 
-    def _take_back(self, parts: Sequence[_Part], known: int, sources: Sequence[Source]) -> None:
+    def _take_back(self, parts: Sequence[_Part], owner: str, known: int, sources: Sequence[Source]) -> None:
         for part in reversed(parts):
             part.room.take_back()
-            self._quota.charge(part.demand, -part.tasks)
+            self._quota.charge(part.demand, owner, -part.tasks)
         for source in sources:
             source.hosts_left += sum(room.pool == source.pool.name for room in self._rooms[known:])
         del self._rooms[known:]
@@ -201,7 +202,6 @@ class Plan:
                 source.hosts_left -= 1
                 self._rooms.append(room)
 
-        self._quota.charge(demand, demand.count - packing.left)
         return packing.parts
 
     def _candidates(self, request: Request) -> Iterator[PlannedHost]:

@@ -23,13 +23,15 @@ from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import UNLIMITED, Command, RLimit
 from ...protocol.validation.rlimits import rlimits_error
 from ..host_paths.accounts import AccountError, Owner, last_account, own_name
+from ..host_paths.home_states import FIRST_PERSON_ID
 from ..host_paths.rights import Reader
 from ..launcher.program import UMASK
 from ..launcher.spawn import DEFAULT_PATH
 
 INHERITED = ("PATH", "HOME", "LANG")
 """The only variables that a task without an image inherits from the agent. Others may contain secrets."""
-
+NOBODY_IDS = (65_534, 4_294_967_294)
+"""The ids of `nobody` and `nfsnobody`, which are above those of people."""
 
 _NONE: Mapping[str, str] = {}
 
@@ -44,6 +46,20 @@ def owner_of(user: str) -> Owner | None:
         return last_account(user)
     except AccountError as error:
         raise CommandError(str(error)) from None
+
+
+def check_personal_account(launch: LaunchContainer) -> None:
+    """Raise CommandError if the launch needs a person's account, and its user is none."""
+    if not launch.needs_personal_account:
+        return
+
+    user = launch.command.user
+    owner = owner_of(user)
+    if owner is None or owner.user_id < FIRST_PERSON_ID or owner.user_id in NOBODY_IDS:
+        raise CommandError(
+            f"user: a member's own account needs an id from {FIRST_PERSON_ID} up, but {user!r} is a system account or "
+            "the agent's on this host"
+        )
 
 
 def argv_of(command: Command) -> list[str]:
@@ -177,6 +193,7 @@ def host_identity(launch: LaunchContainer) -> Reader | None:
 
 def as_host_user(launch: LaunchContainer) -> LaunchContainer:
     """Return the launch with the user of `host_identity` as numbers. Raises CommandError."""
+    check_personal_account(launch)
     identity = host_identity(launch)
     if identity is None:
         return launch

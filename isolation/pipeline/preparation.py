@@ -34,6 +34,7 @@ from ..privacy.plan import with_privacy
 from .command import (
     CommandError,
     argv_of,
+    check_personal_account,
     directory_of,
     environment_of,
     host_identity,
@@ -137,6 +138,7 @@ class Preparation:
         """Create the container's directory with the correct owner, and the files that need no fetcher. Raises
         IsolatorError."""
         try:
+            check_personal_account(launch)
             path = sandbox_of(self._work_dir, launch.framework_id, launch.container_id)
             owner = None if launch.command.image else owner_of(launch.command.user)  # an image resolves its own user
             make_sandbox(path)

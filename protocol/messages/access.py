@@ -6,7 +6,8 @@ from msgspec import Meta
 
 from ..ids import OperationId, Principal, Role
 from .base import Message, Value
-from .bounds import Few, Id, Text
+from .bounds import Few, Id, Many, Text
+from .quotas import Quota, TimeLimit
 
 # -- secrets: values that tasks get as files, and that specs name without holding them ---------------------------------
 
@@ -94,7 +95,8 @@ class AccessRule(Value, frozen=True):
     members: Few[Id[Principal]] = ()
     """The principals of a group."""
     users: Few[Id[str]] = ()
-    """The Unix users that tasks may run as; the first is the default. `:agent` stands for the agent's own user."""
+    """The Unix users that tasks may run as; the first is the default. `:agent` stands for the agent's own user,
+    and `:own` for the account with each principal's name."""
     roles: Few[Id[Role]] = ()
     """The roles that frameworks may use, each with the roles below it."""
     rights: Few[Id[str]] = ()
@@ -121,6 +123,36 @@ class ChangeAccess(Message, frozen=True):
     rules: Few[AccessRule] = ()
     removed: Few[Id[str]] = ()
     enforced: bool = True
+
+
+class RoleWeight(Value, frozen=True):
+    """A role's weight in fair sharing, in thousandths."""
+
+    role: Id[Role]
+    weight_milli: int
+
+
+class Teams(Value, frozen=True):
+    """Who may do what, and how much each role gets: all that a file of teams describes."""
+
+    table: AccessTable = AccessTable()
+    quotas: Many[Quota] = ()
+    weights: Many[RoleWeight] = ()
+    time_limits: Few[TimeLimit] = ()
+
+
+class ApplyTeams(Message, frozen=True):
+    """Operator: replace the access table and all quotas, weights and time limits, or change nothing. Answer:
+    OperationResult."""
+
+    operation_id: Id[OperationId]
+    based_on: Id[str]
+    """The digest of the teams that the sender has seen. The order is refused if they have changed since."""
+    dry_run: bool
+    """Change nothing. The answer's `data` is the text of the objection that `force` would override, if there is one."""
+    force: bool
+    """As in UpdateQuotas."""
+    teams: Teams
 
 
 class AuditLine(Value, frozen=True):

@@ -10,7 +10,7 @@ import msgspec
 
 from ..ids import AgentId, FrameworkId, OperationId, Principal, Role, TaskId
 from ..resources.bundle import Resources
-from .access import ChangeAccess, Invite, PutSecret, RemoveSecret, RevokeKeys
+from .access import ApplyTeams, ChangeAccess, Invite, PutSecret, RemoveSecret, RevokeKeys
 from .base import Message
 from .bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id
 from .hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
@@ -143,6 +143,7 @@ Order = (
     | SetRoleWeight
     | UpdateQuotas
     | UpdateTimeLimit
+    | ApplyTeams
     | Instruct
     | TakeOverJob
     | CordonAgent

@@ -62,6 +62,8 @@ class LaunchContainer(Message, frozen=True):
     """The login for the image's registry. Unlike `secrets`, it does not enter the container."""
     default_env: dict[str, str] = {}
     """Variables that the command's own environment overrides."""
+    needs_personal_account: bool = False
+    """Fail the launch if its user is root, the agent's user or a system account; see `Access.needs_personal_account`."""
 
     @property
     def avoids_loopback(self) -> bool:

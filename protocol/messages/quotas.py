@@ -25,10 +25,12 @@ class Quota(Value, frozen=True):
     """Kept free for the role while it consumes less."""
     limits: Amounts = {}
     """The most that the role may consume; 0 forbids the resource."""
+    user_limits: Amounts = {}
+    """The most that one principal's work may hold, in the role and the roles below it together."""
 
     @property
     def is_empty(self) -> bool:
-        return not (self.guarantees or self.limits)
+        return not (self.guarantees or self.limits or self.user_limits)
 
 
 class UpdateQuotas(Message, frozen=True):
@@ -38,7 +40,9 @@ class UpdateQuotas(Message, frozen=True):
     operation_id: Id[OperationId]
     quotas: Few[Quota]
     force: bool = False
-    """Accept guarantees above the cluster's capacity, and limits below what a role consumes."""
+    """Accept guarantees above the cluster's capacity, limits below what a role consumes, and roles of no team."""
+    keeps_user_limits: bool = False
+    """Leave the roles' limits for each user as they are. Mesos' API cannot name them."""
 
 
 class TimeLimit(Value, frozen=True):

@@ -23,7 +23,7 @@ from ..ids import (
     id_number,
 )
 from ..resources.ranges import contains
-from .access import AccessRule, AccessTable, AuditLine
+from .access import AccessRule, AccessTable, AuditLine, Teams
 from .base import Message, Record
 from .events import ClusterEvent
 from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow, Pool, PoolState
@@ -116,10 +116,11 @@ class QuotaRecord(Record, frozen=True):
     role: Role
     guarantees: dict[str, int] = {}
     limits: dict[str, int] = {}
+    user_limits: dict[str, int] = {}
 
     @property
     def quota(self) -> Quota:
-        return Quota(self.role, self.guarantees, self.limits)
+        return Quota(self.role, self.guarantees, self.limits, self.user_limits)
 
 
 class TimeLimitsRecord(Record, frozen=True):
@@ -535,6 +536,13 @@ class SetAccess(Message, frozen=True):
     enforced: bool
 
 
+class SetTeams(Message, frozen=True):
+    """Replaces the access table and all quotas, weights and time limits, or changes nothing; see ApplyTeams."""
+
+    teams: Teams
+    based_on: str
+
+
 class AppendAudit(Message, frozen=True):
     """Adds lines to a principal's audit log, or completes them with their answers."""
 
@@ -615,6 +623,7 @@ Command = (
     | SetMaintenance
     | AppendEvents
     | SetAccess
+    | SetTeams
     | SetSecret
     | AppendAudit
     | AddInvitation
@@ -646,6 +655,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     PutPool: 7,
     DropPool: 7,
     SetPoolState: 7,
+    SetTeams: 8,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
 NEW_WORK = (

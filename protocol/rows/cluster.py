@@ -88,6 +88,8 @@ class QuotaRow(TypedDict):
     """What is kept free for it."""
     limits: dict[str, float]
     """The most that it may consume."""
+    user_limits: dict[str, float]
+    """The most that each of its users may hold."""
     consumed: dict[str, float]
     """What it and the roles below it hold or have reserved."""
     offered: dict[str, float]

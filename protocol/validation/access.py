@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ..access import AGENT_USER, GROUP_PREFIX, RIGHTS, is_group
+from ..access import AGENT_USER, GROUP_PREFIX, OWN_USER, RIGHTS, is_group
 from ..errors import InvalidInput
 from ..ids import role_error
 from ..messages.access import AccessRule, AccessTable
@@ -27,13 +27,16 @@ def check_rule(rule: AccessRule) -> None:
     if rule.members and not is_group(rule):
         raise InvalidInput(f"members: {rule.name!r} is a user; name the group {GROUP_PREFIX}{rule.name}")
     for name in (rule.name.removeprefix(GROUP_PREFIX), *rule.members):
+        field = "members" if name in rule.members else "name"
         if not _PRINCIPAL(name):
-            raise InvalidInput(f"name: {name!r} is not valid; use letters, digits and . _ @ -")
+            raise InvalidInput(f"{field}: {name!r} is not valid; use letters, digits and . _ @ -")
         if name in TRUSTED:
-            raise InvalidInput(f"name: {name!r} is reserved and has all rights; choose another")
+            raise InvalidInput(f"{field}: {name!r} is reserved and has all rights; choose another")
     for user in rule.users:
-        if user != AGENT_USER and not _USER(user):
-            raise InvalidInput(f"users: {user!r} is not valid; give the name of a Unix user, or {AGENT_USER}")
+        if user not in (AGENT_USER, OWN_USER) and not _USER(user):
+            raise InvalidInput(
+                f"users: {user!r} is not valid; give the name of a Unix user, {OWN_USER} or {AGENT_USER}"
+            )
     for role in rule.roles:
         if problem := role_error(role):
             raise InvalidInput(f"roles: {problem}")

@@ -36,7 +36,7 @@ def quota_error(quota: Quota) -> str | None:
         return f"Invalid 'QuotaConfig.role': it has {len(quota.role)} characters; use at most {MAX_NAME_CHARS}"
     if problem := role_error(quota.role):
         return f"Invalid 'QuotaConfig.role': {problem}"
-    for kind, amounts in (("guarantee", quota.guarantees), ("limit", quota.limits)):
+    for kind, amounts in (("guarantee", quota.guarantees), ("limit", quota.limits), ("limit", quota.user_limits)):
         if len(amounts) > MAX_FIELDS:
             return f"Invalid {kind} configuration: it names {len(amounts)} resources; name at most {MAX_FIELDS}"
         for name, amount in amounts.items():

@@ -35,6 +35,7 @@ from ...protocol.messages.registry import (
     SetMaintenance,
     SetQuotas,
     SetSecret,
+    SetTeams,
     SetWeight,
     WeightRecord,
 )
@@ -67,6 +68,7 @@ ORDERED = (
     SetCordon,
     SetMaintenance,
     SetQuotas,
+    SetTeams,
     SetSecret,
     SetWeight,
 )
@@ -133,7 +135,8 @@ class TasksRunAsGranted(KnowsTheRules):
         if entry is None or not self.is_restricted(owner, since):
             return
         user = launch.command.user or ":agent"
-        if all(user not in rule.users for rule in self.rules(owner, since)):
+        names = {user, ":own"} if user == owner and launch.needs_personal_account else {user}
+        if all(names.isdisjoint(rule.users) for rule in self.rules(owner, since)):
             self.fail(f"a task of {owner!r} runs as {user!r}")
         if not (self.has_roles(owner, [entry.role], since) or self.has(owner, "all", since)):
             self.fail(f"a task of {owner!r} runs in the role {entry.role!r}")
@@ -233,7 +236,7 @@ class OrdersAreAuthorizedAndAudited(KnowsTheRules):
     def _judge(self, proposal: Propose, master: SimMaster, is_auditable: bool) -> None:
         who = proposal.principal
         kind = type(proposal.command).__name__
-        if who not in TRUSTED and isinstance(proposal.command, SetAccess) and not self.has(who, "all"):
+        if who not in TRUSTED and isinstance(proposal.command, SetAccess | SetTeams) and not self.has(who, "all"):
             self.fail(f"{who!r} has changed the access table")
         if is_auditable and master.up:
             stored = master.replica.machine.state.tables[AuditRecord].get(who, AuditRecord(who, ()))

@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
+from ...actors.sharing.teams import teams_of
 from ...protocol.errors import ConfigError
 from ...protocol.ids import FrameworkId, OperationId, Role, TaskId, node_of
+from ...protocol.messages.access import ApplyTeams, Teams
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import KillByOperator, Query, SetRoleWeight
-from ...protocol.messages.quotas import TimeLimit, UpdateQuotas, UpdateTimeLimit
+from ...protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
 from ...protocol.messages.raft import TransferLeadership
 from ...protocol.messages.scheduler import Teardown
+from ...protocol.validation.quotas import updated
+from ...protocol.validation.teams import digest_of
 from ..world.schedule import START_US
 from . import workload
 from .agents import SimAgent
@@ -130,6 +137,8 @@ class Play:
                 self._kill(step.nth)
             case workload.Weigh():
                 ask(lambda operation_id: SetRoleWeight(operation_id, Role(step.role), step.weight_milli))
+            case workload.SetQuota(by_file=True) if leader := self._sim.leading():
+                ask(partial(_order_file_with, teams_of(leader.cluster), step.quota()))
             case workload.SetQuota():
                 ask(lambda operation_id: UpdateQuotas(operation_id, (step.quota(),), force=True))
             case workload.SetTimeLimit():
@@ -168,3 +177,9 @@ def _check_step(step: AnyStep, masters: int) -> None:
         check_job(step)
     if isinstance(step, workload.Transfer) and step.to is not None and step.to not in range(masters):
         raise ConfigError(f"to {step.to!r} of a transfer: must be the number of a master, below {masters}, or None")
+
+
+def _order_file_with(before: Teams, quota: Quota, operation_id: OperationId) -> ApplyTeams:
+    quotas = updated({known.role: known for known in before.quotas}, [quota])
+    after = replace(before, quotas=tuple(quotas[role] for role in sorted(quotas)))
+    return ApplyTeams(operation_id, digest_of(before), dry_run=False, force=True, teams=after)

@@ -355,16 +355,21 @@ class SetQuota(Step, frozen=True):
         role: The role that gets the quota.
         guarantee_cpus: The cpus that are kept for it.
         limit_cpus: The most cpus that it may use.
+        each_user_cpus: The most cpus that one of its users may use.
+        by_file: Whether the operator changes the quota in the file of teams, and applies all of that file.
     """
 
     role: str
     guarantee_cpus: float = 0
     limit_cpus: float = 0
+    each_user_cpus: float = 0
+    by_file: bool = False
 
     def quota(self) -> Quota:
         guarantees = {"cpus": round(self.guarantee_cpus * 1_000)} if self.guarantee_cpus else {}
         limits = {"cpus": round(self.limit_cpus * 1_000)} if self.limit_cpus else {}
-        return Quota(Role(self.role), guarantees, limits)
+        user_limits = {"cpus": round(self.each_user_cpus * 1_000)} if self.each_user_cpus else {}
+        return Quota(Role(self.role), guarantees, limits, user_limits)
 
 
 class Transfer(Step, frozen=True):

@@ -284,7 +284,10 @@ def _draw_operations(dice: Dice, shape: Shape) -> Iterator[AnyStep]:
             guarantee = dice.rng.randint(0, hosts + 1)
             limit = dice.one_of(0, dice.rng.randint(max(2, guarantee), 2 * hosts + 2))
             set_us = dice.one_of(0, when_us())
-            yield workload.SetQuota(set_us, role, guarantee, limit)
+            if limit % 2:  # no further draw, so that the seed's other steps stay the same
+                yield workload.SetQuota(set_us, role, guarantee, limit, max(2, limit // 2), by_file=role == "b")
+            else:
+                yield workload.SetQuota(set_us, role, guarantee, limit)
             if dice.has("quotas", 0.15):
                 yield workload.SetQuota(set_us + when_us(), role)  # removes it
     if dice.has("orders", 0.4):

@@ -22,6 +22,9 @@ def check_bounds(facts: Facts) -> Iterator[Breach]:
         yield from _check_host(facts, host)
     for role in dict.fromkeys(order.quota.role for order in facts.record.quotas if order.quota.limits):
         yield from _check_limit(facts, role)
+    for role in dict.fromkeys(order.quota.role for order in facts.record.quotas if order.quota.user_limits):
+        for user in dict.fromkeys(job.user for job in facts.record.jobs):
+            yield from _check_limit(facts, role, user)
     for job in facts.record.jobs:
         yield from _check_distances(facts, job)
         yield from _check_leftovers(facts, job)
@@ -81,8 +84,8 @@ def _is_counted(facts: Facts, process: Process, time_s: float) -> bool:
     return job is not None and facts.is_wanted(job, time_s + IN_FLIGHT_S) and process.ordered_s > time_s
 
 
-def _check_limit(facts: Facts, role: str) -> Iterator[Breach]:
-    jobs = (job for job in facts.record.jobs if is_within(job.file.role, role))
+def _check_limit(facts: Facts, role: str, user: str | None = None) -> Iterator[Breach]:
+    jobs = (job for job in facts.record.jobs if is_within(job.file.role, role) and user in (None, job.user))
     processes = [process for job in jobs for process in facts.of_job[job]]
     processes.sort(key=lambda process: process.start_s)
     set_s = min(order.done_s for order in facts.record.quotas if order.quota.role == role)
@@ -99,9 +102,11 @@ def _check_limit(facts: Facts, role: str) -> Iterator[Breach]:
             if not may_be_unknown and _is_counted(facts, other, time_s):
                 held.update(other.amounts)
         quotas = [quota for quota in facts.quotas(from_s, time_s) if quota.role == role]
+        limits = [quota.limits if user is None else quota.user_limits for quota in quotas]
         for name in process.amounts:
-            if all(held[name] > quota.limits.get(name, NEVER) for quota in quotas):
-                text = f"role {role} ran {held[name] / 1_000:g} {name}, which is above its limit"
+            if all(held[name] > limit.get(name, NEVER) for limit in limits):
+                who = f"role {role}" if user is None else f"user {user} of role {role}"
+                text = f"{who} ran {held[name] / 1_000:g} {name}, which is above its limit"
                 yield Breach(Promise.LIMITS_HOLD, time_s, text)
                 return
 

@@ -281,7 +281,8 @@ def _right_of(room: Room, claimant: Job, victim: Process, from_s: float) -> Exem
     owner = facts.job_of(victim)
     assert owner is not None
     role = claimant.file.role
-    if role == owner.file.role and (claimant.user == owner.user or facts.record.has_teams):
+    yields_to_colleague = claimant.user in facts.record.may_kill or facts.is_elastic(victim, room.time_s)
+    if role == owner.file.role and (claimant.user == owner.user or (facts.record.has_teams and yields_to_colleague)):
         highest = max(file.priority for file in facts.files(claimant, from_s, room.time_s))
         if highest > min(file.priority for file in facts.files(owner, from_s, room.time_s)):
             return Exemption.FOR_PRIORITY

@@ -49,6 +49,7 @@ class Exemption(enum.Enum):
     SICK_HOST = "operate/health.md", "While the check fails, no new task starts on the host."
     RESERVED = "work/volumes.md", "A **reservation** sets resources of one host aside for a role"
     OUTLASTS_HOST = "operate/ephemeral.md", "no task whose time limit reaches beyond its end"
+    USER_LIMIT = "operate/quotas.md", "Her further jobs wait, even while the cluster is idle."
     MAXIMUM_TIME = "operate/quotas.md", "A waiting job above a new maximum waits until you `update` it"
     FAILING_HOST = "operate/monitoring.md", "keeps that job away from it"
     AWAITS_LOST_COPY = "work/services.md", "With this key it is replaced only when the host is back"

@@ -11,6 +11,7 @@ import msgspec
 
 from ...protocol.messages.hosts import Pool
 from ...protocol.messages.quotas import Quota, TimeLimit
+from ...protocol.ownership import TRUSTED
 from .files import JobFile
 
 NEVER = math.inf
@@ -296,6 +297,8 @@ class Record(msgspec.Struct, kw_only=True):
     has_weights: bool = False
     has_teams: bool = False
     """Whether an access table makes the members of a role a team."""
+    may_kill: set[str] = msgspec.field(default_factory=lambda: set(TRUSTED))
+    """The users who have had the right to end their colleagues' work."""
     short_outage_s: float = 15
     """No shorter outage lets the cluster give up a host."""
     outage_window_s: float = 300

@@ -162,12 +162,12 @@ class Room:
             total += placed
         return total
 
-    def held_by(self, role: str) -> Counter[str]:
-        """What the jobs of a role, and of the roles below it, hold."""
+    def held_by(self, role: str, user: str | None = None) -> Counter[str]:
+        """What the jobs of a role, and of the roles below it, hold; with `user`, only that user's."""
         held: Counter[str] = Counter()
         for process in self.processes:
             job = self.facts.job_of(process)
-            if job is not None and is_within(job.file.role, role):
+            if job is not None and is_within(job.file.role, role) and user in (None, job.user):
                 held.update(process.amounts)
         return held
 
@@ -224,6 +224,10 @@ class Room:
                 kept += Counter(quota.guarantees) - held
             elif any(held[name] + cost[name] > limit for name, limit in quota.limits.items() if cost[name]):
                 return Exemption.QUOTA_LIMIT
+            elif quota.user_limits:
+                own = self.held_by(quota.role, request.job.user)
+                if any(own[name] + cost[name] > limit for name, limit in quota.user_limits.items() if cost[name]):
+                    return Exemption.USER_LIMIT
 
         for name, amount in kept.items():
             if cost[name] and cost[name] + amount > sum(max(0, free[name]) for free in self._free.values()):

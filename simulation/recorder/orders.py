@@ -18,13 +18,14 @@ from ...features.jobs.service.scheduler import Service
 from ...features.jobs.summary import CRON_LABEL
 from ...features.pools.survey import describe_host
 from ...protocol.errors import InvalidInput
+from ...protocol.messages.access import ApplyTeams, Teams
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct, KillByOperator, MarkAgentGone, OnBehalf, SetRoleWeight
 from ...protocol.messages.hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
 from ...protocol.messages.jobs import SubmitJob
 from ...protocol.messages.operations import ChangeResources
 from ...protocol.messages.questions import OperationResult, Query, QueryResult, Refused
-from ...protocol.messages.quotas import UpdateQuotas, UpdateTimeLimit
+from ...protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
 from ...protocol.messages.scheduler import Subscribe, Teardown
 from ...protocol.validation.hosts import pool_error
 from ..cluster.clients import FINAL_REFUSALS
@@ -58,6 +59,7 @@ UNCERTAIN = ("unavailable", "unknown-framework")
 ORDERS = (
     *(SubmitJob, Instruct, Teardown, KillByOperator, OnBehalf, CordonAgent, UncordonAgent, ChangeMaintenance),
     *(MarkAgentGone, UpdateQuotas, UpdateTimeLimit, SetRoleWeight, ApplyPool, RemovePool, ChangeResources),
+    ApplyTeams,
 )
 
 
@@ -108,6 +110,9 @@ class Orders:
         if leader is None:
             return
         self._record.has_teams |= leader.cluster.access.enforced
+        for rule in leader.cluster.access.table.rules:
+            if "kill" in rule.rights or "all" in rule.rights:
+                self._record.may_kill.update((rule.name, *rule.members))
         for job in self._open_jobs:
             if job.ids and (removed := leader.cluster.removed.get(job.ids[-1])):  # type: ignore[call-overload]
                 job.ended_s = sim.now_s
@@ -350,6 +355,22 @@ class Orders:
 
         request.when_done.append(lifted)
 
+    def _note_teams(self, teams: Teams, request: _Request) -> None:
+        """A file also removes the quotas and time limits that it does not have."""
+        record = self._record
+        now_s = self._sim.now_s
+        record.has_weights |= bool(teams.weights)
+
+        quotas = [*(Quota(order.quota.role) for order in record.quotas), *teams.quotas]
+        for quota in {quota.role: quota for quota in quotas}.values():
+            record.quotas.append(QuotaOrder(sent_s=now_s, quota=quota))
+            request.orders.append(record.quotas[-1])
+
+        limits = [*(TimeLimit(order.limit.scope, order.limit.name) for order in record.time_limits), *teams.time_limits]
+        for limit in {(limit.scope, limit.name): limit for limit in limits}.values():
+            record.time_limits.append(TimeLimitOrder(sent_s=now_s, limit=limit))
+            request.orders.append(record.time_limits[-1])
+
     def _note_cluster_order(self, message: Message, request: _Request) -> None:
         record = self._record
         now_s = self._sim.now_s
@@ -358,6 +379,8 @@ class Orders:
             quotas = [QuotaOrder(sent_s=now_s, quota=quota) for quota in message.quotas]
             record.quotas += quotas
             request.orders.extend(quotas)
+        elif isinstance(message, ApplyTeams) and not message.dry_run:
+            self._note_teams(message.teams, request)
         elif isinstance(message, UpdateTimeLimit):
             record.time_limits.append(TimeLimitOrder(sent_s=now_s, limit=message.limit))
             request.orders.append(record.time_limits[-1])

@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, id_number
+from mesos_actor.protocol.messages.access import Teams
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
 from mesos_actor.protocol.messages.hosts import Pool, PoolState
 from mesos_actor.protocol.messages.jobs import Job, JobWait, Progress
@@ -48,6 +49,7 @@ from mesos_actor.protocol.messages.registry import (
     SetPoolState,
     SetQuotas,
     SetSecret,
+    SetTeams,
     SetWeight,
     TransferJob,
     UpdateAgent,
@@ -85,6 +87,7 @@ ANY: tuple[Any, ...] = (
     SetMaintenance("replace"),
     AppendEvents("tasks", ()),
     SetAccess((), (), False),
+    SetTeams(Teams(), ""),
     AppendAudit("alice", ()),
     AddJobKey(F0, "j" * 40, 1),
     TransferJob(F0, Principal("ann"), 0, 0),

@@ -64,6 +64,7 @@ COMMANDS = (
     "AppendEvents",
     "CollectRecords",
     "SetAccess",
+    "SetTeams",
     "SetSecret",
     "AppendAudit",
     "AddInvitation",

@@ -185,7 +185,9 @@ class Placer:
                 if counted is not None:
                     counted.add(host.spec, count)
             if attempt.account is not None:  # the role's own reservations count in its quota already
-                attempt.account.charge(kinds.vector(resources - resources.reserved(attempt.account.role)))
+                reserved = resources.reserved(attempt.account.role)
+                attempt.account.charge(kinds.vector(resources - reserved))
+                attempt.account.charge_user(kinds.vector(reserved))
         return []
 
     # -- one host

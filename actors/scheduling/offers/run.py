@@ -24,6 +24,7 @@ from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
 
+from ....protocol.ids import Role
 from ....protocol.resources.details import REVOCABLE
 from ..elastic import is_owed, poorer_rivals, share_with_next
 from ..host import Host
@@ -383,6 +384,8 @@ class _Run:
         roles -= _UNRESERVED
         if REVOCABLE in roles:
             roles |= {role for framework in state.borrowers for role in state.frameworks[framework].roles}
+        if state.facts.are_roles_teams():  # a job's share role may be above the role of its reservation
+            roles = {Role(role.partition("/")[0]) for role in roles}
         for role in state.tree.outermost(roles):
             yield from map(_Turn, self._walk(role))
 
@@ -464,7 +467,9 @@ class _Run:
             group = job.user.role.own
 
         priority = job.preferences.priority
-        peers = [peer for peer in _above_priority(group, priority) if peer.pending is not None]
+        peers = [
+            peer for peer in _above_priority(group, priority) if peer.pending is not None and peer.role == job.role
+        ]
         return sorted(peers, key=state.priority_of, reverse=True)
 
 

@@ -202,6 +202,10 @@ class ElasticPlanner(VictimPlanner):
                 return [holding], index + 1
         return [], start
 
+    def _yields_to_priority(self, holder: QueueEntry) -> bool:
+        """Elastic tasks yield to the priority of any colleague."""
+        return self._state.outranks(self._job, holder)
+
     def _must_yield(self, holding: Holding) -> bool:
         holder = holding.job
         if self._is_victim(holder, by_use=True):

@@ -166,7 +166,9 @@ class PreemptionSearch:
     def _representatives(self) -> list[QueueEntry]:
         """Each service with elastic tasks, and of each user's other elastic jobs one with the lowest priority."""
         by_priority = sorted(self._elastic.holders, key=self._state.priority_of, reverse=True)
-        chosen = {holder if holder.preferences.is_service else holder.user: holder for holder in by_priority}
+        chosen = {
+            holder if holder.preferences.is_service else (holder.user, holder.role): holder for holder in by_priority
+        }
         return list(chosen.values())
 
     def preempt(self, job: QueueEntry) -> PreemptionPlan | None:

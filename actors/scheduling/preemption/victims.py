@@ -5,7 +5,8 @@ A task may be preempted for one of two reasons, and neither can apply in both di
 - Guarantee: the waiting task is within a guarantee of its role. The victim is outside that role, and is above every
   guarantee that it does not share with the waiting task. A role gets offers without asking, so a task is a victim only
   if its role is above the guarantee without its offers and claims.
-- Priority: the victim is in the same priority group, and has a lower priority.
+- Priority: the victim is in the same priority group, and has a lower priority. It has the same owner, unless the
+  waiting task's owner has the right `kill`.
 
 Elastic tasks have further reasons, and go before all others (elastic_victims.py).
 
@@ -81,7 +82,9 @@ class VictimPlanner:
             self._charge(job, vector, is_promise=min(vector) >= 0)
         for host_id, keeping in self._state.kept.of(self._job).items():
             if keeping.due and host_id in self._state.hosts:
-                self._charge(self._job, tuple(map(neg, self._state.kinds.vector(keeping.held.unreserved()))))
+                unreserved = keeping.held.unreserved()
+                self._charge(self._job, tuple(map(neg, self._state.kinds.vector(unreserved))))
+                self._quotas.charge_reserved(self._job, self._state.kinds.vector(keeping.held - unreserved), -1)
 
         placed = sum(self._place_need(need, candidates) for need in needs)
         if placed > 1:
@@ -174,6 +177,7 @@ class VictimPlanner:
         reserved = tuple(map(min, load.vector, candidate.reserved))
         unreserved = tuple(map(sub, load.vector, reserved))
         self._charge(self._job, unreserved)
+        self._quotas.charge_reserved(self._job, reserved)
         self._charged = tuple(map(add, self._charged, unreserved))
         self._planned = tuple(map(add, self._planned, load.vector))
         candidate.reserved = tuple(map(sub, candidate.reserved, reserved))
@@ -190,7 +194,7 @@ class VictimPlanner:
         load = candidate.load_of(request)
         quota_room = map(add, self._quotas.room(self._job), candidate.reserved)
         room = candidate.allowed() - candidate.claimed
-        room = replace(room, free=tuple(map(min, room.free, quota_room)))
+        room = replace(room, free=tuple(map(min, room.free, quota_room, self._quotas.user_room(self._job))))
 
         shortfall = room.shortfall(load)
         if fit(request, candidate.host.spec, room) and not shortfall:
@@ -304,7 +308,11 @@ class VictimPlanner:
         self._quotas.charge(self._job, self._charged, -1)
         room = self._quotas.room(self._job)
         self._quotas.charge(self._job, self._charged)
-        return contains(room, self._charged) and min(candidate.reserved) >= 0
+
+        self._quotas.charge_reserved(self._job, self._planned, -1)
+        user_room = self._quotas.user_room(self._job)
+        self._quotas.charge_reserved(self._job, self._planned)
+        return contains(room, self._charged) and contains(user_room, self._planned) and min(candidate.reserved) >= 0
 
     # -- accounts
 
@@ -323,7 +331,8 @@ class VictimPlanner:
             unreserved = [
                 sign * sum(amounts) for amounts in zip(*[holding.unreserved for holding in group], strict=True)
             ]
-            reserved = (sign * amount - part for amount, part in zip(load.vector, unreserved, strict=True))
+            reserved = tuple(sign * amount - part for amount, part in zip(load.vector, unreserved, strict=True))
+            self._quotas.charge_reserved(holder.job, reserved, -1)
             candidate.reserved = tuple(map(add, candidate.reserved, reserved))
             self._charge(holder.job, tuple(map(neg, unreserved)), is_promise=holder.is_offer)
 
@@ -377,7 +386,7 @@ class VictimPlanner:
 
     def _is_victim(self, holder: QueueEntry, *, by_use: bool = False) -> bool:
         """Whether there is a reason against the holder; with `by_use`, also without its offers and claims."""
-        if self._state.outranks(self._job, holder):
+        if self._yields_to_priority(holder):
             return True
 
         level = self._level
@@ -386,6 +395,13 @@ class VictimPlanner:
             return False
         separate = (outer for outer in account.chain if outer.guaranteed and outer not in level.chain)
         return all(self._is_above_guarantee(outer, by_use=by_use) for outer in separate)
+
+    def _yields_to_priority(self, holder: QueueEntry) -> bool:
+        """Anybody can choose a priority, so a priority ends only what the job's owner could also end by hand."""
+        if not self._state.outranks(self._job, holder):
+            return False
+        owner = self._job.preferences.principal
+        return owner == holder.preferences.principal or self._state.facts.may_kill_for_team(owner)
 
     def _is_above_guarantee(self, account: Account, *, by_use: bool) -> bool:
         for meter in account.guaranteed:

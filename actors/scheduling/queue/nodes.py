@@ -64,7 +64,10 @@ class RoleNode(Group):
 
 
 class UserNode(Group):
-    """A principal in one role. Its children are its job queue and its other frameworks."""
+    """A principal in one role, and in the roles below it that have no share of their own.
+
+    Its children are its job queue and its other frameworks.
+    """
 
     __slots__ = ("job_count", "principal", "queue", "role")
 
@@ -141,7 +144,7 @@ class QueueEntry(Node):
     )
 
     def __init__(self, framework_id: FrameworkId, role: Role, user: UserNode, amounts: Vector) -> None:
-        super().__init__(name_by_age(framework_id), user, amounts)
+        super().__init__(f"{name_by_age(framework_id)} {role}", user, amounts)
         self.user = user
         self.preferences = Preferences()
         self.framework_id = framework_id
@@ -182,6 +185,12 @@ class QueueEntry(Node):
         """Until then, a costly search for its gang is not repeated."""
         self.all_filtered_at = -1
         """The value of `SchedulingState.growth` when filters blocked every agent; valid until `growth` changes."""
+
+    def signature_of(self, pending: PendingDemand) -> str:
+        """Equal for waiting batches that need the same and are under the same limits."""
+        if self.account is not None and self.account.allowances:
+            return f"{pending.signature} {self.preferences.principal}"
+        return pending.signature
 
     def has_declined(self, agent: AgentId, resources: Resources) -> bool:
         """Whether one of its filters covers these resources."""

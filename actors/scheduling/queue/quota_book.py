@@ -4,6 +4,9 @@ A role **consumes** what its frameworks and those below it hold in tasks and off
 reserved for these roles. Its **headroom** is the part of its guarantee that it does not consume, but at least the sum
 of its children's headroom. Headroom is kept from all other roles. The cluster is the root of the tree, and its limit is
 its total. (Mesos: hierarchical.cpp `__generateOffers`, which has quotas for top-level roles only.)
+
+A limit for each user cuts across that tree, since one user may work in several roles below the limited one. So each
+user has an **allowance** there: an account outside the tree, which is charged with all that the user's jobs hold.
 """
 
 from __future__ import annotations
@@ -107,10 +110,12 @@ class Meter:
 class Account:
     """The meters of a role that has a quota, or of the cluster. Roles without a quota use their nearest ancestor's."""
 
-    __slots__ = ("chain", "guaranteed", "meters", "role")
+    __slots__ = ("allowances", "chain", "guaranteed", "meters", "role")
 
     def __init__(self, quota: Quota, parent: Account | None, indexes: Mapping[str, int], is_paused: bool) -> None:
         self.role = quota.role
+        self.allowances: tuple[Account, ...] = ()
+        """Only a UserAccount has any."""
         self.chain: tuple[Account, ...] = (self,) if parent is None else (*parent.chain, self)
         """The accounts from the root to this one."""
         limits = dict.fromkeys(quota.limits, 0) if is_paused else quota.limits
@@ -126,6 +131,7 @@ class Account:
         """Return an account with the same amounts, below the copy `parent` of this one's parent."""
         copy = Account.__new__(Account)
         copy.role = self.role
+        copy.allowances = ()
         copy.chain = (copy,) if parent is None else (*parent.chain, copy)
         above = (None,) * len(self.meters) if parent is None else parent.meters
         copy.meters = tuple(map(Meter.copy, self.meters, above))
@@ -197,12 +203,57 @@ class Account:
             room[meter.resource_index] = meter.room(depth)
         return room
 
+    def user_room(self, zero: Vector) -> list[int]:
+        """The room for each kind in the allowances. They bound reserved resources too."""
+        room = [UNLIMITED] * len(zero)
+        for allowance in self.allowances:
+            room = list(map(min, room, allowance.room(zero)))
+        return room
+
+    def charge_user(self, vector: Vector, sign: int = 1) -> None:
+        """Like `charge`, only in the allowances: for reserved resources, which the role consumes already."""
+        for allowance in self.allowances:
+            allowance.charge(vector, sign)
+
+    def all_meters(self) -> list[Meter]:
+        """Every meter on which a charge counts. A copy of the account lists its meters in the same order."""
+        return [meter for account in (*self.chain, *self.allowances) for meter in account.meters]
+
     def is_owed(self) -> bool:
         """Whether it is below its guarantee in every guaranteed kind, apart from what is kept for its children."""
         for meter in self.guaranteed:
             if meter.load >= meter.guarantee:
                 return False
         return bool(self.guaranteed)
+
+
+class UserAccount(Account):
+    """A role's account as one user sees it: the role's own meters, and the user's allowances."""
+
+    __slots__ = ()
+
+    def __init__(self, shared: Account, allowances: tuple[Account, ...]) -> None:
+        self.role = shared.role
+        self.chain = shared.chain
+        self.meters = shared.meters
+        self.guaranteed = shared.guaranteed
+        self.allowances = allowances
+
+    def charge(self, vector: Vector, sign: int = 1) -> None:
+        super().charge(vector, sign)
+        self.charge_user(vector, sign)
+
+    def consume(self, vector: Vector) -> bool:
+        has_room = super().consume(vector)
+        for allowance in self.allowances:
+            has_room &= allowance.consume(vector)
+        return has_room
+
+    def admits(self, vector: Vector) -> bool:
+        return super().admits(vector) and all(allowance.admits(vector) for allowance in self.allowances)
+
+    def room(self, zero: Vector, reserved_for: str = "*", *, borrows: bool = False) -> list[int]:
+        return list(map(min, super().room(zero, reserved_for, borrows=borrows), self.user_room(zero)))
 
 
 class QuotaBook:
@@ -213,7 +264,7 @@ class QuotaBook:
 
     def __init__(self, quotas: Mapping[Role, Quota], kinds: Kinds, is_paused: bool = False) -> None:
         self.is_paused = is_paused
-        named = {name for quota in quotas.values() for name in (*quota.guarantees, *quota.limits)}
+        named = {name for quota in quotas.values() for name in (*quota.guarantees, *quota.limits, *quota.user_limits)}
         self.indexes = {name: resource_index for name, resource_index in kinds.index.items() if name in named}
         """The metered kinds. A kind that no agent has needs no meter."""
         self.root = Account(Quota(Role("")), None, self.indexes, is_paused=False)
@@ -224,6 +275,29 @@ class QuotaBook:
         self.is_holding_back = False
         """Whether an offer was cut or withheld since all agents were last visited."""
         self._idle: dict[str, Charges] = {}
+        self._user_limits = {role: quota.user_limits for role, quota in quotas.items() if quota.user_limits}
+        #: Both by role and principal, and made at their first use.
+        self._allowances: dict[tuple[Role, str], Account] = {}
+        self._user_accounts: dict[tuple[Role, str], UserAccount] = {}
+
+    def account_of_user(self, role: str, principal: str) -> Account:
+        """The account to which the principal's jobs in the role are charged."""
+        shared = self.account_of(role)
+        limited = [account.role for account in shared.chain if account.role in self._user_limits]
+        if not limited:
+            return shared
+
+        key = (shared.role, principal)
+        if key not in self._user_accounts:
+            allowances = tuple(self._allowance_of(outer, principal) for outer in limited)
+            self._user_accounts[key] = UserAccount(shared, allowances)
+        return self._user_accounts[key]
+
+    def _allowance_of(self, role: Role, principal: str) -> Account:
+        if (role, principal) not in self._allowances:
+            quota = Quota(role, limits=self._user_limits[role])
+            self._allowances[role, principal] = Account(quota, None, self.indexes, self.is_paused)
+        return self._allowances[role, principal]
 
     def account_of(self, role: str) -> Account:
         """The account of the role, of its nearest ancestor that has one, or of the cluster."""

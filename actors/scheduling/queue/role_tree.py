@@ -6,6 +6,9 @@ this sum divided by their weight, then by how often they were chosen, then by na
 child roles puts its users in a virtual leaf `.`, which has the default weight and competes with the child roles.
 (Mesos: src/master/allocator/mesos/sorter/drf/sorter.cpp, which has no users and no past)
 
+A team's member can make up any number of roles below the team's. So a job's user may stand in a role above the job's
+own, its **share role** (`share_role_of`), and all that the job holds then counts there.
+
 A user's batches compete as one node, the job queue. In it they are ordered by priority, nice value and number.
 
 Shares are integers, so that ties are exact: an amount of kind k is multiplied by lcm(totals) / total of k. They have
@@ -53,6 +56,8 @@ class RoleTree:
         """Path -> role, for roles with a framework in their subtree."""
         self.weights: dict[str, int] = {}
         """Path -> weight in thousandths, for roles with a configured weight; the roles need not exist."""
+        self.guaranteed: set[str] = set()
+        """The roles with a guarantee."""
         self.totals: Vector = kinds.zero
         self._factors: Vector = kinds.zero
         self._whole = 1
@@ -237,18 +242,27 @@ class RoleTree:
         node.jobs[framework] = job
         return job
 
-    def set_preferences(self, job: QueueEntry, preferences: Preferences) -> None:
-        """Move the job, with what it holds, to the place that these give it. It stops competing."""
+    def set_preferences(self, job: QueueEntry, preferences: Preferences, share_role: str = "") -> None:
+        """Move the job, with what it holds, to the place that these give it in `share_role`, by default in its own
+        role. It stops competing."""
         self.leave(job)
         held = job.amounts
         self.move(job, tuple(map(neg, held)), 0)
 
         former_user = job.user
-        job.user = self._join_user(former_user.role, preferences.principal, job.framework_id)
+        job.user = self._join_user(self.roles[share_role or job.role], preferences.principal, job.framework_id)
         job.parent = job.user.queue if preferences.is_queued else job.user
         job.preferences = preferences
         self._quit_user(former_user)
         self.move(job, held, 0)
+
+    def share_role_of(self, role: str, granting_role: str) -> str:
+        """The nearest role, from `role` up to `granting_role`, to which the operator has given a share of its own."""
+        while role != granting_role:
+            if role in self.guaranteed or self.weights.get(role, DEFAULT_WEIGHT_MILLI) != DEFAULT_WEIGHT_MILLI:
+                break
+            role = role.rpartition("/")[0]
+        return role
 
     def _join_user(self, role: RoleNode, principal: str, framework: FrameworkId) -> UserNode:
         user = role.users.get(principal)
@@ -285,6 +299,21 @@ class RoleTree:
     def jobs(self) -> Iterator[QueueEntry]:
         for node in self.roles.values():
             yield from node.jobs.values()
+
+    def jobs_within(self, role: RoleNode) -> Iterator[QueueEntry]:
+        """Yield the jobs of a role and of the roles below it."""
+        yield from role.jobs.values()
+        for child in role.children.values():
+            yield from self.jobs_within(child)
+
+    def held_in(self, role: RoleNode) -> Vector:
+        """What the jobs within a role hold, including those whose share role is above it."""
+        if role.parent is self.root:
+            return role.amounts
+        held = self._kinds.zero
+        for job in self.jobs_within(role):
+            held = tuple(map(add, held, job.amounts))
+        return held
 
     def reset_amounts(self) -> None:
         """Reset all allocations to zero vectors of the current length. The scheduler core then charges them again."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..vectors import Vector
 from .nodes import QueueEntry
-from .quota_book import UNLIMITED, Account
+from .quota_book import UNLIMITED, Account, UserAccount
 
 
 class TrialQuotas:
@@ -17,7 +17,10 @@ class TrialQuotas:
     def copy_of(self, account: Account) -> Account:
         """Return the trial's copy of a real account."""
         copy = self._copies.get(account)
-        if copy is None:
+        if copy is None and account.allowances:
+            allowances = tuple(map(self.copy_of, account.allowances))
+            copy = self._copies[account] = UserAccount(self.copy_of(account.chain[-1]), allowances)
+        elif copy is None:
             parent = self.copy_of(account.chain[-2]) if len(account.chain) > 1 else None
             copy = self._copies[account] = account.copy(parent)
         return copy
@@ -36,6 +39,17 @@ class TrialQuotas:
                 account.charge(vector, sign)
         else:
             account.charge(vector, sign)
+
+    def charge_reserved(self, job: QueueEntry, vector: Vector, sign: int = 1) -> None:
+        """Like `charge`, for reserved resources. Only the limits for each user do not count those already."""
+        account = self.account_of(job)
+        if account is not None:
+            account.charge_user(vector, sign)
+
+    def user_room(self, job: QueueEntry) -> list[int]:
+        """Return how much more of each kind, reserved or not, the limits for each user would allow the job."""
+        account = self.account_of(job)
+        return [UNLIMITED] * len(self._zero) if account is None else account.user_room(self._zero)
 
     def room(self, job: QueueEntry) -> list[int]:
         """Return how much more of each unreserved kind the quotas would allow the job."""

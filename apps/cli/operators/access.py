@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import Annotated
 
 import msgspec
 
 from ....features.jobs.shell.roles import ask_role
-from ....protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
+from ....protocol.access import AGENT_USER, DEFAULT_ROLE, GROUP_PREFIX, OWN_USER, RIGHTS, Access, is_group
+from ....protocol.ids import Role
 from ....protocol.messages.access import AccessRule, AccessTable, ChangeAccess
 from ....protocol.messages.values import FrameworkInfo
 from ....protocol.validation.access import changed_table
@@ -25,6 +26,7 @@ from ..output import Column, fail, note, print_rows, printable
 
 Name = Annotated[str, Argument(metavar="NAME", help="A user, or @GROUP.")]
 DryRun = Annotated[bool, Option("--dry-run", help="Show the resulting table and change nothing.")]
+Force = Annotated[bool, Option("--force", help="Go on although members are dropped or jobs can start no more tasks.")]
 
 RULES = tuple(Column(field.upper(), field) for field in AccessRule.__struct_fields__)
 LINES = (
@@ -71,7 +73,7 @@ def _print(table: AccessTable) -> None:
         note(OFF)
 
 
-def _warn_of_agents(cluster: Connection, table: AccessTable) -> None:
+def warn_of_agents(cluster: Connection, table: AccessTable) -> None:
     """If the table restricts anybody, name the principals and hosts that lack a limit between teams."""
 
     access = Access(table)
@@ -114,22 +116,41 @@ def _suggest_quotas(cluster: Connection, rules: Iterable[AccessRule]) -> None:
         )
 
 
-def _change(cluster: Connection, before: AccessTable, change: ChangeAccess, dry_run: bool) -> None:
-    """Validate and send the change, print the new table, and warn of the frameworks that lose their roles."""
+def find_losses(cluster: Connection, before: AccessTable, after: AccessTable) -> list[str]:
+    """Describe each member whom the change drops, and each job that could then start no task."""
+    kept = {rule.name: rule for rule in after.rules}
+    losses = []
+    for rule in before.rules:
+        staying = kept[rule.name].members if rule.name in kept else ()
+        team = rule.name.removeprefix(GROUP_PREFIX)
+        losses += (f"{member} leaves the team {team}" for member in rule.members if member not in staying)
+        if not is_group(rule) and rule.name not in kept:
+            losses.append(f"{rule.name} loses the rule of that name")
+    if before.enforced and not after.enforced:
+        losses.append(OFF)
+    return losses + find_orphans(cluster, Access(before), Access(after))
 
-    after = changed_table(before, change.rules, change.removed, change.enforced)
-    frameworks = [row for row in cluster.query("frameworks") if row["state"] != "removed"]
-    if not dry_run:
-        cluster.order(change)
-    _print(after)
-    if after.enforced and not before.enforced:
-        note(f"the table {'would be' if dry_run else 'is now'} enforced: a client without a rule can start nothing")
-    access = Access(after)
-    for row in frameworks:
-        if problem := access.roles_error(row["principal"], row["roles"]):
-            note(f"{row['name']} ({row['number']}) keeps its tasks but can start none: {problem}")
-    _suggest_quotas(cluster, change.rules)
-    _warn_of_agents(cluster, after)
+
+def find_orphans(cluster: Connection, before: Access, after: Access) -> list[str]:
+    """Describe each job whose owner loses the job's role or Unix user."""
+    orphans = []
+    for row in cluster.query("frameworks"):
+        if row["state"] == "removed":
+            continue
+        info = FrameworkInfo(row["name"], roles=tuple(map(Role, row["roles"])), user=row["user"] or AGENT_USER)
+        problem = after.framework_error(row["principal"], info)
+        if problem and not before.framework_error(row["principal"], info):
+            cause = problem.partition(";")[0]
+            orphans.append(f"{row['name']} (job {row['number']}) keeps its tasks but can start no more: {cause}")
+    return orphans
+
+
+def require_consent(losses: Sequence[str], *, is_given: bool, other_way: str = "") -> None:
+    """Print the losses. If there are any, exit unless the operator has accepted them."""
+    for loss in losses:
+        note(f"warning: {loss}")
+    if losses and not is_given:
+        fail(f"nothing was changed. If you want the above, add --force. {other_way}")
 
 
 def set_rule(
@@ -137,7 +158,10 @@ def set_rule(
     members: Annotated[str | None, Option(metavar="USER,…", help="The members of a group.")] = None,
     users: Annotated[
         str | None,
-        Option(metavar="USER,…", help=f"Unix users for tasks, the default first. {AGENT_USER}: the agent's own."),
+        Option(
+            metavar="USER,…",
+            help=f"Unix users, the default first. {OWN_USER}: each member's own. {AGENT_USER}: the agent's.",
+        ),
     ] = None,
     roles: Annotated[str | None, Option(metavar="ROLE,…", help="Roles, each with those below it.")] = None,
     rights: Annotated[
@@ -153,6 +177,7 @@ def set_rule(
         Option(metavar="1-15|open", help="Close the tasks' published ports to containers of other segments."),
     ] = None,
     dry_run: DryRun = False,
+    force: Force = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Create a rule or replace the given fields of one, and enforce the table."""
@@ -162,15 +187,18 @@ def set_rule(
     rule = next((rule for rule in table.rules if rule.name == name), AccessRule(name))
     words = {field: text for field, text in (("network", network), ("segment", segment)) if text is not None}
     rule = msgspec.structs.replace(rule, **fields, **words)
-    _change(cluster, table, ChangeAccess(new_id(), (rule,)), dry_run)
+    after = changed_table(table, (rule,), (), enforced=True)
 
+    other_way = "" if members is None else "To add one member, use: mesos-actor team add TEAM USER"
+    require_consent(find_losses(cluster, table, after), is_given=force or dry_run, other_way=other_way)
+    if not dry_run:
+        cluster.order(ChangeAccess(new_id(), (rule,)))
 
-def remove(name: Name, dry_run: DryRun = False, cluster: Connection = CLUSTER) -> None:
-    """Delete a rule. The table stays enforced, even without rules."""
-    table = _table(cluster)
-    if all(rule.name != name for rule in table.rules):
-        fail(f"there is no rule {name!r}; see: mesos-actor access show")
-    _change(cluster, table, ChangeAccess(new_id(), removed=(name,), enforced=table.enforced), dry_run)
+    _print(after)
+    if not table.enforced:
+        note(f"the table {'would be' if dry_run else 'is now'} enforced: a client without a rule can start nothing")
+    _suggest_quotas(cluster, (rule,))
+    warn_of_agents(cluster, after)
 
 
 def off(cluster: Connection = CLUSTER) -> None:
@@ -187,7 +215,7 @@ def show(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None:
         print(json.dumps({"enforced": table.enforced, "rules": [msgspec.structs.asdict(rule) for rule in table.rules]}))
     else:
         _print(table)
-        _warn_of_agents(cluster, table)
+        warn_of_agents(cluster, table)
 
 
 def check(
@@ -253,4 +281,4 @@ def role(cluster: Connection = CLUSTER) -> None:
     print(cluster.ask(ask_role))
 
 
-access = Group("Give users and groups their roles, Unix users and rights.", set_rule, remove, show, check, role, off)
+access = Group("Give users and groups their roles, Unix users and rights.", set_rule, show, check, role, off)

@@ -194,12 +194,13 @@ def revoke(
     named = [row for row in known if name in (row["name"], row["key_id"])]
     files = [row for row in named if row["source"] == "file"]
     if not files or files != named:
+        (table,) = cluster.query("access")
         cluster.order(RevokeKeys(new_id(), name))
         print(f"{name} is revoked. Jobs and tasks go on until you cancel them")
-        if any(row["kind"] == "user" and row["name"] == name for row in named):
+        if any(name in rule.get("members", ()) for rule in table["rules"]):
             print(
                 f"before colleagues can take over services and cron jobs, remove {name} from the team: "
-                "mesos-actor access set @TEAM --members OTHERS"
+                f"mesos-actor team remove {name}"
             )
         if guests := sorted(
             {row["name"] for row in known if row.get("invited_by") == name and row["source"] == "joined"}

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated
 
+from msgspec.structs import replace
+
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role, role_error
 from ....protocol.messages.clients import SetRoleWeight
@@ -27,22 +29,24 @@ if TYPE_CHECKING:
 RoleName = Annotated[str, Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]
 
 
-def _amounts(numbers: Mapping[str, float]) -> str:
+def format_amounts(numbers: Mapping[str, float]) -> str:
+    """Return amounts as `quota set` reads them."""
     return ";".join(f"{name}:{_exact(name, value)}" for name, value in numbers.items()) or "-"
 
 
 def _exact(name: str, value: float) -> str:
     """Return an amount as `quota set` reads it: whole GiB with their unit, else unrounded."""
     in_gib = name in MEBIBYTE_RESOURCES and value and value % 1024 == 0
-    return f"{value // 1024:.0f}GiB" if in_gib else f"{value:.12g}"
+    return f"{value // 1024:.0f}GiB" if in_gib else f"{value:.15g}"
 
 
 QUOTAS: Sequence[Column[QuotaRow]] = [
     Column("ROLE", lambda row: row["role"]),
     *resource_columns(lambda row: row["consumed"], lambda row: row["limits"], rank=1),
-    Column("GUARANTEE", lambda row: _amounts(row["guarantees"])),
-    Column("LIMIT", lambda row: _amounts(row["limits"])),
-    Column("OFFERED", lambda row: _amounts(row["offered"]), optional=4),
+    Column("GUARANTEE", lambda row: format_amounts(row["guarantees"])),
+    Column("LIMIT", lambda row: format_amounts(row["limits"])),
+    Column("EACH USER", lambda row: format_amounts(row["user_limits"])),
+    Column("OFFERED", lambda row: format_amounts(row["offered"]), optional=4),
 ]
 
 
@@ -60,32 +64,45 @@ def set_quota(
     limit: Annotated[
         str | None, Option(metavar="AMOUNTS", help="The most that it may consume: cpus:32,gpus:0, or none.")
     ] = None,
+    each_user: Annotated[
+        str | None, Option(metavar="AMOUNTS", help="The most that one person may hold in it: gpus:2, or none.")
+    ] = None,
     force: Annotated[
-        bool, Option("--force", help="Accept guarantees above the capacity, and limits below the consumption.")
+        bool, Option("--force", help="Accept guarantees above the capacity, limits below the use, no team's role.")
     ] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Replace a role's guarantees, its limits, or both. The one that is not given stays as it is.
+    """Replace a role's guarantees, its limits, or its limits for each user. What is not given stays as it is.
 
     Example: mesos-actor quota set eng --guarantee cpus:8,mem:16GiB --limit cpus:32
     """
-    if guarantee is None and limit is None:
-        raise BadParameter("give --guarantee, --limit or both")
-    guarantees = parse_amounts("--guarantee", guarantee or "none")
-    limits = parse_amounts("--limit", limit or "none")
-    if guarantee is None or limit is None:
-        for row in cluster.query("quotas", {"role": role}):
-            guarantees = to_milli(row["guarantees"]) if guarantee is None else guarantees
-            limits = to_milli(row["limits"]) if limit is None else limits
-    cluster.order(UpdateQuotas(new_id(), (Quota(Role(role), guarantees, limits),), force))
-    shown = [amounts_text(amounts, ";") if amounts else "none" for amounts in (guarantees, limits)]
-    print(f"{role}: guarantee {shown[0]}, limit {shown[1]}")
+    changes = {}
+    if guarantee is not None:
+        changes["guarantees"] = parse_amounts("--guarantee", guarantee)
+    if limit is not None:
+        changes["limits"] = parse_amounts("--limit", limit)
+    if each_user is not None:
+        changes["user_limits"] = parse_amounts("--each-user", each_user)
+    if not changes:
+        raise BadParameter("give --guarantee, --limit or --each-user")
+
+    rows = cluster.query("quotas", {"role": role})
+    wanted = replace(quota_of_row(rows[0]) if rows else Quota(Role(role)), **changes)
+    cluster.order(UpdateQuotas(new_id(), (wanted,), force))
+    shown = [amounts_text(amounts, ";") if amounts else "none" for amounts in (wanted.guarantees, wanted.limits)]
+    text = f"{role}: guarantee {shown[0]}, limit {shown[1]}"
+    print(f"{text}, each user {amounts_text(wanted.user_limits, ';')}" if wanted.user_limits else text)
+
+
+def quota_of_row(row: QuotaRow) -> Quota:
+    """Return the quota that a row of the query `quotas` describes."""
+    return Quota(Role(row["role"]), to_milli(row["guarantees"]), to_milli(row["limits"]), to_milli(row["user_limits"]))
 
 
 def remove(role: RoleName, cluster: Connection = CLUSTER) -> None:
     """Remove a role's guarantees and limits. The roles below it keep theirs."""
     rows = cluster.query("quotas", {"role": role})
-    if not any(row["guarantees"] or row["limits"] for row in rows):
+    if not any(row["guarantees"] or row["limits"] or row["user_limits"] for row in rows):
         fail(f"role {role!r} has no quota; see: mesos-actor quota list")
     cluster.order(UpdateQuotas(new_id(), (Quota(Role(role)),)))
     print(f"{role}: no quota")

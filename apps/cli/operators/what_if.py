@@ -40,7 +40,7 @@ from ..output import fail, print_object
 from ..submission.job_file import JobFile
 from ..views.what_if_view import headline, report_lines
 from .pool import read_pool_file
-from .quota import parse_amounts, parse_weight, to_milli
+from .quota import parse_amounts, parse_weight, quota_of_row
 from .time_limit import parse_limit_ms
 
 Repeated = list[str] | None
@@ -67,7 +67,7 @@ class Policy:
 
     def copy_from(self, cluster: Connection) -> None:
         for row in cluster.query("quotas"):
-            self.change_quota(row["role"], guarantees=to_milli(row["guarantees"]), limits=to_milli(row["limits"]))
+            self.quotas[row["role"]] = quota_of_row(row)
         for role in cluster.query("roles"):
             if role["weight_milli"] != MILLI:
                 self.weights_milli[role["role"]] = role["weight_milli"]

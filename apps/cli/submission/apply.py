@@ -30,6 +30,9 @@ MISFITS = (
     Misfit(FileKind.POOL, "wait", "leave it out, and see its hosts with: mesos-actor pool show NAME"),
     Misfit(FileKind.POOL, "dry_run", "to try the pool on past jobs, use: mesos-actor what-if --history --pool FILE"),
     Misfit(FileKind.POOL, "role", "leave it out: a pool belongs to no role"),
+    Misfit(FileKind.TEAMS, "wait", "leave it out: the teams change at once"),
+    Misfit(FileKind.TEAMS, "role", "leave it out: the file names its roles"),
+    *(Misfit(kind, "force", "leave it out: it is only for teams") for kind in FileKind if kind is not FileKind.TEAMS),
 )
 
 
@@ -43,21 +46,24 @@ def _refuse_misfits(line: Typed, source: JobFile, kind: FileKind) -> None:
 def apply(
     line: Typed,
     file: Annotated[
-        Path, Argument(help="A service, a batch, a cron job or a pool, as TOML or JSON; - reads standard input.")
+        Path, Argument(help="A service, a batch, a cron job, a pool or teams, as TOML or JSON; - reads standard input.")
     ],
     wait: Annotated[
         bool, Option("--wait", help="For services: return when every copy runs; with status 1 if one does not come up.")
     ] = False,
     dry_run: Annotated[
-        bool, Option("--dry-run", help="For services and batches: only check the file, and show what would happen.")
+        bool, Option("--dry-run", help="For services, batches and teams: only show what would happen.")
+    ] = False,
+    force: Annotated[
+        bool, Option("--force", help="For teams: go on although members are dropped, or jobs or quotas do not fit.")
     ] = False,
     role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start or change what a file describes; prints the job's number, or in a pipe a batch's id.
 
-    The keys at the top of the file tell its kind: `schedule` a cron job, [[task]] a batch, `max` a pool, and `command`,
-    `shell`, `container` or [[service]] a service.
+    The keys at the top of the file tell its kind: `schedule` a cron job, [[task]] a batch, `max` a pool, [teams.NAME]
+    the teams, and `command`, `shell`, `container` or [[service]] a service.
 
     Applying a file again changes the service, the cron job or the pool of that name. A batch is never changed: each
     apply starts a new batch, which runs all of its tasks, even while an earlier one still runs. `submit` has more
@@ -97,3 +103,7 @@ def apply(
             from ..operators.pool import apply_pool
 
             apply_pool(cluster, source)
+        case FileKind.TEAMS:
+            from ..operators.team import apply_teams
+
+            apply_teams(cluster, source, dry_run=dry_run, force=force)

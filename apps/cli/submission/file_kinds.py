@@ -1,4 +1,4 @@
-"""Tells from its keys whether a file describes a service, a batch, a cron job or a pool."""
+"""Tells from its keys whether a file describes a service, a batch, a cron job, a pool or the teams."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ class FileKind(enum.Enum):
     BATCH = "batch"
     CRON_JOB = "cron job"
     POOL = "pool"
+    TEAMS = "list of teams"
 
 
 TELLING_KEYS = {
     "schedule": FileKind.CRON_JOB,
     "task": FileKind.BATCH,
     "max": FileKind.POOL,
+    "teams": FileKind.TEAMS,
     "command": FileKind.SERVICE,
     "shell": FileKind.SERVICE,
     "container": FileKind.SERVICE,
@@ -41,8 +43,8 @@ def kind_of_file(written: Any) -> FileKind:
     if not telling:
         raise InvalidInput(
             "cannot tell what this file describes. Give a service a `command` or `shell`, a batch a [[task]], a cron "
-            "job a `schedule`, or a pool its `max`; see docs/reference/job-files.md. A file of settings is for: "
-            "mesos-actor start --config FILE"
+            "job a `schedule`, a pool its `max`, or a team its [teams.NAME]; see docs/reference/job-files.md. "
+            "A file of settings is for: mesos-actor start --config FILE"
         )
 
     first = telling[0]

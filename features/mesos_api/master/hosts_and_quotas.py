@@ -94,7 +94,7 @@ def quota_order(state: MirroredState, kind: str, call: Json) -> UpdateQuotas:
         if call["role"] not in state.quotas:
             path = f" for path '{call['path']}'" if "path" in call else ""
             raise CallError(400, f"Failed to remove quota{path}: Role '{call['role']}' has no quota set")
-        return UpdateQuotas(_NO_ID, (Quota(call["role"]),))
+        return UpdateQuotas(_NO_ID, (Quota(call["role"]),), keeps_user_limits=True)
     configs = call.get("quota_configs", ())
     if len(configs) > MAX_FEW:
         raise CallError(400, f"{INVALID}{len(configs)} configs are too many; send at most {MAX_FEW} in one call")
@@ -104,7 +104,7 @@ def quota_order(state: MirroredState, kind: str, call: Json) -> UpdateQuotas:
         )
         for config in configs
     )
-    return UpdateQuotas(_NO_ID, quotas, call.get("force", False))
+    return UpdateQuotas(_NO_ID, quotas, call.get("force", False), keeps_user_limits=True)
 
 
 def _set_quota(state: MirroredState, request: Json) -> UpdateQuotas:
@@ -132,7 +132,7 @@ def _set_quota(state: MirroredState, request: Json) -> UpdateQuotas:
         raise CallError(
             409, f"Quota guarantees overcommit the cluster (use 'force' to bypass this check): Total {text}"
         )
-    return UpdateQuotas(_NO_ID, (quota,), force)
+    return UpdateQuotas(_NO_ID, (quota,), force, keeps_user_limits=True)
 
 
 def _checked(quota: Quota, prefix: str) -> Quota:

@@ -20,7 +20,8 @@ from mesos_actor.transport.security import stand_in_keys
 
 ARGUMENTS: dict[str, tuple[str, ...]] = {
     "access set": ("ann", "--roles", "eng"),
-    "access remove": ("ann",),
+    "team add": ("eng", "ann"),
+    "team remove": ("ann",),
     "access check": ("ann", "role", "eng"),
     **dict.fromkeys(("secret set", "secret remove"), ("name",)),
     "quota set": ("role", "--limit", "cpus:1"),

@@ -71,7 +71,7 @@ def test_a_team_from_its_invitations_until_a_member_leaves(cluster: Cluster) -> 
         assert "--role ads" in cluster.cli(*apply).err  # the operator would start a second one, as root
         assert cluster.cli(*apply, "--role", "lab", env=bob).status == 0
 
-    cluster.ok("access", "set", "@ads", "--members", "bob")
+    cluster.ok("access", "set", "@ads", "--members", "bob", "--force")
     assert problem_kinds(cluster) == ["owner-left"] * 2
     for apply in applies:
         applied = cluster.cli(*apply, env=bob)

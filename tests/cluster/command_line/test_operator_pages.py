@@ -30,7 +30,7 @@ OPERATE = (
 )
 PAGES = (DOCS / "work/page.md", *(DOCS / f"operate/{name}.md" for name in OPERATE))
 """The commands of maintenance.md stop an agent, so they come last. test_teams.py follows teams.md."""
-NAMES = ("run", "exec", "kill", "teardown", "gone", "access remove", "init", "start", "chaos", "why")
+NAMES = ("run", "exec", "kill", "teardown", "gone", "init", "start", "chaos", "why")
 """Commands that the pages only name, without the arguments that they need."""
 ELSEWHERE = (
     "chaos --",  # starts a cluster of its own: test_chaos.py

@@ -53,6 +53,7 @@ ORDERS: dict[str, type[AnyStep] | None] = {
     "MarkAgentGone": workload.MarkGone,
     "SetRoleWeight": workload.Weigh,
     "UpdateQuotas": workload.SetQuota,
+    "ApplyTeams": workload.SetQuota,
     "UpdateTimeLimit": workload.SetTimeLimit,
     "Instruct": workload.OrderJob,
     "CordonAgent": workload.DrainAgent,

@@ -97,7 +97,7 @@ BLIND = (
         "preemption",
         "A job that outranks one running job also kills tasks of equal priority, and other users' tasks.",
         "actors.scheduling.preemption.victims",
-        old="        if self._state.outranks(self._job, holder):\n",
+        old="        if self._yields_to_priority(holder):\n",
         new="        if self._state.priority_of(self._job) >= self._state.priority_of(holder):\n",
     ),
     Bug(
@@ -443,6 +443,30 @@ SIGHTED = (
         "actors.tables.cluster_state",
         old="        for framework_id, _ in agent.expected_tasks:\n",
         new="        for framework_id, _ in ():\n",
+    ),
+    Bug(
+        "priority-kills-a-colleague",
+        "preemption",
+        "Any member's priority ends a colleague's running training.",
+        "actors.scheduling.preemption.victims",
+        old="return owner == holder.preferences.principal or self._state.facts.may_kill_for_team(owner)",
+        new="return True",
+    ),
+    Bug(
+        "sub-role-evades-user-limit",
+        "planner",
+        "A member exceeds the limit for each user by also working in a role below the team's that has a quota.",
+        "actors.scheduling.queue.quota_book",
+        old="for account in shared.chain if account.role in self._user_limits]",
+        new="for account in shared.chain[-1:] if account.role in self._user_limits]",
+    ),
+    Bug(
+        "quotas-of-a-file-only-stored",
+        "planner",
+        "The quotas in a file of teams limit nobody until the next change of leader.",
+        "actors.sharing.teams",
+        old="        self._quotas.change_quotas(ctx, operation, committed)\n",
+        new="        self.cluster.quotas = {quota.role: quota for quota in operation.command.teams.quotas}\n",
     ),
 )
 """Written by people who knew the search."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from mesos_actor.testing import InvariantViolation, SimCluster, workload
 from tests.simulation.judge.scenes import batch, hosts, service
+from tests.simulation.planted.team_scenes import TEAM_SCENES
 
 CUT_S = 20
 
@@ -38,6 +39,7 @@ SCENES = {
     "returned-copy-not-taken-back": only_host_is_cut_off,
     "outage-not-suspected": idle_host_returns_first,
     "dead-host-awaited-by-new-leader": host_dies_with_the_leader,
+    **TEAM_SCENES,
 }
 
 

@@ -1,0 +1,83 @@
+"""The order that replaces the access table, quotas, weights and time limits in one write, and the query for them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from ...protocol.access import Access
+from ...protocol.ids import Address
+from ...protocol.messages.access import ApplyTeams, Teams
+from ...protocol.messages.registry import AccessRecord, Committed, SetTeams, TimeLimitsRecord, WeightRecord
+from ...protocol.messages.scheduler import OperationResult
+from ...protocol.senders import Sender
+from ...protocol.validation.teams import make_teams, quota_changes, teams_error
+from ..access.authorizer import Authorizer
+from ..actor import Context, handles
+from ..composition import after_commit
+from ..inspection.queries import Candidate, View, number_place
+from ..master_parts.operators import Operators
+from ..registry_client import Operation, request_of
+from ..tables.cluster_state import ClusterState
+from ..tables.term_tables import TermPart, TermTables
+from .quotas import Quotas
+from .time_limits import TimeLimits
+
+
+class TeamOrders(TermPart):
+    """Proposes the teams as a whole, and hands each committed record to the part that owns it."""
+
+    def __init__(
+        self, tables: TermTables, authorizer: Authorizer, quotas: Quotas, time_limits: TimeLimits, operators: Operators
+    ) -> None:
+        super().__init__(tables)
+        self._registry = authorizer.registry
+        self._authorizer = authorizer
+        self._quotas = quotas
+        self._time_limits = time_limits
+        self._operators = operators
+        operators.sources["teams"] = (_list_teams, number_place)
+
+    @handles(ApplyTeams, sender=Sender.OPERATOR)
+    def on_apply_teams(self, ctx: Context, sender: Address, message: ApplyTeams) -> None:
+        if problem := teams_error(message.teams):
+            self.replies.refuse(ctx, sender, message, "invalid", problem)
+            return
+
+        changes = quota_changes(teams_of(self.cluster), message.teams)
+        objection = self._quotas.fit_error(changes, Access(message.teams.table)) or ""
+        if message.dry_run:
+            ctx.send(sender, OperationResult(message.operation_id, ok=True, data=objection.encode()))
+        elif objection and not message.force:
+            self.replies.refuse(ctx, sender, message, "invalid", objection)
+        else:
+            # Without the id, a repeated order would be refused because of its own change.
+            request_id = f"{ctx.principal} teams {message.operation_id}" if message.operation_id else ""
+            subject = ("teams", request_id or self._registry.proposals)
+            command = SetTeams(message.teams, message.based_on)
+            self._registry.propose(ctx, subject, command, request_of(ctx, sender, message), request_id)
+
+    @after_commit(SetTeams)
+    def teams_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        self._quotas.change_quotas(ctx, operation, committed)
+        for record in committed.records:
+            if isinstance(record, AccessRecord):
+                self._authorizer.change_table(ctx, record)
+            elif isinstance(record, TimeLimitsRecord):
+                self._time_limits.change_limits(ctx, record)
+            elif isinstance(record, WeightRecord):
+                self._operators.change_weight(ctx, operation, record)
+        self._registry.answer_done(ctx, operation)
+
+
+def teams_of(cluster: ClusterState) -> Teams:
+    """Return the teams that the leader acts on."""
+    time_limits = (*cluster.time_limits.partitions.values(), *cluster.time_limits.roles.values())
+    return make_teams(cluster.access.table, cluster.quotas.values(), cluster.weights, time_limits)
+
+
+def _list_teams(view: View, _match: Mapping[str, str], after: int) -> Iterable[Candidate]:
+    """The teams in one row; no row without the right `all`."""
+    if after >= 1 or not view.cluster.access.has(view.viewer.principal, "all"):
+        return []
+    row = {"teams": teams_of(view.cluster)}
+    return [("1", row.copy, 1)]

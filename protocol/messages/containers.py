@@ -63,7 +63,7 @@ class LaunchContainer(Message, frozen=True):
     default_env: dict[str, str] = {}
     """Variables that the command's own environment overrides."""
     needs_personal_account: bool = False
-    """Fail the launch if its user is root, the agent's user or a system account; see `Access.needs_personal_account`."""
+    """Fail the launch if its user is root, the agent's user or a system account. Set for `:own`."""
 
     @property
     def avoids_loopback(self) -> bool:

@@ -119,7 +119,7 @@ def _suggest_quotas(cluster: Connection, rules: Iterable[AccessRule]) -> None:
 def find_losses(cluster: Connection, before: AccessTable, after: AccessTable) -> list[str]:
     """Describe each member whom the change drops, and each job that could then start no task."""
     kept = {rule.name: rule for rule in after.rules}
-    losses = []
+    losses: list[str] = []
     for rule in before.rules:
         staying = kept[rule.name].members if rule.name in kept else ()
         team = rule.name.removeprefix(GROUP_PREFIX)

@@ -31,7 +31,7 @@ from .quota import format_amounts, parse_amounts, parse_weight
 from .time_limit import parse_limit_ms
 
 QUOTA_KEYS = {"guarantee": "guarantees", "limit": "limits", "each_user": "user_limits"}
-TIME_KEYS = {"default_time": "default_ms", "max_time": "max_ms"}
+TIME_KEYS = {"default_time": "default_ms", "max_time": "max_ms", "idle_limit": "idle_ms"}
 """A key of the file -> the field of Quota, or of TimeLimit."""
 SECTIONS = ("", "teams", "people", "roles", "partitions")
 Tables = dict[tuple[str, str], dict[str, object]]
@@ -52,6 +52,7 @@ class RoleTable(PartitionTable):
     limit: str = "none"
     each_user: str = "none"
     weight: float = 1
+    idle_limit: str = "none"
 
 
 class PersonTable(msgspec.Struct, forbid_unknown_fields=True):

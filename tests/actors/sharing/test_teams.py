@@ -87,11 +87,11 @@ def test_at_her_limit_a_priority_takes_only_her_own_room(host: str) -> None:
 
 @pytest.mark.parametrize(("weight_milli", "of_ann"), [(1_000, 4), (1_001, 6)])
 def test_roles_below_the_team_have_a_share_only_if_the_operator_gives_one(weight_milli: int, of_ann: int) -> None:
-    sim = lab("cpus:8")
+    sim = lab(*["cpus:1"] * 8)
     sim.play([workload.SetQuota(3 * SECOND_US, "lab", limit_cpus=0.5), workload.SetQuota(15 * SECOND_US, "lab")])
     for name in "abc":
         sim.play([batch(5, name, 999, role=f"lab/{name}", instances=8)])
-        sim.play([workload.Weigh(10 * SECOND_US, f"lab/{name}", weight_milli)])
+        sim.play([workload.Weigh(10 * SECOND_US, weight_milli, f"lab/{name}")])
     sim.play([batch(5, "plain", 999, "bob", role="lab", instances=8)])
 
     sim.run(30)

@@ -53,7 +53,7 @@ def test_a_file_is_printed_as_it_was_read(text: str) -> None:
         'limit = "cpus:1"\n[roles.lab]',
         '[people."@lab"]',
         '[roles."lab/x"]\nguarantee = "cpus:2"\nlimit = "cpus:1"',
-        '[roles.big]\nlimit = "cpus:1"\n[roles."big/x"]\nguarantee = "cpus:2"',
+        'limit = "cpus:1"\n[roles."lab/x"]\nguarantee = "cpus:2"',
         '[partitions.main]\ndefault_time = "2h"\nmax_time = "1h"',
     ],
 )

@@ -8,7 +8,7 @@ from operator import attrgetter
 
 import msgspec
 
-from .messages.access import AuditLine, OrderServed, SecretValue
+from .messages.access import AccessTable, ApplyTeams, AuditLine, OrderServed, SecretValue
 from .messages.base import Message
 from .messages.quotas import Quota
 from .validation.quotas import amounts_text
@@ -61,6 +61,34 @@ def order_text(order: Message) -> str:
     """Describe an order by its class and the fields that are not empty. Bytes may be secret, so only their size is
     given."""
     return f"{type(order).__name__} {_fields(order)}"
+
+
+def teams_text(order: ApplyTeams, before: AccessTable) -> str:
+    """Describe the order by what it changes in the access table. All teams would not fit in a line."""
+    after = order.teams.table
+    old_entries = _entries_of(before)
+    new_entries = _entries_of(after)
+    fields = {
+        "dry_run": order.dry_run,
+        "force": order.force,
+        "adds": tuple(sorted(new_entries - old_entries)),
+        "removes": tuple(sorted(old_entries - new_entries)),
+        "quotas": order.teams.quotas,
+        "weights": order.teams.weights,
+        "time_limits": order.teams.time_limits,
+    }
+    return " ".join(["ApplyTeams", *(f"{name}={_text(value)}" for name, value in fields.items() if value)])
+
+
+def _entries_of(table: AccessTable) -> set[str]:
+    """Everything that a table says, as words such as `@lab.members:ann`."""
+    entries = {"enforced"} if table.enforced else set()
+    for rule in table.rules:
+        for field in rule.__struct_fields__[1:]:
+            value = getattr(rule, field)
+            items = value if isinstance(value, tuple) else (value,)
+            entries.update(f"{rule.name}.{field}:{item}" for item in items if item)
+    return entries
 
 
 def served(principal: str, source: str, text: str, refusal: str = "") -> OrderServed:

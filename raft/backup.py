@@ -42,10 +42,9 @@ from ..protocol.messages.registry import (
     WeightRecord,
     key_of,
 )
-from ..protocol.validation.access import changed_table
+from ..protocol.validation.access import MAX_WEIGHT_MILLI, changed_table
 from ..protocol.validation.hosts import check_maintenance, pool_error
 from ..protocol.validation.quotas import update_error
-from ..protocol.validation.teams import MAX_WEIGHT_MILLI
 from ..protocol.validation.time_limits import time_limits_error
 
 FORMAT = "mesos-actor registry"

@@ -37,7 +37,7 @@ from ..protocol.messages.registry import (
 from ..protocol.messages.values import FrameworkInfo
 from ..protocol.ownership import LOCAL
 from ..protocol.passed_variables import is_passed
-from ..protocol.validation.teams import make_teams
+from ..protocol.validation.access import make_teams
 from .accounts import Account, Accounts, size_of
 
 VERSION = 8

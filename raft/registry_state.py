@@ -82,10 +82,9 @@ from ..protocol.messages.registry import (
 from ..protocol.ownership import JOB_PRINCIPAL, LOCAL, TRUSTED
 from ..protocol.resources.bundle import MILLI, shared
 from ..protocol.resources.ranges import canonical
-from ..protocol.validation.access import changed_table
+from ..protocol.validation.access import changed_table, digest_of, quota_changes, teams_error, weight_error
 from ..protocol.validation.hosts import MAX_POOLS, NOT_CORDONED, changed_maintenance, cordon_error, pool_error
 from ..protocol.validation.quotas import update_error
-from ..protocol.validation.teams import digest_of, quota_changes, teams_error, weight_error
 from ..protocol.validation.time_limits import time_limits_error
 from .command_rules import (
     existing_job,

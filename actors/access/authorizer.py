@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from ...protocol.audit import MAX_ITEMS, order_text
+from ...protocol.audit import MAX_ITEMS, order_text, teams_text
 from ...protocol.ids import Address, node_of
-from ...protocol.messages.access import ChangeAccess
+from ...protocol.messages.access import ApplyTeams, ChangeAccess
 from ...protocol.messages.agents import RegisterAgent, RegistrationPart
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct, OnBehalf
@@ -157,6 +157,9 @@ class Authorizer(TermPart):
 
     def _text(self, ctx: Context, order: Message) -> str:
         """Describe an order; for a built-in scheduler's instruction, such as `Scale job=web instances=3 ...`."""
+        # The sender can read its own lines, and the difference would show it the table.
+        if isinstance(order, ApplyTeams) and self.access.has(ctx.principal, "all"):
+            return teams_text(order, self.access.table)
         if (
             not isinstance(order, Instruct)
             or (verb := _parsed(order)) is None

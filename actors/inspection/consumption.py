@@ -12,8 +12,7 @@ from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.resources.details import REVOCABLE
 from ...protocol.resources.text import scalar_text
 from ...protocol.validation.quotas import lineage
-from ..scheduling.queue.quota_book import Meter
-from ..scheduling.quota_rules import user_limit_text
+from ..scheduling import Meter, user_limit_text
 from ..tables.cluster_state import ClusterState
 from .queries import Candidate, View
 

@@ -40,9 +40,10 @@ from .offers.workers import workers_of
 from .preemption.search import Cause, PreemptionPlan, PreemptionSearch
 from .queue.demand import Preferences, constraint_work
 from .queue.nodes import DEFAULT_WEIGHT_MILLI, QueueEntry
+from .queue.quota_book import Meter
 from .queue.role_tree import MILLIONTHS
 from .queue.usage import UsageKey
-from .quota_rules import KEPT_FOR
+from .quota_rules import KEPT_FOR, user_limit_text
 from .request import NEVER_US, HostSpec, Peers, Request, Window, slots_of
 from .room import ALL_SLOTS, Load, Room
 from .state import SchedulingState
@@ -68,6 +69,7 @@ __all__ = [
     "HostFacts",
     "HostSpec",
     "Load",
+    "Meter",
     "Misfit",
     "Occupant",
     "OfferBackoff",
@@ -89,5 +91,6 @@ __all__ = [
     "end_of",
     "fit",
     "slots_of",
+    "user_limit_text",
     "workers_of",
 ]

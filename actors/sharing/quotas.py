@@ -14,8 +14,8 @@ from ...protocol.ids import Address, Role
 from ...protocol.messages.quotas import Quota, UpdateQuotas
 from ...protocol.messages.registry import Committed, QuotaRecord, SetQuotas, read_key
 from ...protocol.senders import Sender
+from ...protocol.validation.access import unused_role_error
 from ...protocol.validation.quotas import INVALID, amounts_text, excess, lineage, overcommitment, update_error, updated
-from ...protocol.validation.teams import unused_role_error
 from ..actor import Context, handles
 from ..composition import after_commit, recovers, timer
 from ..inspection.consumption import capacity, consumed

@@ -10,7 +10,7 @@ from ...protocol.messages.access import ApplyTeams, Teams
 from ...protocol.messages.registry import AccessRecord, Committed, SetTeams, TimeLimitsRecord, WeightRecord
 from ...protocol.messages.scheduler import OperationResult
 from ...protocol.senders import Sender
-from ...protocol.validation.teams import make_teams, quota_changes, teams_error
+from ...protocol.validation.access import make_teams, quota_changes, teams_error
 from ..access.authorizer import Authorizer
 from ..actor import Context, handles
 from ..composition import after_commit

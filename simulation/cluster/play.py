@@ -17,8 +17,8 @@ from ...protocol.messages.clients import KillByOperator, Query, SetRoleWeight
 from ...protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
 from ...protocol.messages.raft import TransferLeadership
 from ...protocol.messages.scheduler import Teardown
+from ...protocol.validation.access import digest_of
 from ...protocol.validation.quotas import updated
-from ...protocol.validation.teams import digest_of
 from ..world.schedule import START_US
 from . import workload
 from .agents import SimAgent

@@ -111,8 +111,8 @@ def test_an_order_that_is_not_listed_needs_all_rights() -> None:
     [
         (rule("alice", members="bob"), "members"),
         (rule("cluster"), "name"),
-        (rule("@g", members="executor:c"), "name"),
-        (rule("@g", members="@h"), "name"),
+        (rule("@g", members="executor:c"), "members"),
+        (rule("@g", members="@h"), "members"),
         (rule("a", users="-x"), "users"),
         (rule("a", roles="a//b"), "roles"),
         (rule("a", rights="fly"), "rights"),

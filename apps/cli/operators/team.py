@@ -10,9 +10,8 @@ from msgspec.structs import replace
 
 from ....protocol.access import GROUP_PREFIX, Access, is_group
 from ....protocol.messages.access import AccessRule, AccessTable, ApplyTeams, Teams
-from ....protocol.validation.access import changed_table
+from ....protocol.validation.access import changed_table, digest_of, quota_changes
 from ....protocol.validation.quotas import INVALID
-from ....protocol.validation.teams import digest_of, quota_changes
 from ....runtime.connection import Connection, new_id
 from ...terminal.parameters import Argument
 from ..options import CLUSTER, Group, SecureConnection

@@ -22,9 +22,8 @@ from ....protocol.messages.access import AccessRule, AccessTable, Teams
 from ....protocol.messages.bounds import MAX_FEW
 from ....protocol.messages.quotas import Quota, TimeLimit
 from ....protocol.resources.bundle import MILLI
-from ....protocol.validation.access import check_rule
+from ....protocol.validation.access import check_rule, make_teams, teams_error, weight_error
 from ....protocol.validation.quotas import INVALID, lineage, quota_error, update_error
-from ....protocol.validation.teams import make_teams, teams_error, weight_error
 from ....protocol.validation.time_limits import time_limits_error
 from ...terminal.parameters import BadParameter
 from .quota import format_amounts, parse_amounts, parse_weight

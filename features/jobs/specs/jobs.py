@@ -451,7 +451,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     role: str = "*"
     """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
-    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
+    """From -1000 to 1000. Waiting tasks preempt lower ones that are your own, or preemptible and of your team."""
     preemptible: bool = False
     """Its tasks [yield](../work/elastic.md) to those below their fair share, and may use idle guarantees."""
     nice: int = 0

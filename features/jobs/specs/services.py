@@ -122,7 +122,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     role: str = "*"
     """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
-    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
+    """From -1000 to 1000. Waiting tasks preempt lower ones that are your own, or preemptible and of your team."""
     parent: str = ""
     """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this one: its end cancels this one."""
     backoff: Duration = "1s"

@@ -36,7 +36,7 @@ def test_a_limit_replaces_the_offers_and_is_listed_and_explained() -> None:
     assert world.offers() == []
     assert world.ask("quotas") == [
         {"role": "eng", "guarantees": {"cpus": 0.5}, "limits": {"cpus": 1}}
-        | {"consumed": {"cpus": 1, "mem": 128}, "offered": {}}
+        | {"user_limits": {}, "consumed": {"cpus": 1, "mem": 128}, "offered": {}}
     ]
     assert world.ask("why", framework_id=framework)[1]["text"] == "role 'eng' consumes cpus:1 of its limit of 1"
     assert "already consuming 'cpus:1'" in update(world, quota("eng", limits="cpus:0.5"))

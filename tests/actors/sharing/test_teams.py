@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import AccessTable, ApplyTeams, RoleWeight, Teams
 from mesos_actor.protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas
-from mesos_actor.protocol.validation.teams import digest_of
+from mesos_actor.protocol.validation.access import digest_of
 from mesos_actor.testing import SECOND_US, SimCluster, workload
 from tests.protocol.access_rules import rule
 from tests.simulation.cluster.team_scene import ID, ask, rows
@@ -152,3 +152,28 @@ def test_an_order_of_the_mesos_api_keeps_the_limit_for_each_user() -> None:
     assert apply(sim, present_teams(sim), WANTED).ok
     assert ask(sim, "cluster", UpdateQuotas(ID, (Quota(LAB),), keeps_user_limits=True)).ok
     assert present_teams(sim) == WANTED
+
+
+def test_the_audit_log_names_the_changed_members_only_to_an_operator() -> None:
+    sim = lab("cpus:1")
+    before = present_teams(sim)
+    apply(sim, before, WANTED, "eve")
+    apply(sim, before, WANTED)
+    sim.run(10)
+
+    orders = {row["principal"]: row["order"] for row in rows(sim, "cluster", "audit") if "ApplyTeams" in row["order"]}
+    assert orders["cluster"].startswith("ApplyTeams adds=@lab.members:cy removes=@lab.members:bob ")
+    assert "bob" not in orders["eve"]
+
+
+def test_a_repeated_order_succeeds_and_undoes_no_later_one() -> None:
+    sim = lab("cpus:1")
+    first = present_teams(sim)
+    order = ApplyTeams(ID, digest_of(first), dry_run=False, force=False, teams=WANTED)
+    assert ask(sim, "cluster", order).ok
+    restart_master(sim)
+    assert ask(sim, "cluster", order).ok
+
+    assert apply(sim, WANTED, first).ok
+    assert ask(sim, "cluster", order).ok
+    assert present_teams(sim) == first

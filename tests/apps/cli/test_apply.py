@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app, cron, services
-from mesos_actor.apps.cli.operators import pool
+from mesos_actor.apps.cli.operators import pool, team
 from mesos_actor.apps.cli.submission import jobs, submit
 from mesos_actor.apps.cli.submission.file_kinds import FileKind, kind_of_file
 
@@ -20,12 +20,14 @@ FILES = {
     FileKind.BATCH: BATCH,
     FileKind.CRON_JOB: 'schedule = "@daily"\n' + BATCH,
     FileKind.POOL: 'name = "p"\nresources = "cpus:1;mem:9"\nmax = 1\n[commands]\nlaunch = ":"\nterminate = ":"\n',
+    FileKind.TEAMS: "[teams.lab]\n",
 }
 FITTING = {
     FileKind.SERVICE: ("--wait", "--dry-run", "--role=eng"),
     FileKind.BATCH: ("--dry-run", "--role=eng"),
     FileKind.CRON_JOB: ("--role=eng",),
     FileKind.POOL: (),
+    FileKind.TEAMS: ("--dry-run", "--force"),
 }
 
 
@@ -41,6 +43,7 @@ def applied(monkeypatch: pytest.MonkeyPatch) -> list[tuple[FileKind, list[Any]]]
     monkeypatch.setattr(submit, "apply_batch", recorder(FileKind.BATCH))
     monkeypatch.setattr(cron, "apply_cron_job", recorder(FileKind.CRON_JOB))
     monkeypatch.setattr(pool, "apply_pool", recorder(FileKind.POOL))
+    monkeypatch.setattr(team, "apply_teams", recorder(FileKind.TEAMS))
     return calls
 
 
@@ -66,7 +69,7 @@ def test_the_keys_tell_the_kind(text: str, kind: FileKind) -> None:
 
 
 @pytest.mark.parametrize("kind", FileKind)
-@pytest.mark.parametrize("option", ["--wait", "--dry-run", "--role=eng"])
+@pytest.mark.parametrize("option", ["--wait", "--dry-run", "--role=eng", "--force"])
 def test_an_option_is_passed_on_or_refused(
     applied: list[tuple[FileKind, list[Any]]],
     monkeypatch: pytest.MonkeyPatch,

@@ -70,7 +70,7 @@ def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, reque
     until(lambda: file_of_task().out == "hello\n", "a plain start finds key and masters")
 
     unused = cluster.ok("invite", "user", "ann").split()[1:]
-    assert "remove ann from the team" in cluster.ok("keys", "revoke", "ann")
+    assert "ann is revoked" in cluster.ok("keys", "revoke", "ann")
     assert "revoked" in laptop("status", *UNTIL_REFUSED).err
     assert "revoked" in laptop(*unused, *UNTIL_REFUSED).err
     assert "no master of the token's cluster" in laptop(*command, *UNTIL_REFUSED).err  # it names the retired key

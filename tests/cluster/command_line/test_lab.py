@@ -23,12 +23,13 @@ mkdir /run/etc /run/etc-work /run/homes; cp /etc/hosts /run/etc
 mount -t overlay none -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc-work /etc
 mount --bind "$0" /run/homes
 mkdir lib; mount --bind lib /var/lib
-useradd --no-log-init --system mesos-actor; install -d -o mesos-actor /var/lib/mesos-actor; mkdir -p /etc/mesos-actor
+useradd --no-log-init --system mesos-actor; mkdir -p /etc/mesos-actor
 """
 """Gives a host its own accounts, the shared homes, and what the package would make."""
 STAND_INS = """
 ssh() { echo "$2" >$1.command; }
 systemctl() {
+  install -d -o mesos-actor /var/lib/mesos-actor
   env -u MESOS_ACTOR_KEY_DIR -u TMPDIR $(cat /run/mesos-actor-master.once) setsid --fork \\
     setpriv --reuid mesos-actor --regid mesos-actor --clear-groups \\
     mesos-actor start --as master --config /etc/mesos-actor/master.toml >>log 2>&1
@@ -106,6 +107,8 @@ def check_system_accounts(lab: Lab) -> None:
         lab.operate(f"mesos-actor team add lab {name} >{name}.invitation")
         lab.join(name)
         assert "is a system account or the agent's on the host gpu1" in lab.run(name, "gpu1", "true", status=1)
+    assert "mesos-actor team remove toor" in lab.operate("mesos-actor keys revoke toor")
+    lab.operate("mesos-actor team remove toor")
 
 
 def check_a_leaver(lab: Lab) -> None:

@@ -258,7 +258,7 @@ def batch_from_options(
     retries: Annotated[int, number_option("Run an instance that fails again, so many times.", 0, 1_000)] = 0,
     role: Annotated[str, Option(help="The role whose share and quota it uses. *: your default.")] = "*",
     priority: Annotated[
-        int, Option(metavar="N", help="From -1000 to 1000; it preempts your role's tasks of lower priority.")
+        int, Option(metavar="N", help="From -1000 to 1000; it preempts your own tasks of lower priority.")
     ] = 0,
     preemptible: Annotated[
         bool, Option("--preemptible", help="Yield to those below their fair share; use idle guarantees.")

@@ -24,7 +24,6 @@ from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
 
-from ....protocol.ids import Role
 from ....protocol.resources.details import REVOCABLE
 from ..elastic import is_owed, poorer_rivals, share_with_next
 from ..host import Host
@@ -385,7 +384,7 @@ class _Run:
         if REVOCABLE in roles:
             roles |= {role for framework in state.borrowers for role in state.frameworks[framework].roles}
         if state.facts.are_roles_teams():  # a job's share role may be above the role of its reservation
-            roles = {Role(role.partition("/")[0]) for role in roles}
+            roles = frozenset(role.partition("/")[0] for role in roles)
         for role in state.tree.outermost(roles):
             yield from map(_Turn, self._walk(role))
 

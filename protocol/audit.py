@@ -8,7 +8,7 @@ from operator import attrgetter
 
 import msgspec
 
-from .messages.access import AuditLine, OrderServed, SecretValue
+from .messages.access import AccessTable, ApplyTeams, AuditLine, OrderServed, SecretValue
 from .messages.base import Message
 from .messages.quotas import Quota
 from .validation.quotas import amounts_text
@@ -63,6 +63,34 @@ def order_text(order: Message) -> str:
     return f"{type(order).__name__} {_fields(order)}"
 
 
+def teams_text(order: ApplyTeams, before: AccessTable) -> str:
+    """Describe the order by what it changes in the access table. All teams would not fit in a line."""
+    after = order.teams.table
+    old_entries = _entries_of(before)
+    new_entries = _entries_of(after)
+    fields = {
+        "dry_run": order.dry_run,
+        "force": order.force,
+        "adds": tuple(sorted(new_entries - old_entries)),
+        "removes": tuple(sorted(old_entries - new_entries)),
+        "quotas": order.teams.quotas,
+        "weights": order.teams.weights,
+        "time_limits": order.teams.time_limits,
+    }
+    return " ".join(["ApplyTeams", *(f"{name}={_text(value)}" for name, value in fields.items() if value)])
+
+
+def _entries_of(table: AccessTable) -> set[str]:
+    """Everything that a table says, as words such as `@lab.members:ann`."""
+    entries = {"enforced"} if table.enforced else set()
+    for rule in table.rules:
+        for field in rule.__struct_fields__[1:]:
+            value = getattr(rule, field)
+            items = value if isinstance(value, tuple) else (value,)
+            entries.update(f"{rule.name}.{field}:{item}" for item in items if item)
+    return entries
+
+
 def served(principal: str, source: str, text: str, refusal: str = "") -> OrderServed:
     """Return a port's report of the order described by `text`. `refusal` is empty if the order was carried out."""
     return OrderServed(principal, shortened(source), shortened(text), shortened(refusal) or OK)
@@ -79,6 +107,8 @@ def _text(value: object) -> str:
     if isinstance(value, Quota):  # its amounts are thousandths
         guarantees = amounts_text(value.guarantees, ";")
         limits = amounts_text(value.limits, ";")
+        if value.user_limits:
+            limits += f" user_limits={amounts_text(value.user_limits, ';')}"
         return f"(role={value.role} guarantees={guarantees} limits={limits})"[:MAX_CHARS]
     if isinstance(value, bytes):
         return f"({len(value)} bytes)"

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from ...protocol.audit import MAX_ITEMS, order_text
+from ...protocol.audit import MAX_ITEMS, order_text, teams_text
 from ...protocol.ids import Address, node_of
-from ...protocol.messages.access import ChangeAccess
+from ...protocol.messages.access import ApplyTeams, ChangeAccess
 from ...protocol.messages.agents import RegisterAgent, RegistrationPart
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct, OnBehalf
@@ -157,6 +157,9 @@ class Authorizer(TermPart):
 
     def _text(self, ctx: Context, order: Message) -> str:
         """Describe an order; for a built-in scheduler's instruction, such as `Scale job=web instances=3 ...`."""
+        # The sender can read its own lines, and the difference would show it the table.
+        if isinstance(order, ApplyTeams) and self.access.has(ctx.principal, "all"):
+            return teams_text(order, self.access.table)
         if (
             not isinstance(order, Instruct)
             or (verb := _parsed(order)) is None
@@ -213,16 +216,21 @@ class Authorizer(TermPart):
     @after_commit(SetAccess)
     def access_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         record = next(record for record in committed.records if isinstance(record, AccessRecord))
+        self.change_table(ctx, record)
+        self.registry.answer_done(ctx, operation)
+
+    def change_table(self, ctx: Context, record: AccessRecord) -> None:
+        """Apply a committed table, and send it to the agents."""
         self.use_table(ctx, record)
         self.on_change(ctx)
         connected = [agent for agent in self.cluster.agents.values() if agent.connected]
         for agent in connected[: MAX_PUSHED_BYTES // len(msgspec.msgpack.encode(record))]:
             agent.send_access(ctx, self.term.number, self.access)
-        self.registry.answer_done(ctx, operation)
 
     @recovers(AccessRecord)
     def use_table(self, _ctx: Context, record: AccessRecord) -> None:
         self.access.load(record.table)
+        self.scheduling.apply_access()
         self.cluster.changes.note(("master",))
 
 

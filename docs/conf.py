@@ -17,7 +17,7 @@ SECTIONS = {
     "Python": ("docs/python", "calls commands actors schedulers simulator *"),
     "Integrations": ("docs/python/integrations", "*"),
     "Examples": ("examples", "*/README"),
-    "Operate": ("docs/operate", "production configuration isolation keys teams quotas monitoring maintenance *"),
+    "Operate": ("docs/operate", "lab production configuration isolation keys teams quotas monitoring maintenance *"),
     "Reference": ("docs", "reference/job-files reference/python-api reference/cli reference/settings * reference/*"),
     "Internals": ("docs/internals", "architecture *"),
     "Project": (".", "CHANGELOG benchmarks/README SECURITY CONTRIBUTING scripts/README"),

@@ -112,6 +112,12 @@ class ObstacleFinder:
                     text = f"{who} needs {_amount(name, needed)}, and the quota of the role '{quota.role}' allows"
                     remedy = "ask for less, or raise the quota"
                     return Obstacle(f"{text} {_amount(name, limit)} in all", remedy, command("quota", "list"))
+            for name, limit in quota.user_limits.items():
+                needed = together * wanted.get(name, 0)
+                if needed > limit:
+                    text = f"{who} needs {_amount(name, needed)}, and the role '{quota.role}' allows each user"
+                    remedy = "ask for less, or raise the quota"
+                    return Obstacle(f"{text} {_amount(name, limit)}", remedy, command("quota", "list"))
         return None
 
     def _of_closed(self, hosts: Sequence[AnyAgent], of_volume: bool) -> Obstacle:

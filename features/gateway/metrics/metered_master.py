@@ -78,6 +78,7 @@ class TermMeter:
 
         view = self.term.operators.view(ctx)
         found |= problem_series(problems(view)) | demand_series(view)
+        self.term.operators.forecast_queries.keep_going(ctx)
         if view.supply is not None:
             found |= view.supply.metrics(ctx.now_us)
         return found | self._measure_process(), tuple(

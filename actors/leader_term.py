@@ -18,6 +18,7 @@ from .access.auditor import Auditor
 from .access.authorizer import Authorizer
 from .access.invitations import Invitations
 from .access.job_keys import JobKeys
+from .access.logins import Logins
 from .access.secrets import Secrets
 from .actor import Actor, Context
 from .composition import Composition, Extensions
@@ -84,7 +85,8 @@ class LeaderTerm:
         self.authorizer = Authorizer(tables, self.registry, self.auditor)
         self.secrets = Secrets(tables, self.registry)
         self.job_keys = JobKeys(tables, self.registry)
-        self.invitations = Invitations(tables, self.registry, self.job_keys)
+        self.logins = Logins(tables, self.registry)
+        self.invitations = Invitations(tables, self.registry, self.job_keys, self.logins)
 
         self.metrics = TermMetrics(tables, self.registry)
         self.portions = PortionedWork(tables)
@@ -118,6 +120,7 @@ class LeaderTerm:
         self.held = self.operators.held
         self.forecast_queries = self.operators.forecast_queries
         self.watchers = Watchers(tables, self.operators)
+        self.logins.have_gateways_reached = self.watchers.have_gateways_reached
         self.frameworks = Frameworks(
             tables,
             self.registry,

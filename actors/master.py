@@ -104,6 +104,8 @@ class Master(Actor):
         """The keys that encrypt secrets; set by whoever creates the master."""
         self.key_files: Callable[[], KeyFiles] = KeyFiles
         """Reads what the key directory holds for others; set likewise."""
+        self.page_url = ""
+        """Where browsers reach the masters, if this one serves HTTP; set likewise."""
         self._is_ask_scheduled = False
 
     # -- for tests and simulations. A master that does not lead has empty tables.
@@ -180,6 +182,7 @@ class Master(Actor):
         term = LeaderTerm(self.settings, facts, self._make_core(), self.replies, self._deposed, self._extensions)
         term.cluster.secrets.keys = self.cluster_keys
         term.cluster.keys.use_files(self.key_files())
+        term.logins.page_url = self.page_url
         self._loading = _Loading(ctx, term, message)
         self._load(ctx, self._loading)
 
@@ -193,6 +196,7 @@ class Master(Actor):
         self.leadership = term
         self.replies.leader = address(ctx.node, ctx.name)
         ctx.effects += loading.ctx.effects
+        term.logins.publish(ctx)
         self._audit_relay.flush(ctx, term.auditor, Address(""))
         ctx.log("leading", term=term.facts.number, cluster=term.facts.cluster_id, agents=len(term.cluster.agents))
         self._stop_loading(ctx)

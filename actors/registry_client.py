@@ -22,6 +22,7 @@ from ..protocol.messages.registry import (
     Command,
     Committed,
     FrameworkRecord,
+    HttpSecretRecord,
     InvitationRecord,
     KeyRecord,
     ProposalRefused,
@@ -260,7 +261,7 @@ class RegistryClient(TermPart):
             elif record_class is FrameworkRecord and FrameworkId(name) in self.cluster.removed:
                 del self.cluster.removed[FrameworkId(name)]
                 self.cluster.framework_index.drop(FrameworkId(name))
-            elif record_class in (KeyRecord, InvitationRecord):
+            elif record_class in (KeyRecord, InvitationRecord, HttpSecretRecord):
                 self.cluster.keys.drop(name)
         operation = self.pending.close(message.operation_id)
         if operation is not None:

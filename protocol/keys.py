@@ -17,6 +17,13 @@ MAX_VALID_MS = 366 * 86_400_000
 PRINCIPAL_NAME = re.compile(r"\w[\w.@-]{0,199}", re.ASCII)
 PUBLIC_KEY = re.compile(r"[0-9a-zA-Z.\-:+=^!/*?&<>()\[\]{}@%$#]{40}")
 """Z85 (ZeroMQ's RFC 32)."""
+SECRET_DIGEST = re.compile(r"[0-9a-f]{64}")
+PAGE_KINDS = ("link", "session")
+"""The HTTP secrets that users make for themselves. They last only while the user has a key."""
+LINK_VALID_MS = 5 * 60_000
+SESSION_VALID_MS = 12 * 3_600_000
+SPENT_LINK = "This link has been used, or has expired. For a new one, run: mesos-actor page --link"
+NAME_ADVICE = "use letters, digits and . _ @ -, and neither 'local' nor 'anonymous'"
 ASK_FOR_ANOTHER = "ask an operator for a new one"
 UNKNOWN_INVITATION = (
     f"The cluster does not know this invitation: it was revoked, or expired long ago; {ASK_FOR_ANOTHER}"
@@ -28,6 +35,23 @@ def key_id(public: str) -> str:
     return hashlib.blake2b(public.encode(), digest_size=8).hexdigest()
 
 
+def secret_digest(secret: str) -> str:
+    """Return what the registry keeps of an HTTP secret. With 256 random bits, that needs no salt and no slow hash."""
+    return hashlib.sha256(secret.encode(errors="replace")).hexdigest()
+
+
+def is_http_user(name: str) -> bool:
+    """Whether an HTTP client can have this principal."""
+    return PRINCIPAL_NAME.fullmatch(name) is not None and (name == "cluster" or name not in TRUSTED)
+
+
+def lifetime_error(valid_ms: int) -> str | None:
+    """Why no key or HTTP secret can expire after this time, or None. 0 stands for never."""
+    if 0 <= valid_ms <= MAX_VALID_MS:
+        return None
+    return f"A key or secret that expires lasts at most {MAX_VALID_MS // 86_400_000} days; give a shorter time"
+
+
 def principal_of(record: KeyRecord | InvitationRecord) -> Principal:
     """Return the principal that the holder of the record's key connects as."""
     if isinstance(record, InvitationRecord):
@@ -37,7 +61,7 @@ def principal_of(record: KeyRecord | InvitationRecord) -> Principal:
     return Principal(record.user or f"{AGENT_PRINCIPAL}{record.hostname}/{record.key_id}")
 
 
-def invitation_error(user: str, uses: int, valid_ms: int) -> str | None:
+def invitation_error(user: str, uses: int, valid_ms: int, key_valid_ms: int = 0) -> str | None:
     """Why there can be no such invitation, or None. An empty `user` stands for agents."""
     if user and (not PRINCIPAL_NAME.fullmatch(user) or user in TRUSTED):
         reserved = ", ".join(sorted(TRUSTED))
@@ -46,7 +70,9 @@ def invitation_error(user: str, uses: int, valid_ms: int) -> str | None:
         return f"uses: {uses} is not from 1 to {MAX_USES}"
     if not 0 < valid_ms <= MAX_VALID_MS:
         return f"An invitation lasts at most {MAX_VALID_MS // 86_400_000} days; give a shorter time"
-    return None
+    if key_valid_ms and not user:
+        return "Only the keys of users can expire"
+    return lifetime_error(key_valid_ms)
 
 
 def redemption_error(invitation: InvitationRecord, now_us: int) -> str | None:

@@ -9,9 +9,11 @@ from msgspec.structs import replace
 
 from ..protocol.access import ORDER_RIGHTS
 from ..protocol.ids import Principal, dns_name, id_number, qualified_name
+from ..protocol.keys import PAGE_KINDS
 from ..protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
 from ..protocol.messages.registry import (
     FIRST_VERSION,
+    AddHttpSecrets,
     AddInvitation,
     AddJobKey,
     AdmitFramework,
@@ -20,6 +22,7 @@ from ..protocol.messages.registry import (
     Command,
     CreateJob,
     DropPool,
+    ExpireKeys,
     ForgetAgents,
     FrameworkRecord,
     KeyRecord,
@@ -61,6 +64,8 @@ def needed_version(command: Command) -> int:
 def _first_version(command: Command) -> int:
     """The first version of the rules that can apply the command."""
     version = FIRST_VERSION.get(type(command), 1)
+    if isinstance(command, AddInvitation) and command.key_valid_ms:
+        return FIRST_VERSION[ExpireKeys]
     if isinstance(command, CreateJob):
         return max(version, command.job.properties.registry_version)
     return version
@@ -120,6 +125,10 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
         case SetSecret():
             text = state.access.roles_error(principal, [command.path.rpartition("/")[0]]) or ""
             allowed = not text
+        case AddHttpSecrets(new=new):
+            is_own = new is not None and new.secret.kind in PAGE_KINDS and new.user == principal
+            allowed = is_own or state.access.has(principal, "all")
+            text = f"'{principal}' needs the right 'all' to make an HTTP secret"
         case RedeemInvitation():
             allowed = principal == INVITED_PRINCIPAL + command.invitation_id
             text = "This is another's invitation"

@@ -61,7 +61,7 @@ from .node_settings import NodeSettings
 from .open_directory import Start, names_at_start, open_directory
 from .operator_requests import NOBODY
 from .progress import MasterConditions
-from .registry_state import Applied
+from .registry_records import Applied
 from .replica import Replica
 from .room import RETRY_US, Room
 from .snapshot import SnapshotStore

@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any
 
+import msgspec
+
 from ..protocol.access import Access
 from ..protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
 from ..protocol.keys import principal_of
@@ -23,6 +25,7 @@ from ..protocol.messages.registry import (
     ClusterRecord,
     EventsRecord,
     FrameworkRecord,
+    HttpSecretRecord,
     InvitationRecord,
     KeyRecord,
     MemberRecord,
@@ -37,12 +40,12 @@ from ..protocol.ownership import LOCAL
 from ..protocol.passed_variables import is_passed
 from .accounts import Account, Accounts, size_of
 
-VERSION = 7
+VERSION = 8
 """The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer
 may change anything, and ids are sequential. 2: clients may change only their own records, framework ids are
 unguessable, and each principal's frameworks are limited. 3: cordons, maintenance, jobs and the event journal. 4
 and 5: see docs/internals/registry.md. 6: a job may reserve numbers, and small passed variables count less. 7: past use,
-dormant jobs; batches and passed variables have limits of their own."""
+dormant jobs; batches and passed variables have limits of their own. 8: HTTP secrets, keys that expire."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, the longest unreachable one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000
@@ -55,6 +58,20 @@ MAX_STATE_BYTES = 512 << 20
 the limit nothing new is admitted, but known agents that re-register may exceed it by half."""
 AMPLE_BYTES = 1 << 20
 """An upper bound on the size of one record."""
+
+
+class Applied(msgspec.Struct, frozen=True, gc=False):
+    """A successful command. `records` are the resulting records, `removed` the deleted keys."""
+
+    records: tuple[AnyClusterRecord, ...] = ()
+    removed: tuple[str, ...] = ()
+
+
+class NotApplied(msgspec.Struct, frozen=True, gc=False):
+    """Nothing changed. Reasons: those of ProposalRefused."""
+
+    reason: str
+    text: str
 
 
 class RegistryState:
@@ -76,6 +93,7 @@ class RegistryState:
         self.quotas: dict[Role, QuotaRecord] = self.tables[QuotaRecord]
         self.members: dict[str, MemberRecord] = self.tables[MemberRecord]
         self.keys: dict[str, KeyRecord] = self.tables[KeyRecord]
+        self.http_secrets: dict[str, HttpSecretRecord] = self.tables[HttpSecretRecord]
         self.invitations: dict[str, InvitationRecord] = self.tables[InvitationRecord]
         self.principals: dict[bytes, Principal] = {}
         """The public keys of both, with their principals."""
@@ -178,6 +196,9 @@ class RegistryState:
             if replaced is not None:
                 self.passed_bytes[replaced.principal] -= passed_bytes(replaced)
             self.passed_bytes[record.principal] += passed_bytes(record)
+        elif isinstance(record, KeyRecord) and record.is_expired:
+            self.principals.pop(record.public.encode(), None)
+            self.has_new_principals = True
         elif isinstance(record, KeyRecord | InvitationRecord):
             self.principals[record.public.encode()] = principal_of(record)
             self.has_new_principals = True
@@ -207,7 +228,7 @@ class RegistryState:
         elif isinstance(record, SecretRecord):
             self.passed_bytes[record.principal] -= passed_bytes(record)
         elif isinstance(record, KeyRecord | InvitationRecord):
-            del self.principals[record.public.encode()]
+            self.principals.pop(record.public.encode(), None)
             self.has_new_principals = True
         return key_of(record)
 

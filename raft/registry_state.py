@@ -10,13 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from ..protocol import audit, passed_variables
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, id_number, role_error
-from ..protocol.keys import PUBLIC_KEY, UNKNOWN_INVITATION, key_id, redemption_error
+from ..protocol.keys import key_id
 from ..protocol.messages.access import MAX_SECRET_BYTES
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ..protocol.messages.events import EVENT_KINDS, newest_events
@@ -24,12 +23,12 @@ from ..protocol.messages.hosts import Maintenance
 from ..protocol.messages.jobs import OUTPUT_LABEL, Job, is_batch
 from ..protocol.messages.registry import (
     AccessRecord,
+    AddHttpSecrets,
     AddInvitation,
     AddJobKey,
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
-    AnyClusterRecord,
     AppendAudit,
     AppendEvents,
     AppendToJob,
@@ -41,12 +40,12 @@ from ..protocol.messages.registry import (
     CreateJob,
     DropPool,
     EventsRecord,
+    ExpireKeys,
     ForgetAgents,
     FoundCluster,
     FrameworkRecord,
     GoneAgentsRecord,
     InvitationRecord,
-    KeyRecord,
     MaintenanceRecord,
     MarkGone,
     MarkUnreachable,
@@ -77,13 +76,14 @@ from ..protocol.messages.registry import (
     WeightRecord,
     key_of,
 )
-from ..protocol.ownership import JOB_PRINCIPAL, LOCAL, TRUSTED
+from ..protocol.ownership import LOCAL, TRUSTED
 from ..protocol.resources.bundle import shared
 from ..protocol.resources.ranges import canonical
 from ..protocol.validation.access import changed_table
 from ..protocol.validation.hosts import MAX_POOLS, NOT_CORDONED, changed_maintenance, cordon_error, pool_error
 from ..protocol.validation.quotas import update_error
 from ..protocol.validation.time_limits import time_limits_error
+from . import key_rules
 from .command_rules import (
     existing_job,
     info_error,
@@ -95,42 +95,23 @@ from .command_rules import (
     revoke_unused_keys,
     size_error,
 )
-from .registry_records import MAX_BATCHES, RegistryState, passed_bytes
+from .registry_records import MAX_BATCHES, Applied, NotApplied, RegistryState, passed_bytes
 
 MAX_REMOVED_FRAMEWORKS = 10_000
 """Records of removed frameworks. At the limit, the principal with the most loses its oldest."""
 MAX_WEIGHTS = 10_000
 """Roles with a weight; when full, a new one is refused."""
-MAX_JOB_KEYS = 2_000
 MAX_SECRETS = 500
 """Secrets that the principals of one team have set last."""
 MAX_PASSED_BYTES = 64 << 20
 MAX_ALL_PASSED_BYTES = 192 << 20
 """The passed variables of one team's jobs, and of all."""
-MAX_INVITATIONS = 1_000
-"""When full, a spent one is forgotten."""
-MAX_USER_KEYS = 10_000
-"""Every agent holds them all."""
 MAX_REMOVED_MEMBERS = 32
 """Removed masters that are remembered, so that one that returns can be told."""
 MAX_WEIGHT_MILLI = 1_000_000_000
 
 _GROWING = (AdmitAgent, UpdateAgent, AdmitFramework, SetWeight)
 """Commands that version 1 of the rules refuses when the registry is full."""
-
-
-class Applied(msgspec.Struct, frozen=True, gc=False):
-    """A successful command. `records` are the resulting records, `removed` the deleted keys."""
-
-    records: tuple[AnyClusterRecord, ...] = ()
-    removed: tuple[str, ...] = ()
-
-
-class NotApplied(msgspec.Struct, frozen=True, gc=False):
-    """Nothing changed. Reasons: those of ProposalRefused."""
-
-    reason: str
-    text: str
 
 
 def apply(state: RegistryState, command: Command, principal: Principal = LOCAL) -> Applied | NotApplied:
@@ -506,93 +487,6 @@ def _put_job(state: RegistryState, record: FrameworkRecord, job: Job, max_bytes:
     return Applied((changed,), state.make_room(record.info.principal, max_bytes))
 
 
-# -- invitations and keys -------------------------------------------------------------------------------------------
-
-
-def _add_invitation(state: RegistryState, _cluster: ClusterRecord, command: AddInvitation) -> Applied | NotApplied:
-    name = key_id(command.public)
-    if name in state.invitations:
-        return Applied((state.invitations[name],))
-    record = InvitationRecord(name, command.public, command.user, command.uses, command.expires_us, command.invited_by)
-    if refusal := _new_key_refusal(state, record):
-        return refusal
-    forgotten = []
-    if len(state.invitations) >= MAX_INVITATIONS:
-        spent = (
-            invitation for invitation in state.invitations.values() if redemption_error(invitation, command.now_us)
-        )
-        if not (forgotten := sorted(spent, key=lambda invitation: (invitation.expires_us, invitation.key_id))[:1]):
-            return NotApplied("invalid", f"{MAX_INVITATIONS} invitations are open; revoke some, or use --uses")
-    state.put(record)
-    return Applied((record,), (*map(state.drop, forgotten), *state.make_room()))
-
-
-def _new_key_refusal(state: RegistryState, record: KeyRecord | InvitationRecord) -> NotApplied | None:
-    if not PUBLIC_KEY.fullmatch(record.public) or record.key_id in state.keys or record.key_id in state.invitations:
-        return NotApplied("invalid", "This is no public key, or one that is in use; make a new one")
-    return NotApplied("full", problem) if (problem := state.room_error(record)) else None
-
-
-def _redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvitation) -> Applied | NotApplied:
-    invitation = state.invitations.get(command.invitation_id)
-    name = key_id(command.public)
-    if invitation is None:
-        return NotApplied("invalid", UNKNOWN_INVITATION)
-    known = state.keys.get(name)
-    if known is not None and known.invitation_id == invitation.key_id and not known.retired_until_us:
-        return Applied((known, invitation))
-    if problem := redemption_error(invitation, command.now_us):
-        return NotApplied("invalid", problem)
-    user = invitation.user
-    invited_by = invitation.invited_by
-    key = KeyRecord(name, command.public, user, command.hostname, invitation.key_id, invited_by, command.now_us)
-    if refusal := _new_key_refusal(state, key):
-        return refusal
-    joined = (key for key in state.keys.values() if not (key.framework_id or key.retired_until_us))
-    most = MAX_USER_KEYS if user else state.max_agents
-    if len(state.keys) >= most and sum(bool(key.user) == bool(user) for key in joined) >= most:
-        return NotApplied("full", f"The registry holds {most} such keys, the most it may; have unused ones revoked")
-    records = key, replace(invitation, used=invitation.used + 1)
-    for record in records:
-        state.put(record)
-    return Applied(records, state.make_room())
-
-
-def _add_job_key(state: RegistryState, _cluster: ClusterRecord, command: AddJobKey) -> Applied | NotApplied:
-    framework = state.frameworks.get(command.framework_id)
-    if framework is None or framework.removed:
-        return NotApplied("invalid", f"Framework {command.framework_id} has ended")
-    owner = framework.info.principal
-    name = key_id(command.public)
-    key = KeyRecord(name, command.public, JOB_PRINCIPAL + owner, "", "", owner, command.now_us, command.framework_id)
-    owners = [key.invited_by for key in state.keys.values() if key.framework_id]
-    if state.access.is_full_for(owner, len(owners), MAX_JOB_KEYS, owners):
-        return NotApplied("full", f"{len(owners)} jobs have credentials; wait until some have ended")
-    if refusal := _new_key_refusal(state, key):
-        return refusal
-    state.put(key)
-    return Applied((key,), state.make_room())
-
-
-def _remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKeys) -> Applied | NotApplied:
-    name = command.name
-    records: list[KeyRecord | InvitationRecord] = [*state.keys.values(), *state.invitations.values()]
-    found = [record for record in records if record.key_id == name]
-    if not found:
-        of_user = [record for record in records if name and record.user == name]
-        in_use = (key for key in state.keys.values() if not key.retired_until_us)
-        of_hosts = [key for key in in_use if not key.user and key.hostname == name]
-        # Her open invitations would let her back in, under another name.
-        made = [
-            invitation for invitation in state.invitations.values() if invitation.invited_by == name != invitation.user
-        ]
-        if (count := len(of_hosts) + bool(of_user or made)) != 1:
-            problem = f"{count} users and agents have" if count else "No key or invitation has"
-            return NotApplied("invalid", f"{problem} the name {name!r}; give an ID from: mesos-actor keys list")
-        found = [*of_user, *made, *of_hosts]
-    return Applied((), tuple(sorted(map(state.drop, found))))
-
-
 # -- pools ----------------------------------------------------------------------------------------------------------
 
 
@@ -807,10 +701,12 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     SetMaintenance: _set_maintenance,
     AppendEvents: _append_events,
     SetAccess: _set_access,
-    AddJobKey: _add_job_key,
+    AddJobKey: key_rules.add_job_key,
     SetSecret: _set_secret,
     AppendAudit: _append_audit,
-    AddInvitation: _add_invitation,
-    RedeemInvitation: _redeem,
-    RemoveKeys: _remove_keys,
+    AddInvitation: key_rules.add_invitation,
+    RedeemInvitation: key_rules.redeem,
+    RemoveKeys: key_rules.remove_keys,
+    AddHttpSecrets: key_rules.add_http_secrets,
+    ExpireKeys: key_rules.expire_keys,
 }

@@ -37,9 +37,10 @@ from .registry_records import (
     MAX_AGENTS,
     MAX_FRAMEWORKS,
     VERSION,
+    Applied,
+    NotApplied,
     RegistryState,
 )
-from .registry_state import Applied, NotApplied
 
 FORMAT_VERSION = VERSION
 """The newest version of proposals and images that this release knows. A newer one stops the replica."""

@@ -72,7 +72,8 @@ UPLOAD_BYTES_PER_S = 512 << 10
 """A large job gets additional time at this rate. Sending it again too early would overload the masters."""
 NO_KEY = f"this user has no key: {ASK_FOR_INVITATION}"
 NOT_ADMITTED = (
-    "it does not know our key: ask an operator for an invitation if that was revoked or never admitted (masters that "
+    "it does not know our key: ask an operator for an invitation if that has expired, was revoked or never admitted "
+    "(masters that "
     "have restarted know it only once a majority runs)"
 )
 HOLD_S = 2.0

@@ -15,8 +15,8 @@ from mesos_actor.protocol.messages.registry import (
     WeightRecord,
     key_of,
 )
-from mesos_actor.raft.registry_records import RegistryState
-from mesos_actor.raft.registry_state import Applied, apply
+from mesos_actor.raft.registry_records import Applied, RegistryState
+from mesos_actor.raft.registry_state import apply
 
 STARTS = "starts"
 """Where the number of starts is kept, as the weight of a role that nobody has."""

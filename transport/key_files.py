@@ -24,7 +24,7 @@ from .security import (
     replace_file,
 )
 
-CLIENT_SUFFIXES = (".pub", ".http")
+CLIENT_SUFFIXES = (".pub",)
 """The files under `authorized/` that agents need. None of them holds a secret."""
 MAX_MASTER_KEYS = 16
 """Whoever connects may have to try them all."""

@@ -26,8 +26,9 @@ from ..composition import after_commit, recovers
 from ..registry_client import Operation, RegistryClient, request_of
 from ..tables.key_table import KeyFiles
 from ..tables.term_tables import TermPart, TermTables
-from .authorizer import MAX_NAME_CHARS, MAX_PUSHED_BYTES
+from .authorizer import MAX_NAME_CHARS
 from .job_keys import JobKeys
+from .logins import Logins
 
 NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rotate the cluster's key, and try again"
 
@@ -35,11 +36,12 @@ NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rota
 class Invitations(TermPart):
     """Keeps `cluster.keys` equal to the registry's records."""
 
-    def __init__(self, tables: TermTables, registry: RegistryClient, job_keys: JobKeys) -> None:
+    def __init__(self, tables: TermTables, registry: RegistryClient, job_keys: JobKeys, logins: Logins) -> None:
         super().__init__(tables)
         self.table = tables.cluster.keys
         self.registry = registry
         self.job_keys = job_keys
+        self.logins = logins
 
     @recovers(KeyRecord)
     def recover_key(self, ctx: Context, record: KeyRecord) -> None:
@@ -54,12 +56,7 @@ class Invitations(TermPart):
     def use_files(self, ctx: Context, files: KeyFiles) -> None:
         """Follow this master's key directory."""
         self.table.use_files(files)
-        self._tell_agents(ctx)
-
-    def _tell_agents(self, ctx: Context) -> None:
-        connected = [agent for agent in self.cluster.agents.values() if agent.connected]
-        for agent in connected[: MAX_PUSHED_BYTES // len(msgspec.msgpack.encode(self.table.for_agents))]:
-            agent.send_keys(ctx, self.term.number, self.table)
+        self.logins.publish(ctx)
 
     def _propose(
         self,
@@ -74,13 +71,14 @@ class Invitations(TermPart):
 
     @handles(Invite, sender=Sender.OPERATOR)
     def on_invite(self, ctx: Context, sender: Address, message: Invite) -> None:
-        if problem := invitation_error(message.user, message.uses, message.valid_ms) or self._agents_error(
-            message.user
-        ):
+        problem = invitation_error(message.user, message.uses, message.valid_ms, message.key_valid_ms)
+        if problem := problem or self._agents_error(message.user):
             self.replies.refuse(ctx, sender, message, "invalid", problem)
             return
         expires_us = ctx.now_us + message.valid_ms * 1_000
-        command = AddInvitation(message.public, message.user, message.uses, expires_us, ctx.principal, ctx.now_us)
+        command = AddInvitation(
+            message.public, message.user, message.uses, expires_us, ctx.principal, ctx.now_us, message.key_valid_ms
+        )
         self._propose(ctx, sender, message, command)
 
     def _agents_error(self, user: str) -> str | None:
@@ -95,7 +93,7 @@ class Invitations(TermPart):
     @after_commit(AddJobKey)
     def job_key_added(self, ctx: Context, _operation: Operation, committed: Committed) -> None:
         self._take(committed)
-        self._tell_agents(ctx)
+        self.logins.publish(ctx)
         self.job_keys.watch(ctx)
 
     def _take(self, committed: Committed) -> None:
@@ -112,6 +110,10 @@ class Invitations(TermPart):
         known = self.table.keys.get(key_id(message.public))
         if invitation is None:
             self.replies.refuse(ctx, sender, message, "invalid", UNKNOWN_INVITATION)
+        elif known is not None and known.is_expired:
+            self.replies.refuse(
+                ctx, sender, message, "invalid", "This invitation's key has expired; get a new invitation"
+            )
         elif known is not None and known.invitation_id == name and not known.retired_until_us:
             self._welcome(ctx, sender, message, known)  # the first answer was lost
         elif problem := redemption_error(invitation, ctx.now_us) or self._agents_error(invitation.user):
@@ -131,7 +133,7 @@ class Invitations(TermPart):
             return
         ctx.log("key_joined", key=key.key_id, user=key.user, hostname=key.hostname, invited_by=key.invited_by)
         if key.user:
-            self._tell_agents(ctx)
+            self.logins.publish(ctx)
         for request in operation.requests:
             assert isinstance(request.message, Join)
             self._welcome(ctx, request.sender, request.message, key)
@@ -147,5 +149,5 @@ class Invitations(TermPart):
 
     @after_commit(RemoveKeys)
     def revoked(self, ctx: Context, operation: Operation, _committed: Committed) -> None:
-        self._tell_agents(ctx)
+        self.logins.publish(ctx)
         self.registry.answer_done(ctx, operation)

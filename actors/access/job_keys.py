@@ -15,7 +15,6 @@ from ...protocol.keys import key_id
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.registry import AddJobKey, KeyRecord, RemoveKeys
 from ...protocol.messages.values import Command
-from ...protocol.ownership import TRUSTED
 from ..actor import SECOND_US, Context
 from ..composition import timer
 from ..registry_client import RegistryClient
@@ -29,7 +28,7 @@ _Z85 = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?
 
 
 class JobKeys(TermPart):
-    """Keeps a key in the registry for as long as its framework exists and its owner is admitted."""
+    """Keeps a key in the registry for as long as its framework exists and its owner is not revoked."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)
@@ -70,7 +69,8 @@ class JobKeys(TermPart):
     def check(self, ctx: Context, _rest: str) -> None:
         """Add and remove keys. A write that fails is repeated by the next check."""
         keys = self.table.keys
-        admitted = {*TRUSTED, *(principal for _, principal in self.table.for_agents.clients)}
+        # A job must not fail because its owner's key expires overnight.
+        admitted = self.table.key_holders() | {key.user for key in keys.values() if key.is_expired}
 
         def is_valid(framework_id: str) -> bool:
             framework = self.cluster.frameworks.get(FrameworkId(framework_id))

@@ -128,7 +128,7 @@ def for_client(changes: Changes, cluster: ClusterState, principal: str, shown: s
     viewer = Viewer(cluster, principal)
     own = replace(
         changes,
-        master=changes.master and replace(changes.master, access=_own_table(access, principal)),
+        master=changes.master and replace(changes.master, access=_own_table(access, principal), http_secrets=()),
         roles=tuple(row for row in changes.roles if access.may_see_role(principal, row.role)),
         agents=tuple(restricted_agent(access, replace(row, answers=()), principal) for row in changes.agents),
         frameworks=tuple(row for row in changes.frameworks if viewer.sees(row.framework_id)),

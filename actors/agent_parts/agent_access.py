@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 
 from ...protocol.access import Access
 from ...protocol.ids import Address, Term, local
-from ...protocol.messages.access import AccessTable
+from ...protocol.messages.access import AccessTable, HttpSecret
 from ...protocol.messages.agents import UpdateAccess, UpdateKeys
 from ...protocol.messages.registry import AccessRecord, ClientKeysRecord
 from ...protocol.messages.values import Task
@@ -74,16 +74,22 @@ class AgentKeys:
         """It is not persisted: after a restart the leader repeats what the port may have failed to write."""
         self._record = ClientKeysRecord(())
 
+    @property
+    def http_secrets(self) -> tuple[HttpSecret, ...]:
+        """The secrets that the agent's HTTP API admits."""
+        return self._record.http_secrets
+
     def restore(self, ctx: Context, record: object) -> None:
         """Admit the users of the agent's record under CLIENTS_KEY, if it has one."""
         if self.digest and isinstance(record, ClientKeysRecord):
             self._record = record
-            ctx.send(KEYS_PORT, UpdateKeys(Term(0), "", record.clients))
+            ctx.send(KEYS_PORT, UpdateKeys(Term(0), "", record.clients, http_secrets=record.http_secrets))
 
     @handles(UpdateKeys, sender=Sender.LEADER)
     def on_update_keys(self, ctx: Context, _sender: Address, message: UpdateKeys) -> None:
         self.digest = message.digest
-        if message.clients != self._record.clients:
-            self._record = ClientKeysRecord(message.clients)
+        record = ClientKeysRecord(message.clients, message.http_secrets)
+        if record != self._record:
+            self._record = record
             ctx.persist(CLIENTS_KEY, self._record)
         ctx.send_at_once(KEYS_PORT, message)  # a revocation must not wait for a faulty disk

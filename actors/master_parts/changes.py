@@ -172,6 +172,7 @@ class Rows:
             self.conditions.all,
             self.cluster.maintenance,
             self.cluster.access.table,
+            self.cluster.keys.http_secrets,
         )
 
     def _agent(self, agent_id: AgentId) -> AgentRow | None:
@@ -359,6 +360,10 @@ class Watchers(TermPart):
         del self._waiting[to]
         self._send(ctx, to, watcher, Changes(watcher.asked, self.term.number, watcher.position + told, **fields))
         return told
+
+    def have_gateways_reached(self, position: int) -> bool:
+        """Whether all watchers with the cluster's key have confirmed the changes before `position`."""
+        return all(watcher.position >= position for watcher in self.watchers.values() if not watcher.client)
 
     def wake(self, ctx: Context) -> None:
         """There are new changes: schedule replies to the waiting watchers for the end of the pause."""

@@ -197,7 +197,7 @@ def _keys(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidat
     principal = view.viewer.principal
     rows = view.cluster.keys.rows(view.now_us)
     if not view.cluster.access.has(principal, "all"):
-        rows = (row for row in rows if (row["kind"], row["name"]) == ("user", principal))
+        rows = (row for row in rows if row["kind"] != "agent" and row["name"] == principal)
     places = sorted((place, row) for row in rows if (place := f"{row['key_id']} {row['source']}") > after)
     return ((place, row.copy, 1) for place, row in places)
 

@@ -11,10 +11,10 @@ import msgspec
 
 from ...protocol.ids import Principal, Term
 from ...protocol.keys import key_id
-from ...protocol.messages.access import PublishedKeys
+from ...protocol.messages.access import HttpSecret, PublishedKeys
 from ...protocol.messages.agents import UpdateKeys
-from ...protocol.messages.registry import InvitationRecord, KeyRecord
-from ...protocol.ownership import AGENT_PRINCIPAL
+from ...protocol.messages.registry import HttpSecretRecord, InvitationRecord, KeyRecord, SecretFilesRecord
+from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED
 
 
 class KeyFiles(NamedTuple):
@@ -22,10 +22,12 @@ class KeyFiles(NamedTuple):
 
     published: PublishedKeys = PublishedKeys()
     authorized: Mapping[bytes, Principal] = {}
+    http_secrets: tuple[HttpSecret, ...] = ()
+    """Those in the files of 0.3.0."""
 
 
 class KeyTable:
-    """Both kinds of records are kept by their `key_id`."""
+    """Records are kept by their `key_id`."""
 
     def __init__(self) -> None:
         self.keys: dict[str, KeyRecord] = {}
@@ -33,6 +35,8 @@ class KeyTable:
         self.retired: set[str] = set()
         """The keys of gone agents, also before the registry has retired them. They register no agent."""
         self.files = KeyFiles()
+        self.secrets: dict[str, HttpSecretRecord] = {}
+        self._has_taken_files = False
 
     def put(self, record: KeyRecord | InvitationRecord) -> None:
         if isinstance(record, InvitationRecord):
@@ -44,10 +48,19 @@ class KeyTable:
         if record.user:
             self._changed()
 
+    def put_secret(self, record: HttpSecretRecord | SecretFilesRecord) -> None:
+        if isinstance(record, SecretFilesRecord):
+            self._has_taken_files = True
+        else:
+            self.secrets[record.key_id] = record
+        self._changed()
+
     def drop(self, name: str) -> None:
-        """Forget the key or the invitation with this id."""
+        """Forget the key, the HTTP secret or the invitation with this id."""
         self.invitations.pop(name, None)
         self.retired.discard(name)
+        if self.secrets.pop(name, None) is not None:
+            self._changed()
         if (record := self.keys.pop(name, None)) is not None and record.user:
             self._changed()
 
@@ -58,13 +71,28 @@ class KeyTable:
     def _changed(self) -> None:
         vars(self).pop("for_agents", None)
 
+    @property
+    def secrets_in_files(self) -> tuple[HttpSecret, ...]:
+        """The secrets that the registry has yet to take over. They count meanwhile, so an upgrade locks nobody out."""
+        return () if self._has_taken_files else self.files.http_secrets
+
+    @property
+    def http_secrets(self) -> tuple[HttpSecret, ...]:
+        """What gateways must know."""
+        return (*self.secrets_in_files, *(self.secrets[name].secret for name in sorted(self.secrets)))
+
+    def key_holders(self) -> set[str]:
+        """Return the principals that can connect as clients."""
+        return {*TRUSTED, *(principal for _, principal in self.for_agents.clients)}
+
     @cached_property
     def for_agents(self) -> UpdateKeys:
         """What agents must know, without a term. Agents do not admit each other."""
-        clients = {key.public: Principal(key.user) for key in self.keys.values() if key.user}
+        clients = {key.public: Principal(key.user) for key in self.keys.values() if key.user and not key.is_expired}
         files = self.files.authorized.items()
         clients |= {public.decode(): name for public, name in files if not name.startswith(AGENT_PRINCIPAL)}
-        content = tuple(sorted(clients.items())), self.files.published
+        of_programs = tuple(secret for secret in self.http_secrets if secret.kind == "http")
+        content = tuple(sorted(clients.items())), self.files.published, of_programs
         return UpdateKeys(
             Term(0), hashlib.blake2b(msgspec.msgpack.encode(content), digest_size=8).hexdigest(), *content
         )
@@ -75,9 +103,17 @@ class KeyTable:
         for record in records:
             if record.key_id in self.retired:
                 continue
-            row = {"key_id": record.key_id, "kind": "user" if record.user else "agent", "invited_by": record.invited_by}
+            row: dict[str, Any] = {
+                "key_id": record.key_id,
+                "kind": "user" if record.user else "agent",
+                "invited_by": record.invited_by,
+            }
             if isinstance(record, KeyRecord):
                 source = "job" if record.framework_id else "joined"
+                if record.is_expired:
+                    source = "expired"
+                if record.expires_us:
+                    row["expires_us"] = record.expires_us
                 yield row | {"name": record.user or record.hostname, "source": source, "since_us": record.since_us}
             elif record.used < record.uses and now_us < record.expires_us:
                 left = {"uses_left": record.uses - record.used, "expires_us": record.expires_us}
@@ -86,3 +122,16 @@ class KeyTable:
             name = principal.removeprefix(AGENT_PRINCIPAL)
             kind = "user" if name == principal else "agent"
             yield {"key_id": key_id(public.decode()), "kind": kind, "invited_by": "", "name": name, "source": "file"}
+        yield from self._secret_rows()
+
+    def _secret_rows(self) -> Iterator[dict[str, Any]]:
+        def row_of(secret: HttpSecret) -> dict[str, Any]:
+            return {"key_id": key_id(secret.digest), "kind": secret.kind, "name": secret.user}
+
+        for secret in self.secrets_in_files:
+            yield row_of(secret) | {"invited_by": "", "source": "file"}
+        for record in self.secrets.values():
+            row = row_of(record.secret) | {"invited_by": record.made_by, "source": "made", "since_us": record.since_us}
+            if record.expires_us:
+                row["expires_us"] = record.expires_us
+            yield row

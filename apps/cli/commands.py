@@ -63,7 +63,7 @@ SECTIONS = {
         "status": Entry("views.status_view.status", "Show the cluster's problems, its leader and its usage."),
         "hosts": Entry("show.agents", "List the hosts, with their used and total resources."),
         "agents": Entry("show.agents", "The same as hosts, by Mesos' word for them."),
-        "page": Entry("page.page", "Serve the cluster's web page on this host."),
+        "page": Entry("page.page", "Serve the web page here, or print a link to it."),
         "events": Entry("events.events", "List changes of masters, hosts and jobs, and failures."),
         "audit": Entry("operators.access.audit", "List who gave which order."),
     },

@@ -5,16 +5,24 @@ from __future__ import annotations
 import asyncio
 from typing import Annotated
 
+from ...features.gateway.shell.credentials import new_secret
 from ...features.page.shell.process import serve
-from ...runtime.connection import Connection
+from ...protocol.keys import LINK_VALID_MS, SESSION_VALID_MS, secret_digest
+from ...protocol.messages.access import SignIn
+from ...runtime.connection import Connection, new_id
 from ...runtime.credentials import credentials
-from ..terminal.parameters import Option
+from ..terminal.parameters import BadParameter, Option
 from .options import CLUSTER, number_option
 from .output import note
 
+DEFAULT_PORT = 8050
+
 
 def page(
-    port: Annotated[int, number_option("The port on 127.0.0.1; 0: any free one.", 0, 65_535)] = 8050,
+    link: Annotated[
+        bool, Option("--link", help="Only print a link for one use, into the page that the masters serve.")
+    ] = False,
+    port: Annotated[int, number_option("The port on 127.0.0.1; 0: any free one.", 0, 65_535)] = DEFAULT_PORT,
     read_only: Annotated[bool, Option("--read-only", help="Allow no actions, as for a shared screen.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
@@ -22,6 +30,13 @@ def page(
 
     The masters need no HTTP port. From another host, forward the port: ssh -L 8050:127.0.0.1:8050 HOST
     """
+    if link:
+        if read_only or port != DEFAULT_PORT or cluster.insecure:
+            raise BadParameter(
+                "--port, --read-only and --insecure are for the page on this host; leave out them or --link"
+            )
+        _print_link(cluster)
+        return
 
     def show(address: str) -> None:
         print(address, flush=True)
@@ -33,3 +48,12 @@ def page(
             *credentials(cluster.masters, cluster.key_dir, cluster.insecure), port, cluster.timeout_s, show, read_only
         )
     )
+
+
+def _print_link(cluster: Connection) -> None:
+    secret = new_secret("page")
+    answer = cluster.call(lambda client: client.order(SignIn(new_id(), secret_digest(secret))))
+    print(f"{answer.data.decode()}/page/#link={secret}", flush=True)
+    minutes = LINK_VALID_MS // 60_000
+    hours = SESSION_VALID_MS // 3_600_000
+    note(f"Open this link within {minutes} minutes. It works once, and signs that browser in as you for {hours} hours.")

@@ -167,9 +167,9 @@ class AgentAssembly:
         )
         runtime.add_port("workdirs", self._workdirs)
         runtime.add_port("exec", sessions)
-        has_keys = keys is not None and not self._has_master  # the master of a one-host cluster admits for both
+        has_keys = keys is not None and (config.http or not self._has_master)
         if has_keys:
-            runtime.add_port("keys", KeysPort(self._transport))
+            runtime.add_port("keys", KeysPort(self._transport, self._has_master))
         runtime.add_port("volumes", VolumesPort(work_dir))
         checks = checks_port(work_dir, has_cgroups=choice.name == "cgroups")
         runtime.add_port("checks", checks)

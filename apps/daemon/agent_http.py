@@ -27,6 +27,7 @@ from ...isolation.sandbox_browser import SandboxBrowser
 from ...protocol import environment
 from ...protocol.errors import ConfigError
 from ...protocol.ids import ContainerId, Node
+from ...protocol.messages.access import HttpSecret
 from ...runtime.loop import Runtime
 from ...transport.routing.routes import split
 from ...transport.security import Keys
@@ -66,7 +67,10 @@ class AgentHttp:
         self._agent: Agent | None = None
         port = http_port_of(config)
         others = Credentials(
-            None if keys is None else keys.authorized, config.http_trust, (config.hostname, config.advertise)
+            None if keys is None else keys.authorized,
+            config.http_trust,
+            (config.hostname, config.advertise),
+            self._http_secrets,
         )
         if keys is None:
             self._server = AgentServer(LOOPBACK, port, others, queue=FairQueue())
@@ -100,6 +104,9 @@ class AgentHttp:
     def executor_environment(self, keys: Keys, container_id: ContainerId) -> dict[str, str]:
         """Return the variable with the token of the executor that has these keys."""
         return {environment.EXECUTOR_TOKEN: executor_token(keys, container_id)}
+
+    def _http_secrets(self) -> tuple[HttpSecret, ...]:
+        return () if self._agent is None else self._agent.keys.http_secrets
 
     def _executors(self) -> Mapping[ContainerId, int]:
         return {} if self._agent is None else self._agent.workload.executor_pids()

@@ -19,7 +19,8 @@ ACCEPTS: Mapping[type[Message], Sender] = {UpdateKeys: Sender.PORT}
 class KeysPort:
     """`transport` may be called once the runtime has started, and has keys."""
 
-    def __init__(self, transport: Callable[[], ZmqTransport]) -> None:
+    def __init__(self, transport: Callable[[], ZmqTransport], has_master: bool = False) -> None:
+        self._has_master = has_master
         self._transport = transport
 
     def start(self, outlet: Outlet) -> None:
@@ -28,6 +29,8 @@ class KeysPort:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not (may_send(ACCEPTS, principal, message) and isinstance(message, UpdateKeys)):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+            return
+        if self._has_master:  # the master of a one-host cluster admits keys for both
             return
         keys = self._transport().keys
         authenticator = self._transport().authenticator

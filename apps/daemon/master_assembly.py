@@ -21,6 +21,7 @@ from ...actors.scheduling import Allocation, SchedulerCore
 from ...actors.tables.key_table import KeyFiles
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.gateway.metrics.metered_master import MeteredMaster
+from ...features.gateway.shell.credentials import read_secret_files
 from ...features.gateway.shell.port_sharing.relay_port import RelayPort
 from ...features.history.shell.database import FileDatabase
 from ...features.history.shell.port import HistoryPort, Retention
@@ -192,6 +193,8 @@ class MasterAssembly:
             measure = partial(of_leader, runtime, self._registry, self._history)
             make_core = partial(TimedCore, share_permille)
             made: Master = MeteredMaster(settings, make_core, measure, keeps_history, extensions)
+            scheme = "http" if self.config.http_tls == "off" else "https"
+            made.page_url = self.config.page_url or self._transport().node.replace("tcp", scheme, 1)
         else:
             made = Master(settings, partial(SchedulerCore, share_permille), keeps_history, extensions)
         made.cluster_keys = lambda: self.sealing_keys
@@ -211,7 +214,8 @@ class MasterAssembly:
         if keys is None or authenticator is None:
             return KeyFiles()
         published = PublishedKeys(published_text(keys).decode(), (keys.agents_secret or b"").decode())
-        return KeyFiles(published, authenticator.authorized)
+        secrets = () if keys.authorized is None else read_secret_files(keys.authorized)
+        return KeyFiles(published, authenticator.authorized, secrets)
 
     def _registry_port(self, reserve: Reserve) -> RegistryPort:
         is_alone = self._part.role == "both"

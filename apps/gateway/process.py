@@ -61,7 +61,8 @@ class Gateway:
                 page_files=page_files(),
             )
         )
-        self._server = SaslServer(Credentials(authorized, config.trust, hostnames), FairQueue())
+        credentials = Credentials(authorized, config.trust, hostnames, self._actor.feed.mirror.http_secrets)
+        self._server = SaslServer(credentials, FairQueue())
 
     def _report_tls(self, error: MesosActorError) -> None:
         self._log.event("warning", "certificate_unusable", {"text": f"{error}; the previous one stays in use"})

@@ -27,8 +27,9 @@ from typing import Any
 from benchmarks.cluster.emulated_agents import start_agents, stop_agents
 from benchmarks.cluster.tasks import Trues, throughput
 from benchmarks.measuring import cpu_s, fresh_cluster, memory_mib, pids_of, quiet
-from mesos_actor.features.gateway.shell.credentials import create_secret
+from mesos_actor.apps.cli.operators.keys import register_secret
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.credentials import credentials
 from mesos_actor.runtime.local_processes import read_process
 from mesos_actor.runtime.session import running
@@ -47,7 +48,7 @@ class Gateway:
 
     def __init__(self, cluster: LocalCluster, principal: str = "cluster") -> None:
         self.cluster = cluster
-        self.secret = create_secret(cluster.file("keys/authorized"), principal)
+        self.secret = register_secret(Connection(cluster.masters, cluster.file("keys")), principal, "http")
         self.request("/health").read()
         (self.pid,) = (pid for pid in cluster.all_processes.living() if b"apps.gateway" in read_process(pid, "cmdline"))
 

@@ -81,7 +81,10 @@ def is_foreign(request: HttpRequest) -> bool:
     """Return whether a browser sent the request for a page of another origin. Following a link is allowed, because the
     linking page cannot read the response."""
     headers = request.headers
-    if headers.get("sec-fetch-site", "none") not in ("none", "same-origin"):
+    site = headers.get("sec-fetch-site", "none")
+    if site == "same-origin":  # no page can forge this, and unlike Host it survives a proxy
+        return False
+    if site != "none":
         return request.method != "GET" or headers.get("sec-fetch-mode") != "navigate"
     source = headers.get("origin", "")
     if not source and "jsonp" in query_of(request) and headers.get("user-agent", "").startswith("Mozilla/"):

@@ -19,11 +19,13 @@ from ...protocol.messages.watching import Watch
 from ...protocol.resources.bundle import Attributes
 from ...protocol.senders import Sender
 from ..gateway import routes
+from ..gateway.answers import answer
 from ..gateway.mirroring.feed import Feed, FeedActor
 from ..gateway.mirroring.mirror import Event, Mirror
 from ..gateway.orders import Orders
 from ..page.polls import Polls
 from ..page.server import Page
+from ..page.sign_in import SESSION_PREFIX, SignInRoute
 from .master.endpoints import EndpointOrders, Endpoints
 from .master.event_streams import EventStreams
 from .master.facts import MEASURE_TERM, Facts
@@ -64,6 +66,9 @@ class MasterGateway(FeedActor):
         self.page = Page(self.feed, self.orders, settings.page_files)
         self.routes = {
             **self.page.routes,
+            "/page/session": routes.Route(
+                SignInRoute(self.feed.mirror, self.orders).on_request, "", reads_cluster=False
+            ),
             "/api/v1/scheduler": routes.Route(self.scheduler_api.on_request, routes.SCHEDULER, reads_cluster=False),
             **self.drivers.routes,
             "/api/v1": routes.Route(operator_api.on_request, routes.READWRITE),
@@ -88,7 +93,17 @@ class MasterGateway(FeedActor):
     @handles(HttpRequest, sender=Sender.PORT)
     def on_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
         self.facts.process.verbosity.note(ctx, request)
-        self.feed.admit(ctx, request, routes.find(self.routes, request.path, "/master"))
+        route = routes.find(self.routes, request.path, "/master")
+        is_unknown = "authorization" in request.headers and not request.principal
+        if route is None or not route.realm or not is_unknown:
+            self.feed.admit(ctx, request, route)
+        elif self.feed.mirror.http_secrets() is None:
+            answer(ctx, request, 503, "No leading master has answered yet, so the secret cannot be checked")
+        elif request.headers["authorization"].startswith(f"Bearer {SESSION_PREFIX}"):
+            # Not the challenge `Basic`, for which a browser would ask for a password.
+            answer(ctx, request, 401, headers=(("WWW-Authenticate", "Bearer"),))
+        else:
+            self.feed.admit(ctx, request, route)
 
     def _serve(self, ctx: Context, request: HttpRequest) -> None:
         self.feed.mirror.reader = request.principal

@@ -112,12 +112,10 @@ class _Built(msgspec.Struct):
 
 class Page:
     """Serves `files` (path -> content) and the streams. The actor calls `start`, `gone` and `refused`, and composes
-    this part, `polls` and `reads`. With `files_are_open`, only the cluster's data needs credentials. Without `orders`,
+    this part, `polls` and `reads`. Only the cluster's data needs credentials. Without `orders`,
     the page is read-only."""
 
-    def __init__(
-        self, feed: Feed, orders: Orders | None, files: Mapping[str, bytes], files_are_open: bool = False
-    ) -> None:
+    def __init__(self, feed: Feed, orders: Orders | None, files: Mapping[str, bytes]) -> None:
         self._actions = Actions(feed.mirror, orders)
         self.polls = Polls(feed, self._wake)
         self.streams: dict[int, _Stream] = {}
@@ -133,7 +131,7 @@ class Page:
         """When the mirror last had a leader."""
         self.routes = {
             "": routes.Route(self._on_root, "", of_master=False, reads_cluster=False),
-            "/page": routes.Route(self._on_file, "" if files_are_open else routes.READONLY, reads_cluster=False),
+            "/page": routes.Route(self._on_file, "", reads_cluster=False),
             "/page/stream": routes.Route(self._on_stream),
             "/page/view": routes.Route(self._on_stream),
             "/page/read": routes.Route(self.reads.on_request),

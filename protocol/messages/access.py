@@ -1,6 +1,6 @@
 """The access table, which gives principals their rights, the audit log, secrets, and invitations."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta
 
@@ -64,6 +64,8 @@ class Invite(Message, frozen=True):
     """The principal of those keys; empty: they are agents'."""
     uses: int
     valid_ms: int
+    key_valid_ms: int = 0
+    """How long each of a user's keys lasts after it was registered; 0: until it is revoked."""
 
 
 class Join(Message, frozen=True):
@@ -76,8 +78,40 @@ class Join(Message, frozen=True):
     hostname: Id[str]
 
 
+HttpSecretKind = Literal["http", "sasl", "link", "session"]
+"""`http` and `sasl` are for programs. A `link` admits nobody, but can be exchanged once for a browser's `session`."""
+
+
+class HttpSecret(Value, frozen=True):
+    """What a server needs to recognise a secret."""
+
+    digest: Id[str]
+    user: Id[Principal]
+    kind: HttpSecretKind
+
+
+class SetHttpSecret(Message, frozen=True):
+    """Operator: register a program's secret in place of the user's previous one. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    digest: Id[str]
+    user: Id[Principal]
+    kind: Literal["http", "sasl"]
+    valid_ms: int = 0
+    """0: until it is revoked."""
+
+
+class SignIn(Message, frozen=True):
+    """Register a link into the web page for the sender. Answer: OperationResult, whose `data` is the masters' URL."""
+
+    operation_id: Id[OperationId]
+    digest: Id[str]
+    link: Id[str] = ""
+    """If set, the sender's link with this digest is spent, and `digest` is that of a session."""
+
+
 class RevokeKeys(Message, frozen=True):
-    """Operator: remove keys and invitations from the registry; see RemoveKeys. Answer: OperationResult."""
+    """Operator: remove keys, HTTP secrets and invitations; see RemoveKeys. Answer: OperationResult."""
 
     operation_id: Id[OperationId]
     name: Id[str]

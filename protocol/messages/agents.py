@@ -20,7 +20,7 @@ from ..ids import (
     UpdateId,
 )
 from ..resources.bundle import Resources
-from .access import AccessTable, PublishedKeys, SecretValue
+from .access import AccessTable, HttpSecret, PublishedKeys, SecretValue
 from .base import Message, Value
 from .bounds import All, Data, Few, Id, Indexes, Many, Text
 from .history import LaunchOrigin
@@ -220,6 +220,7 @@ class UpdateKeys(Message, frozen=True):
     digest: Id[str]
     clients: Many[tuple[Id[str], Id[Principal]]] = ()
     published: PublishedKeys = PublishedKeys()
+    http_secrets: Many[HttpSecret] = ()
 
 
 class Ping(Message, frozen=True):

@@ -10,7 +10,7 @@ import msgspec
 
 from ..ids import AgentId, FrameworkId, OperationId, Principal, Role, TaskId
 from ..resources.bundle import Resources
-from .access import ChangeAccess, Invite, PutSecret, RemoveSecret, RevokeKeys
+from .access import ChangeAccess, Invite, PutSecret, RemoveSecret, RevokeKeys, SetHttpSecret, SignIn
 from .base import Message
 from .bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id
 from .hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
@@ -154,6 +154,8 @@ Order = (
     | RemoveSecret
     | Invite
     | RevokeKeys
+    | SetHttpSecret
+    | SignIn
     | ApplyPool
     | RemovePool
 )

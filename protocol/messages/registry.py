@@ -23,7 +23,7 @@ from ..ids import (
     id_number,
 )
 from ..resources.ranges import contains
-from .access import AccessRule, AccessTable, AuditLine
+from .access import AccessRule, AccessTable, AuditLine, HttpSecret
 from .base import Message, Record
 from .events import ClusterEvent
 from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow, Pool, PoolState
@@ -196,6 +196,7 @@ class InvitationRecord(Record, frozen=True):
     expires_us: int
     invited_by: str
     used: int = 0
+    key_valid_ms: int = 0
 
 
 class KeyRecord(Record, frozen=True):
@@ -214,12 +215,37 @@ class KeyRecord(Record, frozen=True):
     """If set, it is this framework's key, and `user` is `job:OWNER`."""
     retired_until_us: int = 0
     """If set, its agent is gone. Until then the key may still connect, only to be told so."""
+    expires_us: int = 0
+    """0: never."""
+    is_expired: bool = False
+    """The key admits nobody. Its record stays, so that the user's jobs keep their credentials until a revocation."""
+
+
+class HttpSecretRecord(Record, frozen=True):
+    """Key `http-secret/<id>`."""
+
+    key_id: str
+    secret: HttpSecret
+    made_by: str
+    since_us: int
+    expires_us: int = 0
+    """0: never."""
+
+    @property
+    def user(self) -> str:
+        return self.secret.user
+
+
+class SecretFilesRecord(Record, frozen=True):
+    """Key `secret-files`: the HTTP secrets that 0.3.0 kept in files have been taken over. No file is taken again, so
+    none can bring back a revoked secret."""
 
 
 class ClientKeysRecord(Record, frozen=True):
     """Key `client-keys` in an agent's store: the users' public keys with their principals."""
 
     clients: tuple[tuple[str, Principal], ...]
+    http_secrets: tuple[HttpSecret, ...] = ()
 
 
 AnyClusterRecord = (
@@ -239,6 +265,8 @@ AnyClusterRecord = (
     | SecretRecord
     | InvitationRecord
     | KeyRecord
+    | HttpSecretRecord
+    | SecretFilesRecord
     | PastUseRecord
 )
 ClusterRecords = tuple[AnyClusterRecord, ...]
@@ -271,6 +299,8 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     SecretRecord: RecordKind("secret", "path"),
     InvitationRecord: RecordKind("invitation", "key_id"),
     KeyRecord: RecordKind("key", "key_id"),
+    HttpSecretRecord: RecordKind("http-secret", "key_id"),
+    SecretFilesRecord: RecordKind("secret-files"),
     AuditRecord: RecordKind("audit", "principal"),
 }
 """All registry record classes, in the order in which they are sent and exported."""
@@ -562,6 +592,7 @@ class AddInvitation(Message, frozen=True):
     expires_us: int
     invited_by: str
     now_us: int
+    key_valid_ms: int = 0
 
 
 class RedeemInvitation(Message, frozen=True):
@@ -581,9 +612,25 @@ class AddJobKey(Message, frozen=True):
     now_us: int
 
 
+class AddHttpSecrets(Message, frozen=True):
+    """Takes over `from_files`, if this is the first such command, and then registers `new`."""
+
+    from_files: tuple[HttpSecretRecord, ...]
+    new: HttpSecretRecord | None = None
+    link: str = ""
+    """For a session: the digest of the link that it spends."""
+
+
+class ExpireKeys(Message, frozen=True):
+    """Marks the keys with these ids as expired, and deletes the HTTP secrets with them."""
+
+    key_ids: tuple[str, ...]
+
+
 class RemoveKeys(Message, frozen=True):
     """Deletes the key or invitation with the id `name`; or else all of the user `name` with the invitations that she
-    made, or the key of the agent with that hostname. Refused if the name means several of them."""
+    made, or the key of the agent with that hostname. Refused if the name means several of them. HTTP secrets count
+    as keys. A user who loses one key also loses all links and sessions, since that key may have made them."""
 
     name: str
 
@@ -620,6 +667,8 @@ Command = (
     | AddInvitation
     | RedeemInvitation
     | RemoveKeys
+    | AddHttpSecrets
+    | ExpireKeys
     | AddJobKey
     | SetPastUse
 )
@@ -637,6 +686,8 @@ FIRST_VERSION: dict[type[Message], int] = {
     RedeemInvitation: 5,
     RemoveKeys: 5,
     AddJobKey: 5,
+    AddHttpSecrets: 8,
+    ExpireKeys: 8,
     ChangeMembers: 5,
     ForgetAgents: 7,
     SetPastUse: 7,
@@ -659,6 +710,7 @@ NEW_WORK = (
     AppendAudit,
     AppendEvents,
     AddInvitation,
+    AddHttpSecrets,
     SetPastUse,
 )
 """Commands that a master refuses while its disk is nearly full. The other commands record what has already happened

@@ -31,7 +31,7 @@ from ..ids import (
 )
 from ..resources.bundle import Resources
 from ..task_state import TaskState
-from .access import AccessTable
+from .access import AccessTable, HttpSecret
 from .base import Message, Value
 from .bounds import Counts, Few, Id, Many, Text, Variables
 from .hosts import Cordon, Maintenance
@@ -59,6 +59,8 @@ class MasterRow(Value, frozen=True):
     maintenance: Maintenance = Maintenance()
     access: AccessTable = AccessTable()
     """A client's key gets only its own rights."""
+    http_secrets: Many[HttpSecret] = ()
+    """A client's key gets none."""
 
 
 class RoleRow(Value, frozen=True):

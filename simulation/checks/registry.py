@@ -10,9 +10,18 @@ from collections.abc import Iterator
 from ...actors.actor import SECOND_US
 from ...actors.tables.cluster_state import ClusterState
 from ...protocol.ids import OperationId
+from ...protocol.messages.access import HttpSecret
 from ...protocol.messages.base import Message
 from ...protocol.messages.raft import Appended, AppendEntries, ChangeMasters, ChunkTaken, InstallChunk, TakeOver, Vote
-from ...protocol.messages.registry import Committed, InvitationRecord, KeyRecord, Leading, Propose
+from ...protocol.messages.registry import (
+    AddHttpSecrets,
+    Committed,
+    HttpSecretRecord,
+    InvitationRecord,
+    KeyRecord,
+    Leading,
+    Propose,
+)
 from ...raft.registry_records import RegistryState
 from ...raft.state_machine import decode_proposal, disks_named_in
 from ..cluster.cluster import SimCluster
@@ -183,6 +192,38 @@ class InvitationsAreNotOverused(ClusterInvariant):
                     self.fail(f"invitation {invitation.key_id} is for {invitation.uses}, and has admitted {len(keys)}")
                 if record.since_us >= invitation.expires_us:
                     self.fail(f"invitation {invitation.key_id} has admitted {record.key_id} after its expiry")
+
+
+class LinksWorkOnce(ClusterInvariant):
+    """No link into the web page gives more than one session, or a session to another user, whichever masters lead."""
+
+    name = "links-work-once"
+    looks_at = (Propose, Committed, Leading)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        # Links and sessions are named by their digests.
+        self._user_of_link: dict[str, str] = {}
+        self._link_of_session: dict[str, str] = {}
+        self._session_of_link: dict[str, str] = {}
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, Propose) and isinstance(message.command, AddHttpSecrets) and message.command.new:
+            self._link_of_session[message.command.new.secret.digest] = message.command.link
+        elif isinstance(message, Committed | Leading) and event.sender == "/registry":
+            for record in message.records:
+                if isinstance(record, HttpSecretRecord):
+                    self._check(record.secret)
+
+    def _check(self, secret: HttpSecret) -> None:
+        if secret.kind == "link":
+            self._user_of_link[secret.digest] = secret.user
+        elif secret.kind == "session" and (link := self._link_of_session.get(secret.digest)):
+            if self._user_of_link.get(link, secret.user) != secret.user:
+                self.fail(f"a link of {self._user_of_link[link]} has given {secret.user} a session")
+            if self._session_of_link.setdefault(link, secret.digest) != secret.digest:
+                self.fail(f"a link of {secret.user} has given a second session")
 
 
 class MastersChangeInSteps(ClusterInvariant):

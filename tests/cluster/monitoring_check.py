@@ -134,11 +134,11 @@ def main(stack: contextlib.ExitStack) -> None:
     http_port, grpc_port, prometheus_port, *ports = free_ports(6)
     press = start_receiver(stack, http_port, grpc_port)
     cluster.masters = ",".join(f"127.0.0.1:{port}" for port in ports)
-    secret = cluster.ok("init", "--http", "prometheus").strip()
     for port in map(str, ports):
         options = ("--initialize", "--http", "on", "--otlp-endpoint", f"http://127.0.0.1:{http_port}")
         cluster.start(port, "--port", port, "--work-dir", str(directory / port), *options, wait=False)
     agents = [cluster.start_agent(name, "--http", "on", "--agent-http-port", "0") for name in ("h1", "h2")]
+    secret = cluster.ok("init", "--http", "prometheus").strip()
     check_trace(cluster, press)
     api = start_prometheus(stack, cluster, secret, prometheus_port)
     cluster.batch("long", shell="sleep 600", instances=4)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mesos_actor.protocol.ids import ClusterId, OperationId, Role, Term
 from mesos_actor.protocol.messages.registry import FoundCluster, SetWeight
-from mesos_actor.raft.registry_state import Applied
+from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.state_machine import (
     Proposal,
     RegistryStateMachine,

@@ -60,8 +60,8 @@ from mesos_actor.protocol.passed_variables import PREFIX
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import registry_state as registry
 from mesos_actor.raft.command_rules import entry_error
-from mesos_actor.raft.registry_records import RegistryState
-from mesos_actor.raft.registry_state import Applied, NotApplied, apply
+from mesos_actor.raft.registry_records import Applied, NotApplied, RegistryState
+from mesos_actor.raft.registry_state import apply
 from tests.raft.registry_samples import CHANGED, F0, FOUND, FRAMEWORK, INFO, OTHER, S0, S1, denied, done, state
 
 ANY: tuple[Any, ...] = (

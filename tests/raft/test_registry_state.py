@@ -18,8 +18,9 @@ from mesos_actor.protocol.messages.registry import (
     SetCordon,
     UpdateAgent,
 )
-from mesos_actor.raft import registry_state
-from mesos_actor.raft.registry_state import Applied, apply
+from mesos_actor.raft import key_rules
+from mesos_actor.raft.registry_records import Applied
+from mesos_actor.raft.registry_state import apply
 from tests.raft.registry_samples import F0, FRAMEWORK, INFO, S0, denied, done, state
 
 
@@ -37,7 +38,7 @@ def test_an_invitation_admits_as_many_keys_as_it_has_uses() -> None:
 
 
 def test_only_a_spent_invitation_makes_room_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(registry_state, "MAX_INVITATIONS", 2)
+    monkeypatch.setattr(key_rules, "MAX_INVITATIONS", 2)
     new = state()
     apply(new, invitation("a", expires_us=10))
     apply(new, invitation("b"))

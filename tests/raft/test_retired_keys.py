@@ -15,8 +15,8 @@ from mesos_actor.protocol.messages.registry import (
     RedeemInvitation,
 )
 from mesos_actor.raft import command_rules
-from mesos_actor.raft.registry_records import RegistryState
-from mesos_actor.raft.registry_state import Applied, apply
+from mesos_actor.raft.registry_records import Applied, RegistryState
+from mesos_actor.raft.registry_state import apply
 from tests.raft.registry_samples import INFO, denied, state
 
 INVITATION = "i" * 40

@@ -34,6 +34,7 @@ from . import serve
 
 Uses = Annotated[int, number_option("How many hosts may join with it.", 1, MAX_USES)]
 Expires = Annotated[float, seconds_option("How long it is valid.", 1)]
+KeyExpires = Annotated[float | None, seconds_option("How long the key lasts. Without it: until it is revoked.", 1)]
 Ephemeral = Annotated[bool, Option("--ephemeral", help="This host will go away: it keeps nothing, and drains itself.")]
 EndsIn = Annotated[float | None, seconds_option("With --ephemeral: have left after this time.", 1)]
 IdleExit = Annotated[float | None, seconds_option("With --ephemeral: leave after this long without a task.", 1)]
@@ -56,22 +57,24 @@ def user(
     name: Annotated[str, Argument(metavar="NAME", help="The user's name in the cluster.")],
     uses: Uses = 1,
     expires: Expires = "1d",  # type: ignore[assignment]
+    key_expires: KeyExpires = None,
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """Print the command that gives a user a key for this cluster."""
     if not name:
         fail("NAME is empty; give the user's name")
-    _invite(name, uses, expires, cluster)
+    _invite(name, uses, expires, cluster, key_expires or 0)
 
 
-def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection) -> None:
+def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key_valid_s: float = 0) -> None:
     async def ask(client: Client) -> Token:
         assert client.keys is not None
         known = [name_of(master) for master in client.masters]
         # Behind NAT, a master does not know the address at which it is reached, so the operator's comes first.
         masters = _for_others(known) or _for_others([name_of(await client.leader())]) or known
         token = Token.new(name, client.keys, masters)
-        await client.order(Invite(new_id(), token.keys.public.decode(), name, uses, round(valid_s * 1_000)))
+        public = token.keys.public.decode()
+        await client.order(Invite(new_id(), public, name, uses, round(valid_s * 1_000), round(key_valid_s * 1_000)))
         return token
 
     token = cluster.call(ask)

@@ -6,13 +6,15 @@ import asyncio
 import itertools
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import zmq
 from msgspec.structs import replace
 
-from ....protocol.ids import Node, address, node_of
-from ....protocol.messages.access import RevokeKeys
+from ....features.gateway.shell.credentials import new_secret, store_sasl_secret
+from ....protocol.ids import Node, Principal, address, node_of
+from ....protocol.keys import secret_digest
+from ....protocol.messages.access import RevokeKeys, SetHttpSecret
 from ....runtime.connection import new_id
 from ....runtime.credentials import credentials, given_key_dir
 from ....transport import key_files
@@ -29,6 +31,7 @@ from ..output import Column, fail, print_rows
 
 PROBES_AT_ONCE = 100
 MAX_LISTED = 20
+SUFFIXES = {"user": ".pub", "agent": AGENT_SUFFIX, "http": ".http", "sasl": ".sasl"}
 
 
 def _state(row: Mapping[str, Any]) -> str:
@@ -36,7 +39,11 @@ def _state(row: Mapping[str, Any]) -> str:
         return f"{row['uses_left']} may join until {local_time(row['expires_us'])}"
     if row["source"] == "job":
         return "until its job ends"
-    return f"joined {local_time(row['since_us'])}" if row["source"] == "joined" else "file in authorized/"
+    if row["source"] == "file":
+        return "file in authorized/"
+    if "expires_us" in row:
+        return f"{'expired' if row['source'] == 'expired' else 'until'} {local_time(row['expires_us'])}"
+    return f"{row['source']} {local_time(row['since_us'])}"
 
 
 KEYS = (
@@ -50,9 +57,25 @@ KEYS = (
 
 @listing
 def list_keys(as_json: AsJson = False, cluster: SecureConnection = CLUSTER) -> None:
-    """List the keys of users and agents, and the open invitations. A user sees only its own."""
+    """List all keys, HTTP secrets, sessions of the web page and open invitations. A user sees only its own."""
     rows = sorted(cluster.query("keys"), key=lambda row: (row["kind"], row["name"]))
     print_rows(rows, KEYS, as_json, "nobody has been invited; see: mesos-actor invite --help")
+
+
+def register_secret(cluster: SecureConnection, name: str, kind: Literal["http", "sasl"], valid_s: float = 0) -> str:
+    """Make a secret for the user `name`, register it, and return it. With `valid_s` 0, it lasts until it is revoked."""
+    authorized = None
+    if kind == "sasl":
+        _, own = credentials(cluster.masters, cluster.key_dir)
+        if own is None or not own.is_master:
+            fail("--sasl writes a file that the masters read; run this with the --key-dir of a master")
+        authorized = own.authorized
+
+    secret = new_secret(name)
+    cluster.order(SetHttpSecret(new_id(), secret_digest(secret), Principal(name), kind, round(valid_s * 1_000)))
+    if authorized is not None:
+        store_sasl_secret(authorized, name, secret)
+    return secret
 
 
 def _directory(key_dir: str | Path | None) -> Path:
@@ -181,7 +204,7 @@ def revoke(
     name: Annotated[str, Argument(metavar="NAME", help="A user, a host, or an ID from `keys list`.")],
     cluster: SecureConnection = CLUSTER,
 ) -> None:
-    """Withdraw a user's keys and invitations, a host's keys, or one key or invitation. Open connections end."""
+    """Withdraw a user's keys, secrets, sessions and invitations, a host's keys, or one ID. Open connections end."""
     if key_files.has_own_key(own := _directory(cluster.key_dir), name):
         for changed in key_files.revoke(own, name):
             if changed == "cluster.pub":
@@ -202,11 +225,12 @@ def revoke(
                 "mesos-actor access set @TEAM --members OTHERS"
             )
         if guests := sorted(
-            {row["name"] for row in known if row.get("invited_by") == name and row["source"] == "joined"}
+            {row["name"] for row in known if row.get("invited_by") == name and row["source"] in ("joined", "made")}
+            - {name}
         ):
             print(f"{name} has invited these, whose keys stay valid: {', '.join(guests)}")
     if files:
-        file = f"authorized/{files[0]['name']}{'.pub' if files[0]['kind'] == 'user' else AGENT_SUFFIX}"
+        file = " and ".join(sorted(f"authorized/{row['name']}{SUFFIXES[row['kind']]}" for row in files))
         fail(f"a file admits {name}; delete {file} on every master, and wherever else it was copied")
 
 

@@ -10,6 +10,7 @@ from typing import Annotated, Any, NoReturn
 
 from ....runtime.progress import activity
 from ...terminal.parameters import BadParameter, Option, Parameter, declare
+from ..options import Masters, seconds_option
 from ..output import fail
 
 SWITCH = "switch"
@@ -32,6 +33,7 @@ START_OPTIONS = {
         "HTTP clients that connect from NETWORK without credentials are the user NAME. Every program there can then "
         "run tasks.",
     ),
+    "page-url": ("URL", "On a master: where browsers reach it, as behind a proxy. `page --link` prints this address."),
     "announce": (
         "zk://HOSTS/PATH",
         "Announce this master in ZooKeeper, for clients of Apache Mesos. For zk://USER:PASSWORD@HOSTS/PATH, give "
@@ -227,31 +229,36 @@ def init(
     sasl: Annotated[
         str | None, Option(metavar="NAME", help="Make and print NAME's secret for Mesos' native driver.")
     ] = None,
+    expires: Annotated[float | None, seconds_option("With --http or --sasl: how long the secret lasts.", 1)] = None,
+    masters: Masters = "",
 ) -> None:
     """Make the key of a new cluster; copy the directory to every master. To use a cluster that exists, see `join`.
 
     With --client, a key for one user instead: put the printed line into authorized/NAME.pub on the masters, and
     the cluster's cluster.pub beside client.key. Its tasks may run as any user until `access set` gives it rights.
 
-    With --http, a secret for HTTP clients instead, which replaces NAME's previous one: copy authorized/NAME.http to the
-    other masters and agents. The name `cluster` has an operator's rights.
+    With --http, a secret for a program's HTTP requests instead. The running cluster registers it in place of NAME's
+    previous one, and `keys revoke` ends it. The name `cluster` has an operator's rights. People use `page --link`.
 
-    With --sasl, the same for Mesos' native scheduler driver. authorized/NAME.sasl holds the secret itself.
+    With --sasl, the same for Mesos' native scheduler driver. The masters also need the secret itself: run this on one
+    of them, and copy authorized/NAME.sasl to the others.
     """
-    from ....transport.security import create_client_key, create_cluster_key, load_keys, user_key_dir
+    from ....transport.security import create_client_key, create_cluster_key, user_key_dir
 
-    directory = Path(key_dir).expanduser() if key_dir else user_key_dir()
     if (principal := sasl if http is None else http) is not None:
         if client or None not in (http, sasl):
             raise BadParameter("give either --http or --client or --sasl")
-        from ....features.gateway.shell.credentials import SASL_SUFFIX, SUFFIX, create_secret
+        from ....runtime.connection import Connection
+        from .keys import register_secret
 
-        keys = load_keys(directory)
-        authorized = keys.is_master and keys.authorized
-        if not authorized:
-            raise BadParameter(f"{directory} holds a client's key; run this with the --key-dir of a master")
-        print(create_secret(authorized, principal, SASL_SUFFIX if http is None else SUFFIX))
+        print(
+            register_secret(Connection(masters, key_dir), principal, "sasl" if http is None else "http", expires or 0)
+        )
         return
+    if expires is not None or masters not in ("", os.environ.get("MESOS_ACTOR_MASTERS")):
+        raise BadParameter("--expires and --masters are for --http and --sasl; leave them out")
+
+    directory = Path(key_dir).expanduser() if key_dir else user_key_dir()
     if client:
         print(create_client_key(directory))
         return

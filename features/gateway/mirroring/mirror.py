@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from ....actors.access.visibility import restricted_agent
 from ....protocol.access import Access
 from ....protocol.ids import OperationId
+from ....protocol.messages.access import HttpSecret
 from ....protocol.messages.watching import AgentRow, Changes, FrameworkRow, TaskRow, Watch
 from .mirrored_state import MirroredAgent, MirroredState
 
@@ -156,6 +157,11 @@ class Mirror:
     @property
     def access(self) -> Access:
         return self._state.access
+
+    def http_secrets(self) -> tuple[HttpSecret, ...] | None:
+        """Return the registered secrets; None until a leader has answered. A copy that is under way has them first."""
+        master = (self._next and self._next.master) or self._state.master
+        return None if master is None else master.http_secrets
 
     def take(self, changes: Changes) -> list[Event]:
         """Apply a response and return its events in order. A stale response or an incomplete copy yields none."""

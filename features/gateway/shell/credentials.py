@@ -1,7 +1,7 @@
 """Authentication of HTTP clients, as the same principals that ZeroMQ clients have.
 
-A secret has the form `NAME.RANDOM`, and `authorized/NAME.http` in the key directory holds its digest. A client sends
-the secret as the password of NAME (Basic) or as a token (Bearer). A client without credentials is authenticated only
+A program's secret has the form `NAME.RANDOM`, and the registry holds its digest. A client sends the secret as the
+password of NAME (Basic) or as a token (Bearer). A client without credentials is authenticated only
 by a trust rule, which the operator must give. Loopback is not trusted by default: proxies, forwarded ports and confined
 tasks also connect from there, often as root.
 """
@@ -10,20 +10,20 @@ from __future__ import annotations
 
 import base64
 import errno
-import hashlib
-import hmac
 import ipaddress
 import os
 import re
 import secrets
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ....protocol.errors import ConfigError, SecurityError
 from ....protocol.ids import Principal
-from ....protocol.keys import PRINCIPAL_NAME
-from ....transport.security import ANONYMOUS, CLUSTER, RESERVED_PRINCIPALS
+from ....protocol.keys import NAME_ADVICE, SECRET_DIGEST, is_http_user, secret_digest
+from ....protocol.messages.access import HttpSecret
+from ....transport.security import ANONYMOUS
 
 if TYPE_CHECKING:
     from .http_connection import HttpConnection
@@ -35,30 +35,41 @@ SASL_SUFFIX = ".sasl"
 SECRET_BYTES = 32
 MAX_DIGEST_BYTES = 256
 NOBODY = Principal("")
-NAME_ADVICE = "use letters, digits and . _ @ -, and neither 'local' nor 'anonymous'"
 PROXY_HEADERS = frozenset({"forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"})
 """Headers which show that the connection's source address is a proxy's and not the client's."""
 
 
-def create_secret(authorized: Path, name: str, suffix: str = SUFFIX) -> str:
-    """Create and return the secret of principal `name`, replacing its previous one. Only the digest is stored,
-    except with SASL_SUFFIX: CRAM-MD5 needs the secret itself.
+def new_secret(name: str) -> str:
+    """Return a random secret that begins with `name`. It admits nobody until its digest is registered."""
+    return f"{name}.{secrets.token_urlsafe(SECRET_BYTES)}"
 
-    Raises SecurityError for an invalid name, or if the file cannot be written.
-    """
-    if not _is_principal(name):
-        raise SecurityError(f"{name!r} cannot be the name of a user: {NAME_ADVICE}")
-    secret = f"{name}.{secrets.token_urlsafe(SECRET_BYTES)}"
-    path = authorized / f"{name}{suffix}"
+
+def store_sasl_secret(authorized: Path, name: str, secret: str) -> None:
+    """Write the file from which a gateway reads the secret itself, as CRAM-MD5 needs. Raises SecurityError."""
+    path = authorized / f"{name}{SASL_SUFFIX}"
     try:
         authorized.mkdir(mode=0o700, exist_ok=True)
-        if suffix == SASL_SUFFIX:
-            path.unlink(missing_ok=True)
-            path.touch(0o600, exist_ok=False)
-        path.write_bytes((secret.encode() if suffix == SASL_SUFFIX else _digest(secret)) + b"\n")
+        path.unlink(missing_ok=True)
+        path.touch(0o600, exist_ok=False)
+        path.write_text(f"{secret}\n")
     except OSError as error:
         raise SecurityError(f"{path} cannot be written: {error.strerror}") from error
-    return secret
+
+
+def read_secret_files(authorized: Path) -> tuple[HttpSecret, ...]:
+    """Return the secrets that 0.3.0 would admit by this directory. It admitted nobody by an unreadable file."""
+    files = Credentials(authorized)
+    found = []
+    for path in sorted(authorized.glob(f"*{SUFFIX}")):
+        if SECRET_DIGEST.fullmatch(digest := files.stored(path.stem, SUFFIX)):
+            found.append(HttpSecret(digest, Principal(path.stem), "http"))
+    for path in sorted(authorized.glob(f"*{SASL_SUFFIX}")):
+        if secret := files.stored(path.stem, SASL_SUFFIX):
+            found.append(HttpSecret(secret_digest(secret), Principal(path.stem), "sasl"))
+
+    # A file that was copied to another name admitted nobody under that name, but a digest does not show which is which.
+    copies = Counter(secret.digest for secret in found)
+    return tuple(secret for secret in found if copies[secret.digest] == 1)
 
 
 def parse_trust(where: str, rule: str) -> tuple[Principal, Network]:
@@ -70,22 +81,31 @@ def parse_trust(where: str, rule: str) -> tuple[Principal, Network]:
         raise ConfigError(
             f"{where}: {rule!r} is not NAME=NETWORK; write marathon=10.0.0.7 or spark=10.1.0.0/16"
         ) from None
-    if not _is_principal(name):
+    if not is_http_user(name):
         raise ConfigError(f"{where}: {name!r} cannot be the name of a user; {NAME_ADVICE}")
     return Principal(name), parsed
 
 
 class Credentials:
-    """Authenticates requests by the secrets in `authorized` and by the `trust` rules, of which the first match counts.
+    """Authenticates requests by the `registered` secrets and by the `trust` rules, of which the first match counts.
 
     With `authorized` None the cluster has no keys: clients on loopback are `anonymous`, and all others are refused.
-    `hostnames` are the DNS names of this server.
+    `hostnames` are the DNS names of this server. `registered` returns None until the leader has been heard.
     """
 
-    def __init__(self, authorized: Path | None, trust: Iterable[str] = (), hostnames: Iterable[str] = ()) -> None:
+    def __init__(
+        self,
+        authorized: Path | None,
+        trust: Iterable[str] = (),
+        hostnames: Iterable[str] = (),
+        registered: Callable[[], tuple[HttpSecret, ...] | None] = tuple,
+    ) -> None:
+        self._registered = registered
+        self._indexed: tuple[HttpSecret, ...] | None = None
+        self._by_digest: dict[str, HttpSecret] = {}
         self._authorized = authorized
         #: The files as last read, used while a shortage of descriptors or memory prevents reading.
-        self._digests: dict[str, bytes] = {}
+        self._contents: dict[str, bytes] = {}
         self._hostnames = {"", "localhost", *(name.lower() for name in hostnames)}
         self._trust = [parse_trust("http_trust", rule) for rule in trust]
         if authorized is None:
@@ -96,29 +116,51 @@ class Credentials:
         if self._authorized is None or "authorization" not in headers:
             return self._by_address(headers, connection.peer[0])
         secret = _secret_in(headers["authorization"])
-        name = secret.rpartition(".")[0]
-        return Principal(name) if hmac.compare_digest(self.stored(name, SUFFIX), _digest(secret)) else NOBODY
+        known = self._find(secret)
+        if known is None:
+            return NOBODY
+        is_programs = known.kind == "http" and secret.rpartition(".")[0] == known.user
+        return known.user if is_programs or known.kind == "session" else NOBODY
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether a secret that is not known is wrong."""
+        return self._authorized is None or self._registered() is not None
+
+    def _find(self, secret: str) -> HttpSecret | None:
+        registered = self._registered()
+        if registered is not self._indexed:
+            self._indexed = registered
+            self._by_digest = {known.digest: known for known in registered or ()}
+        # A malformed header gives an empty secret, whose digest any user could register as a session.
+        return self._by_digest.get(secret_digest(secret)) if secret else None
+
+    def sasl_secret(self, name: str) -> bytes:
+        """Return the principal's SASL secret; empty unless it is both in its file and registered."""
+        secret = self.stored(name, SASL_SUFFIX)
+        known = self._find(secret)
+        return secret.encode() if known is not None and (known.user, known.kind) == (name, "sasl") else b""
 
     def has_sasl(self) -> bool:
         """Return whether any principal has a SASL secret."""
         return self._authorized is not None and any(self._authorized.glob(f"*{SASL_SUFFIX}"))
 
-    def stored(self, name: str, suffix: str) -> bytes:
+    def stored(self, name: str, suffix: str) -> str:
         """Return the contents of the principal's file with this suffix; empty if there is none."""
-        if self._authorized is None or not _is_principal(name):
-            return b""
+        if self._authorized is None or not is_http_user(name):
+            return ""
         name += suffix
         try:
             # Read every time, so that a new connection cannot use a replaced or deleted secret.
             descriptor = os.open(f"{self._authorized}/{name}", os.O_RDONLY)
             try:
-                self._digests[name] = os.read(descriptor, MAX_DIGEST_BYTES).strip()
+                self._contents[name] = os.read(descriptor, MAX_DIGEST_BYTES).strip()
             finally:
                 os.close(descriptor)
         except OSError as error:
             if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
-                self._digests.pop(name, None)
-        return self._digests.get(name, b"")
+                self._contents.pop(name, None)
+        return self._contents.get(name, b"").decode(errors="replace")
 
     def _by_address(self, headers: Mapping[str, str], peer: str) -> Principal:
         source = _ip_address(peer)
@@ -141,15 +183,6 @@ def _secret_in(authorization: str) -> str:
     except ValueError:
         return ""
     return secret if secret.rpartition(".")[0] == user else ""
-
-
-def _is_principal(name: str) -> bool:
-    return PRINCIPAL_NAME.fullmatch(name) is not None and (name == CLUSTER or name not in RESERVED_PRINCIPALS)
-
-
-def _digest(secret: str) -> bytes:
-    """A secret has 256 random bits, so it needs neither a salt nor a slow hash."""
-    return hashlib.sha256(secret.encode()).hexdigest().encode()
 
 
 def _ip_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

@@ -28,7 +28,7 @@ from ....protocol.messages.http import ClosePeer, HttpResponse, PeerGone, PeerMe
 from ....protocol.validation.network import MAX_PORT
 from ....transport.security import ANONYMOUS
 from ...gateway.answers import HTTP, CallError
-from ...gateway.shell.credentials import PROXY_HEADERS, SASL_SUFFIX, Credentials
+from ...gateway.shell.credentials import PROXY_HEADERS, Credentials
 from ...gateway.shell.driver_marks import DriverMarks
 from ...gateway.shell.fair_queue import FairQueue
 from ...gateway.shell.http_connection import HttpConnection, Request
@@ -86,7 +86,7 @@ class SaslServer(HttpServer):
         if connection not in self._proved:
             return self._secrets(headers, connection)
         name, secret = self._proved[connection]
-        return name if self._secrets.stored(name, SASL_SUFFIX) == secret else Principal("")
+        return name if self._secrets.sasl_secret(name) == secret else Principal("")
 
     def identify(self, connection: HttpConnection, request: Request) -> Principal:
         if request.target.startswith(PREFIX):
@@ -121,6 +121,9 @@ class SaslServer(HttpServer):
                 if connection in self._proved:
                     self._note_driver(connection, PeerGone(driver, request.principal))
             super().dispatch(exchange, connection, request)
+            return
+        if not self._secrets.is_ready:  # a driver tries again after silence, but gives up after a refusal
+            self._outlet.send(HTTP, HttpResponse(exchange, 503))
             return
         try:
             self._step(connection, request)
@@ -179,7 +182,7 @@ class SaslServer(HttpServer):
     def _verified(self, challenge: bytes, response: bytes) -> tuple[Principal, bytes]:
         user, _, digest = response.rpartition(b" ")
         name = Principal(user.decode("ascii", "replace"))
-        secret = self._secrets.stored(name, SASL_SUFFIX)
+        secret = self._secrets.sasl_secret(name)
         if not hmac.compare_digest(hmac.new(secret, challenge, "md5").hexdigest().encode(), digest) or not secret:
             raise CallError(403, "The principal or the secret is wrong; use one of `mesos-actor init --sasl NAME`")
         return name, secret

@@ -37,6 +37,7 @@ ELSEWHERE = (
     "start --http on --containerizers docker",  # needs Docker Engine
     "keys rotate",  # needs a restart of every process: test_key_rotation.py
     "keys retire",
+    "page --link",  # test_sign_in.py
     "join TOKEN",  # test_invitations.py
 )
 """The beginnings of commands of which only the options are checked here."""

@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 
 import mesos_actor
-from mesos_actor.features.gateway.shell.credentials import create_secret
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.runtime.client import new_id
@@ -122,7 +121,7 @@ def check_what_a_task_reaches(cluster: Cluster) -> None:
 
 
 def check_tls(cluster: Cluster) -> None:
-    headers = {"Authorization": f"Bearer {create_secret(cluster.key_dir / 'authorized', 'lars')}"}
+    headers = {"Authorization": f"Bearer {cluster.ok('init', '--http', 'lars').strip()}"}
     context = ssl.create_default_context(cafile=cluster.key_dir / "tls.crt")
     answers, agent = [], cluster.ready("host")["agent_http"]
     for client in (

@@ -22,7 +22,6 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.gateway.shell.credentials import create_secret
 from mesos_actor.features.mesos_api.agent.executor_api import NOT_IDENTIFIED
 from mesos_actor.features.mesos_api.encoding.codec import records
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
@@ -106,8 +105,8 @@ def missing(theirs: Any, ours: Any, where: str = "") -> Iterator[str]:
         yield from missing(theirs[0], next(iter(ours), None), where)
 
 
-def test_the_answers_are_those_of_mesos(host: Host, cluster_keys: Path) -> None:
-    operator = {"Authorization": f"Bearer {create_secret(cluster_keys / 'authorized', 'cluster')}"}
+def test_the_answers_are_those_of_mesos(host: Host) -> None:
+    operator = {"Authorization": f"Bearer {host.cluster.ok('init', '--http', 'cluster').strip()}"}
     ids = {name: host.env[f"MESOS_{name}_ID"] for name in ("FRAMEWORK", "AGENT", "CONTAINER")}
     lines = Template(Path(__file__).with_name("agent_captures.jsonl").read_text()).substitute(ids, SANDBOX=host.sandbox)
     token = {"Authorization": f"Bearer {host.env['MESOS_EXECUTOR_AUTHENTICATION_TOKEN']}"}

@@ -104,8 +104,8 @@ def test_a_pymesos_scheduler_with_a_secret_outlives_the_leader(clients: str, bar
         )
         for where, port in ports.items()
     }
-    secret = bare.ok("init", "--http", "ops").strip()
     bare.start_agent(resources="cpus:0.1;mem:64")
+    secret = bare.ok("init", "--http", "ops").strip()
     (leader,) = until(lambda: [one for one in ports if metric(one, "elected", authorization=f"Bearer {secret}")], "led")
     follower = next(one for one in ports if one != leader)
 

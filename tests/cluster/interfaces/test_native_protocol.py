@@ -13,7 +13,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.gateway.shell.credentials import SASL_SUFFIX, create_secret
+from mesos_actor.apps.cli.operators.keys import register_secret
+from mesos_actor.protocol.messages.access import RevokeKeys
+from mesos_actor.runtime.connection import Connection, new_id
 from tests.cluster import libprocess_peer
 from tests.cluster.libprocess_peer import Peer
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
@@ -47,8 +49,9 @@ def driver(master: str) -> Iterator[Peer]:
 
 
 @pytest.fixture
-def secret(cluster_keys: Path) -> str:
-    return create_secret(cluster_keys / "authorized", "marathon", SASL_SUFFIX)
+def secret(master: str, cluster_keys: Path) -> Iterator[str]:
+    yield register_secret(Connection(master, cluster_keys, timeout_s=LIMIT_S), "marathon", "sasl")
+    (cluster_keys / "authorized" / "marathon.sasl").unlink(missing_ok=True)  # later clusters would take it over
 
 
 def authenticate(driver: Peer, name: str, secret: str) -> str:
@@ -84,11 +87,12 @@ def test_a_proof_holds_for_one_connection_and_one_secret(driver: Peer, secret: s
 
 
 def test_a_revoked_secret_ends_the_subscription(master: str, driver: Peer, secret: str, cluster_keys: Path) -> None:
-    headers = {"Authorization": f"Bearer {create_secret(cluster_keys / 'authorized', 'viewer')}"}
+    operator = Connection(master, cluster_keys, timeout_s=LIMIT_S)
+    headers = {"Authorization": f"Bearer {register_secret(operator, 'viewer', 'http')}"}
     authenticate(driver, "marathon", secret)
     driver.post("Call", SUBSCRIBE)
     framework_id = driver.expect("FrameworkRegistered")["framework_id"]["value"]
-    (cluster_keys / "authorized" / "marathon.sasl").unlink()
+    operator.order(RevokeKeys(new_id(), "marathon"))
 
     def is_removed() -> bool:
         with contextlib.closing(HTTPConnection(master, timeout=LIMIT_S)) as connection:

@@ -8,13 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.gateway.shell.credentials import create_secret
 from tests.cluster.real_cluster import LIMIT_S, Cluster, gate, until
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
 
-def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_keys: Path, tmp_path: Path) -> None:
+def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, tmp_path: Path) -> None:
     api = pytest.importorskip("playwright.sync_api", reason="the extra `dev` has it")
     chromium = shutil.which("chromium") or pytest.skip("needs chromium, which scripts/test --all installs")
     bare.start_master(env={"MESOS_ACTOR_HTTP": "on"})
@@ -23,7 +22,7 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_ke
     shell = f"echo '{MARKUP}'; {gate(tmp_path / 'go')}; echo später >&2; exit 3"
     spec = {"name": "web", "instances": 1, "shell": shell, "cpus": 0.5, "backoff": "100ms"}
     bare.ok("service", "apply", bare.write_file("web.json", json.dumps(spec)))
-    credentials = {"username": "cluster", "password": create_secret(cluster_keys / "authorized", "cluster")}
+    credentials = {"username": "cluster", "password": bare.ok("init", "--http", "cluster").strip()}
 
     with api.sync_playwright() as playwright, playwright.chromium.launch(executable_path=chromium) as browser:
         page, errors, urls = browser.new_page(http_credentials=credentials), list[object](), list[str]()

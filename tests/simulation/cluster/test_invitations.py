@@ -13,7 +13,7 @@ from mesos_actor.protocol.keys import key_id
 from mesos_actor.protocol.messages.access import ChangeAccess, Invite, Join, RevokeKeys
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
-from mesos_actor.raft import registry_state
+from mesos_actor.raft import key_rules
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
@@ -98,7 +98,7 @@ def test_a_token_admits_exactly_as_many_as_it_may_while_leaders_die(seed: int) -
 
 
 def test_the_invariant_finds_a_registry_that_leaves_the_counting_to_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(registry_state, "redemption_error", lambda *_: None)
+    monkeypatch.setattr(key_rules, "redemption_error", lambda *_: None)
 
     with pytest.raises(InvariantViolation, match="invitations-are-not-overused"):
         race(2)

@@ -42,6 +42,7 @@ NOT_IN_A_CALM_RUN = {
     "AcceptGang": "lost only in random runs, which draw gangs",
     "OnBehalf": "the gateway repeats it like any order, and answers 503 after a timeout",
     **dict.fromkeys(("Invite", "RevokeKeys", "UpdateKeys"), "lost in the tests of invitations"),
+    **dict.fromkeys(("SetHttpSecret", "SignIn"), "repeated in the tests of logins"),
     **dict.fromkeys(("AskEndpoints", "ServiceEndpoints"), "lost in the tests of configuration"),
     "OpenTunnel": "below the simulated network; a connection that gets no tunnel is closed, and made again",
     **dict.fromkeys(("ArrayFinished", "AcknowledgeArray"), "lost in the tests of arrays"),

@@ -63,6 +63,7 @@ ORDERS: dict[str, type[AnyStep] | None] = {
     "RemovePool": workload.RemovePool,
     # These decide who may do what. The invariants of access check them.
     **dict.fromkeys(("TakeOverJob", "ChangeAccess", "PutSecret", "RemoveSecret", "Invite", "RevokeKeys")),
+    **dict.fromkeys(("SetHttpSecret", "SignIn")),
 }
 """Each order that an operator can give -> the step that sends it, or None if it has no effect on scheduling."""
 QUESTIONS = {"show", "plan", "history"}

@@ -11,7 +11,38 @@ if (given) {
   history.replaceState(null, "", location.pathname + location.hash);
 }
 
-function request(path, params, signal, body) {
+const SIGN_IN = "You are not signed in, or your session has ended. For a link, run: mesos-actor page --link";
+const LINK = "#link="; // browsers do not send this part of an address, so it is in no proxy's log
+const SETTLE_MS = 10000; // a busy gateway may hear of a new session only after the leader has confirmed it
+let signedInAt = -Infinity;
+
+/** Exchange the link in the address for a session. Resolves to the reason if that fails, and otherwise to "". */
+async function signIn() {
+  if (!location.hash.startsWith(LINK)) return "";
+  const link = location.hash.slice(LINK.length);
+  history.replaceState(null, "", location.pathname);
+  const digits = Array.from(crypto.getRandomValues(new Uint8Array(32)), (byte) => byte.toString(16).padStart(2, "0"));
+  const session = `session~${digits.join("")}`;
+  try {
+    const response = await fetch("session", { method: "POST", headers: { "Page-Link": link, "Page-Session": session } });
+    if (!response.ok) return (await response.text()) || SIGN_IN;
+  } catch {
+    return "The page's server has not answered; open the link again.";
+  }
+  localStorage.setItem("token", session);
+  signedInAt = performance.now();
+  return "";
+}
+const linkRefusal = signIn();
+// A link that is pasted into an open page loads nothing by itself.
+addEventListener("hashchange", (event) => {
+  if (!location.hash.startsWith(LINK)) return;
+  event.stopImmediatePropagation();
+  location.reload();
+});
+
+async function request(path, params, signal, body) {
+  await linkRefusal;
   const token = localStorage.getItem("token");
   // The base drops a name and password in the address, which fetch refuses.
   const url = new URL(`${path}?${new URLSearchParams(params)}`, location.origin + location.pathname);
@@ -58,6 +89,7 @@ async function* events(response, heard) {
  */
 export function follow(params, on) {
   let stopped = false;
+  let isSignedOut = false; // asking again would open the dialog for a password every second
   let attempt, silence;
   const heard = () => {
     clearTimeout(silence);
@@ -65,9 +97,19 @@ export function follow(params, on) {
   };
   async function read() {
     attempt = new AbortController();
+    const refusal = await linkRefusal;
+    isSignedOut = Boolean(refusal) && !localStorage.getItem("token");
+    if (isSignedOut) return refusal;
     heard();
+    const token = localStorage.getItem("token");
     const response = await request("stream", params(), attempt.signal);
+    if (response.status === 401) {
+      isSignedOut = performance.now() - signedInAt > SETTLE_MS;
+      if (isSignedOut && localStorage.getItem("token") === token) localStorage.removeItem("token");
+      return isSignedOut ? refusal || SIGN_IN : "Signing in …";
+    }
     if (!response.ok) return (await response.text()) || `The server answered with status ${response.status}.`;
+    signedInAt = -Infinity;
     on("open");
     for await (const [name, data] of events(response, heard)) if (!stopped) on(name, data);
     return "";
@@ -82,6 +124,7 @@ export function follow(params, on) {
       attempt.abort();
       if (stopped) return;
       on("closed", reason);
+      if (isSignedOut) return;
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     }
   })();

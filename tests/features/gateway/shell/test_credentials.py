@@ -11,8 +11,11 @@ import pytest
 
 from mesos_actor.apps.daemon.config import load_config
 from mesos_actor.apps.daemon.reload import shown_value
-from mesos_actor.features.gateway.shell.credentials import Credentials, create_secret
-from mesos_actor.protocol.errors import ConfigError, SecurityError
+from mesos_actor.features.gateway.shell.credentials import Credentials, new_secret, read_secret_files
+from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.ids import Principal
+from mesos_actor.protocol.keys import secret_digest
+from mesos_actor.protocol.messages.access import HttpSecret
 from tests.features.gateway.gateway_cluster import Cluster
 
 
@@ -25,23 +28,30 @@ def basic(user: str, secret: str) -> str:
     return "Basic " + base64.b64encode(f"{user}:{secret}".encode()).decode()
 
 
-def test_a_secret_is_valid_for_its_principal_until_it_is_replaced_or_deleted(tmp_path: Path) -> None:
-    credentials, secret = Credentials(tmp_path), create_secret(tmp_path, "a.b")
+def test_a_secret_is_valid_for_its_principal_while_it_is_registered(tmp_path: Path) -> None:
+    secret = new_secret("a.b")
+    registered = [HttpSecret(secret_digest(secret), Principal("a.b"), "http")]
+    credentials = Credentials(tmp_path, registered=lambda: tuple(registered))
     assert principal(credentials, authorization=basic("a.b", secret)) == "a.b"
     assert principal(credentials, authorization=basic("cluster", secret)) == ""
-    assert secret not in (tmp_path / "a.b.http").read_text()
 
-    new = create_secret(tmp_path, "a.b")
-    assert [principal(credentials, authorization=f"Bearer {one}") for one in (secret, new)] == ["", "a.b"]
-
-    (tmp_path / "a.b.http").unlink()
-    assert principal(credentials, authorization=f"Bearer {new}") == ""
+    (tmp_path / "a.b.http").write_text(registered.pop().digest)
+    assert principal(credentials, authorization=f"Bearer {secret}") == ""
 
 
-@pytest.mark.parametrize("name", ["", "local", "anonymous", "executor:1", "../x", "a\n"])
-def test_reserved_and_unsafe_names_get_no_secret(tmp_path: Path, name: str) -> None:
-    with pytest.raises(SecurityError, match="cannot be the name"):
-        create_secret(tmp_path, name)
+@pytest.mark.parametrize(("kind", "admitted"), [("http", "a"), ("session", "a"), ("link", ""), ("sasl", "")])
+def test_which_kinds_are_bearer_tokens(tmp_path: Path, kind: Any, admitted: str) -> None:
+    credentials = Credentials(tmp_path, registered=lambda: (HttpSecret(secret_digest("a.x"), Principal("a"), kind),))
+    assert principal(credentials, authorization="Bearer a.x") == admitted
+
+
+def test_only_files_that_admitted_somebody_are_taken_over(tmp_path: Path) -> None:
+    files = {"a.b.http": secret_digest("a.b.x"), "m.sasl": "m.y", "local.http": "0" * 64, "bad.http": "?", "e.sasl": ""}
+    for name, text in files.items():
+        (tmp_path / name).write_text(f"{text}\n")
+
+    found = [(secret.user, secret.kind, secret.digest) for secret in read_secret_files(tmp_path)]
+    assert found == [("a.b", "http", secret_digest("a.b.x")), ("m", "sasl", secret_digest("m.y"))]
 
 
 @pytest.mark.parametrize(

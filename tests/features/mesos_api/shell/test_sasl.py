@@ -6,13 +6,13 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
-from mesos_actor.features.gateway.shell.credentials import SASL_SUFFIX, Credentials, create_secret
+from mesos_actor.features.gateway.shell.credentials import Credentials, store_sasl_secret
 from mesos_actor.features.mesos_api.shell.sasl import MAX_ATTEMPTS, PREFIX, SaslServer
 from mesos_actor.protocol.messages.http import ClosePeer
 
 
 def test_above_the_limit_of_its_address_a_connection_has_one_attempt_until_the_next_review(tmp_path: Path) -> None:
-    create_secret(tmp_path, "marathon", SASL_SUFFIX)
+    store_sasl_secret(tmp_path, "marathon", "marathon.x")
     server, outlet = SaslServer(Credentials(tmp_path)), Mock()
     server.start(outlet)
     flooding, honest, elsewhere = (Mock(peer=(f"10.0.0.{host}", 1), here="m:1") for host in (1, 1, 2))

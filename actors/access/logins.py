@@ -1,0 +1,203 @@
+"""The leader's part in HTTP secrets and in expiry. It also tells agents and gateways whom to admit.
+
+A secret is made by its holder, and only its digest is registered. A browser signs in with two of them:
+
+    `page --link`  ── SignIn(link's digest) ─────────────────────────────────────▶ leader
+    browser        ── link, session ──▶ gateway ── SignIn(session's, link's) ────▶ leader
+
+The registry exchanges the link for the session in one step, so a link works once, whichever masters are asked.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import NamedTuple
+
+import msgspec
+
+from ...protocol.ids import Address
+from ...protocol.keys import (
+    LINK_VALID_MS,
+    NAME_ADVICE,
+    PAGE_KINDS,
+    SECRET_DIGEST,
+    SESSION_VALID_MS,
+    is_http_user,
+    key_id,
+    lifetime_error,
+)
+from ...protocol.messages.access import HttpSecret, SetHttpSecret, SignIn
+from ...protocol.messages.registry import (
+    AddHttpSecrets,
+    Committed,
+    ExpireKeys,
+    HttpSecretRecord,
+    KeyRecord,
+    SecretFilesRecord,
+)
+from ...protocol.messages.scheduler import OperationResult
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..composition import after_commit, recovers, timer
+from ..registry_client import Operation, RegistryClient, Request, request_of
+from ..tables.term_tables import TermPart, TermTables
+from .authorizer import MAX_PUSHED_BYTES
+
+RETRY_US = 10 * SECOND_US
+POLL_US = 10_000
+MAX_WAIT_US = 2 * SECOND_US
+"""How long a silent gateway delays the answer to whoever has registered a secret."""
+MAX_EXPIRED = 1_000
+"""In one write."""
+NO_PAGE = "The leading master serves no HTTP; leave out --link, or have the masters started with --http on"
+
+
+class _Unanswered(NamedTuple):
+    request: Request
+    position: int
+    """In the log of changes, after the request's secret."""
+    deadline_us: int
+
+
+class Logins(TermPart):
+    """Keeps the HTTP secrets of `cluster.keys` equal to the registry's, and ends keys and secrets in time."""
+
+    def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
+        super().__init__(tables)
+        self.table = tables.cluster.keys
+        self.registry = registry
+        self.page_url = ""
+        """Where browsers reach the masters; empty if this master serves no HTTP."""
+        self.have_gateways_reached: Callable[[int], bool]
+        """Set once all parts of the term exist."""
+        self._unanswered: deque[_Unanswered] = deque()
+        self._published: tuple[HttpSecret, ...] = ()
+
+    @recovers(HttpSecretRecord)
+    def recover_secret(self, _ctx: Context, record: HttpSecretRecord) -> None:
+        self.table.put_secret(record)
+
+    @recovers(SecretFilesRecord)
+    def recover_takeover(self, _ctx: Context, record: SecretFilesRecord) -> None:
+        self.table.put_secret(record)
+
+    def publish(self, ctx: Context) -> None:
+        """Tell the agents and the gateways, and plan the next expiry. Call it after each change of the table."""
+        connected = [agent for agent in self.cluster.agents.values() if agent.connected]
+        for agent in connected[: MAX_PUSHED_BYTES // len(msgspec.msgpack.encode(self.table.for_agents))]:
+            agent.send_keys(ctx, self.term.number, self.table)
+
+        secrets = self.table.http_secrets
+        if secrets != self._published:
+            self._published = secrets
+            self.cluster.changes.note(("master",))
+
+        if self.table.secrets_in_files:
+            self.timers.arm(ctx, "secret-files", 0)
+        if ends_us := self._ends_us():
+            self.timers.reset(ctx, "key-expiry", max(0, min(ends_us.values()) - ctx.now_us))
+
+    # -- new secrets
+
+    @handles(SetHttpSecret, sender=Sender.OPERATOR)
+    def on_set_secret(self, ctx: Context, sender: Address, message: SetHttpSecret) -> None:
+        self._add(ctx, sender, message, HttpSecret(message.digest, message.user, message.kind), message.valid_ms)
+
+    @handles(SignIn, sender=Sender.OWNER)
+    def on_sign_in(self, ctx: Context, sender: Address, message: SignIn) -> None:
+        if not is_http_user(ctx.principal) or ctx.principal not in self.table.key_holders():
+            self.replies.refuse(ctx, sender, message, "unauthorized", "Only a user with a valid key can sign in")
+        elif message.link:
+            self._add(ctx, sender, message, HttpSecret(message.digest, ctx.principal, "session"), SESSION_VALID_MS)
+        elif self.page_url:
+            self._add(ctx, sender, message, HttpSecret(message.digest, ctx.principal, "link"), LINK_VALID_MS)
+        else:
+            self.replies.refuse(ctx, sender, message, "invalid", NO_PAGE)
+
+    def _add(
+        self, ctx: Context, sender: Address, message: SetHttpSecret | SignIn, secret: HttpSecret, valid_ms: int
+    ) -> None:
+        if problem := _secret_error(secret) or lifetime_error(valid_ms):
+            self.replies.refuse(ctx, sender, message, "invalid", problem)
+            return
+
+        expires_us = ctx.now_us + valid_ms * 1_000 if valid_ms else 0
+        record = HttpSecretRecord(key_id(secret.digest), secret, ctx.principal, ctx.now_us, expires_us)
+        link = message.link if isinstance(message, SignIn) else ""
+        command = AddHttpSecrets(self._from_files(ctx), record, link)
+        # Without the id, a delayed duplicate could bring back what was spent or revoked.
+        request_id = f"{ctx.principal} {secret.kind} {record.key_id}"
+        self.registry.propose(ctx, (ctx.principal, message), command, request_of(ctx, sender, message), request_id)
+
+    def _from_files(self, ctx: Context) -> tuple[HttpSecretRecord, ...]:
+        secrets = self.table.secrets_in_files
+        return tuple(HttpSecretRecord(key_id(secret.digest), secret, "", ctx.now_us) for secret in secrets)
+
+    @timer("secret-files")
+    def take_over_files(self, ctx: Context, _rest: str) -> None:
+        """The registry refuses this for as long as the operator keeps the way back to the previous release open."""
+        if records := self._from_files(ctx):
+            self.registry.propose(ctx, "secret-files", AddHttpSecrets(records))
+            self.timers.arm(ctx, "secret-files", RETRY_US)
+
+    @after_commit(AddHttpSecrets)
+    def added(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        for record in committed.records:
+            if isinstance(record, HttpSecretRecord | SecretFilesRecord):
+                self.table.put_secret(record)
+        self.publish(ctx)
+
+        position = self.cluster.changes.end
+        self._unanswered += (_Unanswered(request, position, ctx.now_us + MAX_WAIT_US) for request in operation.requests)
+        self.answer(ctx, "")
+
+    @timer("secret-answers")
+    def answer(self, ctx: Context, _rest: str) -> None:
+        """Answer once the gateways know the secret, because its holder uses it at once."""
+        while self._unanswered:
+            request, position, deadline_us = self._unanswered[0]
+            if ctx.now_us < deadline_us and not self.have_gateways_reached(position):
+                self.timers.arm(ctx, "secret-answers", POLL_US)
+                return
+            self._unanswered.popleft()
+            assert isinstance(request.message, SetHttpSecret | SignIn)
+            result = OperationResult(request.message.operation_id, ok=True, data=self.page_url.encode())
+            ctx.send(request.sender, result)
+
+    # -- expiry
+
+    def _ends_us(self) -> dict[str, int]:
+        """Return when each key and secret that has an end is due, by its id."""
+        keys = self.table.keys.values()
+        ends_us = {key.key_id: key.expires_us for key in keys if key.expires_us and not key.is_expired}
+        holders = self.table.key_holders()
+        for record in self.table.secrets.values():
+            if record.secret.kind in PAGE_KINDS and record.user not in holders:
+                ends_us[record.key_id] = 0
+            elif record.expires_us:
+                ends_us[record.key_id] = record.expires_us
+        return ends_us
+
+    @timer("key-expiry")
+    def expire(self, ctx: Context, _rest: str) -> None:
+        due = sorted(name for name, end_us in self._ends_us().items() if end_us <= ctx.now_us)
+        if due:
+            self.registry.propose(ctx, "key-expiry", ExpireKeys(tuple(due[:MAX_EXPIRED])))
+            self.timers.arm(ctx, "key-expiry", RETRY_US)  # in case the write fails
+        else:
+            self.publish(ctx)
+
+    @after_commit(ExpireKeys)
+    def expired(self, ctx: Context, _operation: Operation, committed: Committed) -> None:
+        for record in committed.records:
+            if isinstance(record, KeyRecord):
+                self.table.put(record)
+                ctx.log("key_expired", key=record.key_id, user=record.user)
+        self.publish(ctx)
+
+
+def _secret_error(secret: HttpSecret) -> str | None:
+    if not is_http_user(secret.user):
+        return f"{secret.user!r} cannot be the name of a user: {NAME_ADVICE}"
+    return None if SECRET_DIGEST.fullmatch(secret.digest) else "digest: give a SHA-256 as 64 hex digits in lower case"

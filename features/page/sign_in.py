@@ -1,0 +1,53 @@
+"""`POST /page/session`: exchanges the link of `mesos-actor page --link` for a session.
+
+The header `Page-Link` has the link's secret, and `Page-Session` a secret that the browser has made. The browser then
+sends the latter as a bearer token. There is no cookie, since a cookie would also go to the tasks on the host's other
+ports, and with requests that other sites cause.
+"""
+
+from __future__ import annotations
+
+import re
+
+from msgspec.structs import replace
+
+from ...actors.actor import Context
+from ...protocol.ids import OperationId
+from ...protocol.keys import SPENT_LINK, secret_digest
+from ...protocol.messages.access import SignIn
+from ...protocol.messages.http import HttpRequest
+from ..gateway.answers import CallError, check_method
+from ..gateway.mirroring.mirror import Mirror
+from ..gateway.orders import Orders, status_of
+
+SESSION_PREFIX = "session~"
+SESSION = re.compile(f"{SESSION_PREFIX}[0-9a-f]{{64}}")
+
+
+class SignInRoute:
+    """Passes on only the links that the mirror knows, so that strangers cause the leader no work."""
+
+    def __init__(self, mirror: Mirror, orders: Orders) -> None:
+        self._mirror = mirror
+        self._orders = orders
+
+    def on_request(self, ctx: Context, request: HttpRequest) -> None:
+        """Send the order; `Orders` responds with the leader's answer. Raises CallError."""
+        check_method(request, "POST")
+        session = request.headers.get("page-session", "")
+        if not SESSION.fullmatch(session):
+            raise CallError(400, f"Page-Session: give {SESSION_PREFIX} and 64 random hex digits")
+        if not self._mirror.whole:
+            raise CallError(503, "No leading master answers; open the link again in a moment")
+
+        digest = secret_digest(request.headers.get("page-link", ""))
+        link = next((secret for secret in self._mirror.http_secrets() or () if secret.digest == digest), None)
+        if link is None or link.kind != "link":
+            raise CallError(403, SPENT_LINK)
+
+        order = SignIn(OperationId(""), secret_digest(session), digest)
+        self._orders.submit(ctx, replace(request, principal=link.user), [order], status_of=_status_of)
+
+
+def _status_of(reason: str) -> int:
+    return 403 if reason == "invalid" else status_of(reason)

@@ -1,0 +1,174 @@
+"""HTTP secrets, links and keys that expire, on a simulated cluster whose leader changes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.tables.key_table import KeyFiles
+from mesos_actor.protocol.ids import OperationId, Principal
+from mesos_actor.protocol.keys import LINK_VALID_MS, key_id, secret_digest
+from mesos_actor.protocol.messages.access import HttpSecret, Invite, Join, RevokeKeys, SetHttpSecret, SignIn
+from mesos_actor.protocol.messages.watching import Watch
+from mesos_actor.raft import key_rules
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.world import InvariantViolation
+from mesos_actor.testing import cluster
+from tests.features.jobs.job_cluster import submit
+from tests.simulation.cluster.team_scene import ask, rows
+
+pytestmark = pytest.mark.slow
+ANN = Principal("ann")
+
+
+def new_id(sim: SimCluster) -> OperationId:
+    return OperationId(f"o{len(sim.world.hosts)}")
+
+
+def join(sim: SimCluster, user: str, key_valid_ms: int = 0) -> str:
+    """Return the id of the user's new key, or the text of the refusal."""
+    token = new_id(sim).ljust(40, "t")
+    public = new_id(sim).ljust(40, "k")
+    assert ask(sim, "cluster", Invite(new_id(sim), token, user, 1, 60_000, key_valid_ms)).ok
+    return ask(sim, f"invited:{key_id(token)}", Join(new_id(sim), public, "h")).text or key_id(public)
+
+
+def sign_in(sim: SimCluster, user: str, secret: str, link: str = "") -> Any:
+    sim.leader.led.logins.page_url = "https://m"
+    return ask(sim, user, SignIn(new_id(sim), secret_digest(secret), link and secret_digest(link)))
+
+
+def set_secret(sim: SimCluster, secret: str, valid_ms: int = 0, sender: str = "cluster", user: str = ANN) -> Any:
+    return ask(sim, sender, SetHttpSecret(new_id(sim), secret_digest(secret), Principal(user), "http", valid_ms))
+
+
+def listed(sim: SimCluster, viewer: str = "cluster") -> list[str]:
+    return sorted(f"{row['kind']} {row['source']}" for row in rows(sim, viewer, "keys"))
+
+
+def change_leader(sim: SimCluster) -> None:
+    next(master for master in sim.masters if master.leads).host.pause(5_000_000)
+    sim.run(10)
+
+
+@pytest.fixture
+def sim() -> SimCluster:
+    made = cluster(1, masters=3, agent={"has_keys": True})
+    made.run(3)
+    return made
+
+
+def test_one_revocation_ends_everything_and_repeats_bring_nothing_back(sim: SimCluster) -> None:
+    def register() -> None:
+        set_secret(sim, "secret")
+        sign_in(sim, ANN, "link")
+        sign_in(sim, ANN, "session", "link")
+        sign_in(sim, ANN, "unused")
+
+    join(sim, ANN)
+    register()
+    change_leader(sim)
+    register()
+    assert listed(sim) == listed(sim, ANN) == ["http made", "link made", "session made", "user joined"]
+    assert [secret.kind for secret in sim.agents[0].actor.keys.http_secrets] == ["http"]
+    assert listed(sim, "eve") == []
+    assert ask(sim, "eve", Watch(new_id(sim), as_client=True)).master.http_secrets == ()
+
+    assert ask(sim, "cluster", RevokeKeys(new_id(sim), ANN)).ok
+    register()
+    assert listed(sim) == []
+    assert sim.agents[0].actor.keys.http_secrets == ()
+
+
+def test_a_stolen_key_takes_the_sessions_with_it(sim: SimCluster) -> None:
+    stolen = join(sim, ANN)
+    join(sim, ANN)
+    sign_in(sim, ANN, "link")
+    assert sign_in(sim, ANN, "session", "link").ok
+
+    ask(sim, "cluster", RevokeKeys(new_id(sim), stolen))
+    assert listed(sim) == ["user joined"]
+
+
+def misuse_a_link(sim: SimCluster) -> None:
+    join(sim, ANN)
+    join(sim, "eve")
+    sign_in(sim, ANN, "link")
+    assert "has been used" in sign_in(sim, "eve", "stolen", "link").text
+    assert sign_in(sim, ANN, "first", "link").ok
+    change_leader(sim)
+    assert "has been used" in sign_in(sim, ANN, "second", "link").text
+    assert "has been used" in sign_in(sim, ANN, "prolonged", "first").text
+
+
+def test_a_link_works_once_and_not_for_long(sim: SimCluster) -> None:
+    misuse_a_link(sim)
+
+    sign_in(sim, ANN, "late")
+    sim.run(LINK_VALID_MS / 1_000)
+    assert "has expired" in sign_in(sim, ANN, "third", "late").text
+
+
+def test_the_invariant_finds_a_registry_that_takes_any_link(sim: SimCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_rules, "_is_open_link", lambda *_: True)
+
+    with pytest.raises(InvariantViolation, match="links-work-once"):
+        misuse_a_link(sim)
+
+
+def test_who_gets_no_secret(sim: SimCluster) -> None:
+    join(sim, ANN)
+    assert set_secret(sim, "own", sender=ANN).reason == "unauthorized"
+    for principal in ("keyless", "job:ann", "anonymous", "agent:h/1"):
+        assert sign_in(sim, principal, "link").reason == "unauthorized"
+    for name in ("", "local", "anonymous", "executor:1", "../x", "a\n"):
+        assert "cannot be the name" in set_secret(sim, "odd", user=name).text
+
+
+def test_what_one_user_holds_is_bounded(sim: SimCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_rules, "MAX_EXPIRING_KEYS", 1)
+    join(sim, ANN, 60_000)
+    assert "have not expired yet" in join(sim, ANN, 60_000)
+
+    for number in range(key_rules.MAX_SESSIONS + 2):
+        assert sign_in(sim, ANN, f"link {number}").ok
+        assert set_secret(sim, f"secret {number}").ok
+    assert listed(sim).count("link made") == key_rules.MAX_SESSIONS
+    assert listed(sim).count("http made") == 1
+
+
+def test_a_key_expires_under_the_next_leader_with_its_sessions_but_not_its_jobs(sim: SimCluster) -> None:
+    join(sim, ANN, 20_000)
+    set_secret(sim, "secret", 18_000)
+    sign_in(sim, ANN, "link")
+    sign_in(sim, ANN, "session", "link")
+    submit(sim, "batch", {"name": "b", "task": [{"name": "t", "command": ["sleep", "99"], "credential": True}]}, ANN)
+    sim.run(2)
+    change_leader(sim)
+    assert listed(sim) == ["http made", "session made", "user job", "user joined"]
+
+    sim.run(12)
+    assert listed(sim) == ["user expired", "user job"]
+    assert not any(ANN in master.replica.machine.state.principals.values() for master in sim.masters)
+
+    join(sim, ANN, 20_000)
+    assert listed(sim) == ["user job", "user joined"]
+
+
+@pytest.mark.parametrize(("max_version", "source"), [(0, "made"), (7, "file")])
+def test_the_files_of_the_previous_release_are_taken_over_once(max_version: int, source: str) -> None:
+    sim = cluster(1, masters=3, agent={"has_keys": True}, master={"max_registry_version": max_version})
+    sim.run(3)
+    old = (HttpSecret(secret_digest("ann.old"), ANN, "http"),)
+    for master in sim.masters:
+        master.actor.key_files = lambda: KeyFiles(http_secrets=old)
+    change_leader(sim)
+    sim.run(15)
+    assert listed(sim) == [f"http {source}"]
+    assert sim.agents[0].actor.keys.http_secrets == old
+
+    if source == "made":
+        assert ask(sim, "cluster", RevokeKeys(new_id(sim), ANN)).ok
+        change_leader(sim)
+        assert listed(sim) == []

@@ -147,7 +147,7 @@ def remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKe
     return Applied((), tuple(sorted(map(state.drop, found))))
 
 
-# -- HTTP secrets -------------------------------------------------------------------------------------------------------
+# -- HTTP secrets ------------------------------------------------------------------------------------------------------
 
 
 def add_http_secrets(state: RegistryState, _cluster: ClusterRecord, command: AddHttpSecrets) -> Applied | NotApplied:
@@ -204,7 +204,7 @@ def _page_secrets_of(state: RegistryState, user: str) -> list[HttpSecretRecord]:
     ]
 
 
-# -- expiry -------------------------------------------------------------------------------------------------------------
+# -- expiry ------------------------------------------------------------------------------------------------------------
 
 
 def expire_keys(state: RegistryState, _cluster: ClusterRecord, command: ExpireKeys) -> Applied:

@@ -89,6 +89,7 @@ JOINS = {
     "exec_sessions/engine_supervisor._is_in_container": "a number in /proc",
     "exec_sessions/target.plan": "a cgroup that the kernel named; a sandbox that is entered with the task's rights",
     "exec_sessions/target._namespaces": "a number in /proc",
+    "exec_sessions/target._read_ids": "a number in /proc",
     "exec_sessions/supervisor._join": "a number in /proc",
     "exec_sessions/port._open_of_relay": "numbers in /proc",
     "confinement/user_namespace._create": "a number in /proc",

@@ -19,6 +19,8 @@ INVITED_PRINCIPAL = "invited:"
 RETIRED_PRINCIPAL = "retired:"
 """With a key's id, the principal of a host that was removed. The transport delivers nothing from it, and answers each
 message with the news of the removal."""
+BANNED = Principal("/banned")
+"""Stands for the principal of a key that is refused, whatever a file says. No key file can have this name."""
 GONE = "gone"
 """The reason with which an agent is refused because it was removed. It then ends its tasks."""
 GONE_TEXT = (

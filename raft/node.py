@@ -52,7 +52,6 @@ from ..protocol.ownership import LOCAL
 from ..protocol.ports import Outlet, TimerHandle
 from ..protocol.senders import Sender, may_send
 from . import operator_requests
-from .command_rules import entry_error
 from .files import Files
 from .log import ALONE, read_identity, write_identity
 from .member_changes import CopyCheck
@@ -64,6 +63,7 @@ from .progress import MasterConditions
 from .registry_records import Applied
 from .replica import Replica
 from .room import RETRY_US, Room
+from .rules.command_rules import entry_error
 from .snapshot import SnapshotStore
 from .state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of
 

@@ -22,6 +22,7 @@ from ..protocol.messages.registry import (
     AgentRecord,
     AnyClusterRecord,
     AuditRecord,
+    BannedKeyRecord,
     ClusterRecord,
     EventsRecord,
     FrameworkRecord,
@@ -36,7 +37,7 @@ from ..protocol.messages.registry import (
     name_in_key,
 )
 from ..protocol.messages.values import FrameworkInfo
-from ..protocol.ownership import LOCAL
+from ..protocol.ownership import BANNED, LOCAL
 from ..protocol.passed_variables import is_passed
 from .accounts import Account, Accounts, size_of
 
@@ -196,6 +197,9 @@ class RegistryState:
             if replaced is not None:
                 self.passed_bytes[replaced.principal] -= passed_bytes(replaced)
             self.passed_bytes[record.principal] += passed_bytes(record)
+        elif isinstance(record, BannedKeyRecord):
+            self.principals[record.public.encode()] = BANNED
+            self.has_new_principals = True
         elif isinstance(record, KeyRecord) and record.is_expired:
             self.principals.pop(record.public.encode(), None)
             self.has_new_principals = True

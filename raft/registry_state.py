@@ -33,6 +33,7 @@ from ..protocol.messages.registry import (
     AppendEvents,
     AppendToJob,
     AuditRecord,
+    BanKey,
     ChangeMembers,
     ClusterRecord,
     CollectRecords,
@@ -83,8 +84,9 @@ from ..protocol.validation.access import changed_table
 from ..protocol.validation.hosts import MAX_POOLS, NOT_CORDONED, changed_maintenance, cordon_error, pool_error
 from ..protocol.validation.quotas import update_error
 from ..protocol.validation.time_limits import time_limits_error
-from . import key_rules
-from .command_rules import (
+from .registry_records import MAX_BATCHES, Applied, NotApplied, RegistryState, passed_bytes
+from .rules import key_rules
+from .rules.command_rules import (
     existing_job,
     info_error,
     job_admission_error,
@@ -95,7 +97,6 @@ from .command_rules import (
     revoke_unused_keys,
     size_error,
 )
-from .registry_records import MAX_BATCHES, Applied, NotApplied, RegistryState, passed_bytes
 
 MAX_REMOVED_FRAMEWORKS = 10_000
 """Records of removed frameworks. At the limit, the principal with the most loses its oldest."""
@@ -708,5 +709,6 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     RedeemInvitation: key_rules.redeem,
     RemoveKeys: key_rules.remove_keys,
     AddHttpSecrets: key_rules.add_http_secrets,
+    BanKey: key_rules.ban_key,
     ExpireKeys: key_rules.expire_keys,
 }

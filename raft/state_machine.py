@@ -32,7 +32,6 @@ from ..protocol.messages.registry import (
 )
 from ..protocol.ownership import LOCAL
 from . import registry_state as registry
-from .command_rules import needed_version
 from .registry_records import (
     MAX_AGENTS,
     MAX_FRAMEWORKS,
@@ -41,6 +40,7 @@ from .registry_records import (
     NotApplied,
     RegistryState,
 )
+from .rules.command_rules import needed_version
 
 FORMAT_VERSION = VERSION
 """The newest version of proposals and images that this release knows. A newer one stops the replica."""

@@ -17,6 +17,7 @@ from zmq.utils import z85
 
 from ..protocol.errors import SecurityError
 from ..protocol.ids import ContainerId, Principal
+from ..protocol.ownership import BANNED
 from ..protocol.validation.network import unmapped
 from .key_ring import KeyRing
 from .security import AGENT_SUFFIX, CLUSTER, Keys, executor_keys, read_authorized
@@ -118,6 +119,8 @@ class Authenticator:
         container_id = self._executors.get(public_key)
         if container_id is not None:
             return Principal(f"executor:{container_id}")
+        if self._registered.get(public_key) == BANNED:
+            return None
         return self.temporary.get(public_key) or self._authorized.get(public_key) or self._registered.get(public_key)
 
     @property

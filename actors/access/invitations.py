@@ -12,6 +12,8 @@ from ...protocol.messages.access import Invite, Join, PublishedKeys, RevokeKeys
 from ...protocol.messages.registry import (
     AddInvitation,
     AddJobKey,
+    BanKey,
+    BannedKeyRecord,
     Committed,
     InvitationRecord,
     KeyRecord,
@@ -19,7 +21,7 @@ from ...protocol.messages.registry import (
     RemoveKeys,
 )
 from ...protocol.messages.scheduler import OperationResult
-from ...protocol.ownership import INVITED_PRINCIPAL
+from ...protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
@@ -53,6 +55,10 @@ class Invitations(TermPart):
     def recover_invitation(self, _ctx: Context, record: InvitationRecord) -> None:
         self.table.put(record)
 
+    @recovers(BannedKeyRecord)
+    def recover_ban(self, _ctx: Context, record: BannedKeyRecord) -> None:
+        self.table.ban(record.public)
+
     def use_files(self, ctx: Context, files: KeyFiles) -> None:
         """Follow this master's key directory."""
         self.table.use_files(files)
@@ -63,7 +69,7 @@ class Invitations(TermPart):
         ctx: Context,
         sender: Address,
         message: Invite | Join | RevokeKeys,
-        command: AddInvitation | RedeemInvitation | RemoveKeys,
+        command: AddInvitation | RedeemInvitation | RemoveKeys | BanKey,
     ) -> None:
         # Without the id, a delayed duplicate could bring back what was revoked, or revoke what came later.
         request_id = f"{ctx.principal} {type(message).__name__} {message.operation_id}" if message.operation_id else ""
@@ -145,7 +151,18 @@ class Invitations(TermPart):
 
     @handles(RevokeKeys, sender=Sender.OPERATOR)
     def on_revoke_keys(self, ctx: Context, sender: Address, message: RevokeKeys) -> None:
+        for public, user in self.table.files.authorized.items():
+            if key_id(public.decode()) == message.name and not user.startswith(AGENT_PRINCIPAL):
+                self._propose(ctx, sender, message, BanKey(public.decode(), user))
+                return
         self._propose(ctx, sender, message, RemoveKeys(message.name))
+
+    @after_commit(BanKey)
+    def banned(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        for record in committed.records:
+            if isinstance(record, BannedKeyRecord):
+                self.table.ban(record.public)
+        self.revoked(ctx, operation, committed)
 
     @after_commit(RemoveKeys)
     def revoked(self, ctx: Context, operation: Operation, _committed: Committed) -> None:

@@ -14,7 +14,7 @@ from ...protocol.keys import key_id
 from ...protocol.messages.access import HttpSecret, PublishedKeys
 from ...protocol.messages.agents import UpdateKeys
 from ...protocol.messages.registry import HttpSecretRecord, InvitationRecord, KeyRecord, SecretFilesRecord
-from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED
+from ...protocol.ownership import AGENT_PRINCIPAL, BANNED, TRUSTED
 
 
 class KeyFiles(NamedTuple):
@@ -37,6 +37,7 @@ class KeyTable:
         self.files = KeyFiles()
         self.secrets: dict[str, HttpSecretRecord] = {}
         self._has_taken_files = False
+        self._banned: set[str] = set()
 
     def put(self, record: KeyRecord | InvitationRecord) -> None:
         if isinstance(record, InvitationRecord):
@@ -53,6 +54,10 @@ class KeyTable:
             self._has_taken_files = True
         else:
             self.secrets[record.key_id] = record
+        self._changed()
+
+    def ban(self, public: str) -> None:
+        self._banned.add(public)
         self._changed()
 
     def drop(self, name: str) -> None:
@@ -83,7 +88,7 @@ class KeyTable:
 
     def key_holders(self) -> set[str]:
         """Return the principals that can connect as clients."""
-        return {*TRUSTED, *(principal for _, principal in self.for_agents.clients)}
+        return {*TRUSTED, *(principal for _, principal in self.for_agents.clients if principal != BANNED)}
 
     @cached_property
     def for_agents(self) -> UpdateKeys:
@@ -91,6 +96,7 @@ class KeyTable:
         clients = {key.public: Principal(key.user) for key in self.keys.values() if key.user and not key.is_expired}
         files = self.files.authorized.items()
         clients |= {public.decode(): name for public, name in files if not name.startswith(AGENT_PRINCIPAL)}
+        clients |= dict.fromkeys(self._banned, BANNED)
         of_programs = tuple(secret for secret in self.http_secrets if secret.kind == "http")
         content = tuple(sorted(clients.items())), self.files.published, of_programs
         return UpdateKeys(
@@ -119,6 +125,8 @@ class KeyTable:
                 left = {"uses_left": record.uses - record.used, "expires_us": record.expires_us}
                 yield row | {"name": record.user, "source": "invitation", **left}
         for public, principal in self.files.authorized.items():
+            if public.decode() in self._banned:
+                continue
             name = principal.removeprefix(AGENT_PRINCIPAL)
             kind = "user" if name == principal else "agent"
             yield {"key_id": key_id(public.decode()), "kind": kind, "invited_by": "", "name": name, "source": "file"}

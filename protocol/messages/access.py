@@ -111,7 +111,8 @@ class SignIn(Message, frozen=True):
 
 
 class RevokeKeys(Message, frozen=True):
-    """Operator: remove keys, HTTP secrets and invitations; see RemoveKeys. Answer: OperationResult."""
+    """Operator: remove keys, HTTP secrets and invitations; see RemoveKeys. The id of a user's key in a file bans that
+    key. Answer: OperationResult."""
 
     operation_id: Id[OperationId]
     name: Id[str]

@@ -221,6 +221,13 @@ class KeyRecord(Record, frozen=True):
     """The key admits nobody. Its record stays, so that the user's jobs keep their credentials until a revocation."""
 
 
+class BannedKeyRecord(Record, frozen=True):
+    """Key `banned-key/<id>`: a user's key that was revoked, and is refused although files in `authorized/` name it."""
+
+    key_id: str
+    public: str
+
+
 class HttpSecretRecord(Record, frozen=True):
     """Key `http-secret/<id>`."""
 
@@ -265,6 +272,7 @@ AnyClusterRecord = (
     | SecretRecord
     | InvitationRecord
     | KeyRecord
+    | BannedKeyRecord
     | HttpSecretRecord
     | SecretFilesRecord
     | PastUseRecord
@@ -299,6 +307,7 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     SecretRecord: RecordKind("secret", "path"),
     InvitationRecord: RecordKind("invitation", "key_id"),
     KeyRecord: RecordKind("key", "key_id"),
+    BannedKeyRecord: RecordKind("banned-key", "key_id"),
     HttpSecretRecord: RecordKind("http-secret", "key_id"),
     SecretFilesRecord: RecordKind("secret-files"),
     AuditRecord: RecordKind("audit", "principal"),
@@ -621,6 +630,13 @@ class AddHttpSecrets(Message, frozen=True):
     """For a session: the digest of the link that it spends."""
 
 
+class BanKey(Message, frozen=True):
+    """Revokes a key that a file admits as `user`, for ever, with the user's links and sessions."""
+
+    public: str
+    user: str
+
+
 class ExpireKeys(Message, frozen=True):
     """Marks the keys with these ids as expired, and deletes the HTTP secrets with them."""
 
@@ -669,6 +685,7 @@ Command = (
     | RemoveKeys
     | AddHttpSecrets
     | ExpireKeys
+    | BanKey
     | AddJobKey
     | SetPastUse
 )
@@ -688,6 +705,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     AddJobKey: 5,
     AddHttpSecrets: 8,
     ExpireKeys: 8,
+    BanKey: 8,
     ChangeMembers: 5,
     ForgetAgents: 7,
     SetPastUse: 7,

@@ -10,8 +10,8 @@ from mesos_actor.protocol.messages.jobs import Job, JobKind
 from mesos_actor.protocol.messages.registry import AdmitFramework, AppendToJob, CreateJob
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.raft.accounts import size_of
-from mesos_actor.raft.command_rules import entry_error, job_after_removal, job_with_chunk
 from mesos_actor.raft.registry_state import apply
+from mesos_actor.raft.rules.command_rules import entry_error, job_after_removal, job_with_chunk
 from mesos_actor.raft.segment import MAX_COMMAND_BYTES
 from tests.raft.registry_samples import F0, FOUND, denied, done, state
 

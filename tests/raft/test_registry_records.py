@@ -15,6 +15,7 @@ from mesos_actor.protocol.messages.hosts import Pool, PoolState
 from mesos_actor.protocol.messages.jobs import Job, JobWait, Progress
 from mesos_actor.protocol.messages.quotas import TimeLimit
 from mesos_actor.protocol.messages.registry import (
+    AddHttpSecrets,
     AddInvitation,
     AddJobKey,
     AdmitAgent,
@@ -23,12 +24,14 @@ from mesos_actor.protocol.messages.registry import (
     AppendAudit,
     AppendEvents,
     AppendToJob,
+    BanKey,
     ChangeMembers,
     ClusterRecord,
     CollectRecords,
     Command,
     CreateJob,
     DropPool,
+    ExpireKeys,
     ForgetAgents,
     FoundCluster,
     MarkGone,
@@ -59,9 +62,9 @@ from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 from mesos_actor.protocol.passed_variables import PREFIX
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import registry_state as registry
-from mesos_actor.raft.command_rules import entry_error
 from mesos_actor.raft.registry_records import Applied, NotApplied, RegistryState
 from mesos_actor.raft.registry_state import apply
+from mesos_actor.raft.rules.command_rules import entry_error
 from tests.raft.registry_samples import CHANGED, F0, FOUND, FRAMEWORK, INFO, OTHER, S0, S1, denied, done, state
 
 ANY: tuple[Any, ...] = (
@@ -87,6 +90,9 @@ ANY: tuple[Any, ...] = (
     SetAccess((), (), False),
     AppendAudit("alice", ()),
     AddJobKey(F0, "j" * 40, 1),
+    AddHttpSecrets(()),
+    ExpireKeys(()),
+    BanKey("b" * 40, "bob"),
     TransferJob(F0, Principal("ann"), 0, 0),
     SetJobWait(F0, 1, JobWait(Progress()), 0),
     AddInvitation("k" * 40, "ann", 1, 2, "alice", 1),

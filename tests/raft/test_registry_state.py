@@ -18,9 +18,9 @@ from mesos_actor.protocol.messages.registry import (
     SetCordon,
     UpdateAgent,
 )
-from mesos_actor.raft import key_rules
 from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.registry_state import apply
+from mesos_actor.raft.rules import key_rules
 from tests.raft.registry_samples import F0, FRAMEWORK, INFO, S0, denied, done, state
 
 

@@ -72,6 +72,9 @@ COMMANDS = (
     "TransferJob",
     "RedeemInvitation",
     "RemoveKeys",
+    "AddHttpSecrets",
+    "ExpireKeys",
+    "BanKey",
 )
 KNOWN = {
     "agent_id": st.integers(0, 3).map(lambda n: agent_id(CLUSTER, n)),
@@ -286,7 +289,7 @@ def test_disks_are_named_by_commands_about_members_only() -> None:
 
 def test_the_commands_tested_are_all_there_are() -> None:
     assert {kind.__name__ for kind in Command.__args__} == set(COMMANDS)
-    assert module.FORMAT_VERSION == 7
+    assert module.FORMAT_VERSION == 8
 
 
 def test_a_wish_is_carried_out_once_whichever_leader_a_copy_of_it_reaches() -> None:

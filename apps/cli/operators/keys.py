@@ -12,6 +12,7 @@ import zmq
 from msgspec.structs import replace
 
 from ....features.gateway.shell.credentials import new_secret, store_sasl_secret
+from ....protocol.errors import InvalidInput
 from ....protocol.ids import Node, Principal, address, node_of
 from ....protocol.keys import secret_digest
 from ....protocol.messages.access import RevokeKeys, SetHttpSecret
@@ -27,7 +28,7 @@ from ...terminal.listing import listing
 from ...terminal.parameters import Argument, Option
 from ..events import local_time
 from ..options import CLUSTER, AsJson, Group, KeyDir, SecureConnection
-from ..output import Column, fail, print_rows
+from ..output import Column, fail, note, print_rows
 
 PROBES_AT_ONCE = 100
 MAX_LISTED = 20
@@ -200,6 +201,18 @@ def master(
     )
 
 
+def _ban(cluster: SecureConnection, row: Mapping[str, Any]) -> bool:
+    """Have a key refused although a file names it. Returns False if only deleting the file helps."""
+    if row["kind"] != "user":
+        return False
+    try:
+        cluster.order(RevokeKeys(new_id(), row["key_id"]))
+    except InvalidInput as error:  # as during an upgrade
+        note(f"mesos-actor: {error}")
+        return False
+    return True
+
+
 def revoke(
     name: Annotated[str, Argument(metavar="NAME", help="A user, a host, or an ID from `keys list`.")],
     cluster: SecureConnection = CLUSTER,
@@ -215,9 +228,13 @@ def revoke(
         return
     known = cluster.query("keys")
     named = [row for row in known if name in (row["name"], row["key_id"])]
-    files = [row for row in named if row["source"] == "file"]
-    if not files or files != named:
+    in_files = [row for row in named if row["source"] == "file"]
+    has_invited = any(row["source"] == "invitation" and row["invited_by"] == name for row in known)
+    if not in_files or in_files != named or has_invited:
         cluster.order(RevokeKeys(new_id(), name))
+
+    files = [row for row in in_files if not _ban(cluster, row)]
+    if not files:
         print(f"{name} is revoked. Jobs and tasks go on until you cancel them")
         if any(row["kind"] == "user" and row["name"] == name for row in named):
             print(

@@ -50,8 +50,9 @@ def store_sasl_secret(authorized: Path, name: str, secret: str) -> None:
     try:
         authorized.mkdir(mode=0o700, exist_ok=True)
         path.unlink(missing_ok=True)
-        path.touch(0o600, exist_ok=False)
-        path.write_text(f"{secret}\n")
+        with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+            os.fchown(file.fileno(), authorized.stat().st_uid, -1)  # root may write for the masters' user
+            file.write(f"{secret}\n")
     except OSError as error:
         raise SecurityError(f"{path} cannot be written: {error.strerror}") from error
 

@@ -114,6 +114,7 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "allowed_devices": "/dev/fuse, /dev/infiniband",
         "visible_gpus": "1, 0000:5e:00.0",
         "health_check": "/usr/sbin/nhc",
+        "page_url": "https://cluster.example.org",
         "docker_volumes": "airflow=dags, airflow=logs",
         "registry_auth": str(tmp_path / "auth.json"),
         "registry_ca": str(tmp_path / "ca.pem"),

@@ -299,7 +299,8 @@ def test_requests_are_checked_and_bounded(monkeypatch: pytest.MonkeyPatch) -> No
         return exchange.status
 
     assert [status(path) for path in ("/", "/page", "/page/", "/page/../setup.cfg")] == [302, 302, 200, 404]
-    assert [status(path, "") for path in ("/page/", "/page/stream?view=hosts", "/page/view?view=hosts")] == [401] * 3
+    assert status("/page/", "") == 200  # its script opens a link, and it holds nothing of the cluster
+    assert [status(f"/page/{path}?view=hosts", "") for path in ("stream", "view", "read", "action")] == [401] * 4
     assert [status(path, "-") for path in ("/page/", "/page/stream?view=hosts")] == [200, 403]
     assert status("/page/view?view=hosts", origin="http://evil.example") == 403
     assert (status("/page/view?view=hosts", method="POST"), status("/page/view?view=moon")) == (405, 400)

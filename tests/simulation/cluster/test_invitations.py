@@ -13,7 +13,7 @@ from mesos_actor.protocol.keys import key_id
 from mesos_actor.protocol.messages.access import ChangeAccess, Invite, Join, RevokeKeys
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
-from mesos_actor.raft import key_rules
+from mesos_actor.raft.rules import key_rules
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster

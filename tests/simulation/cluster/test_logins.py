@@ -11,7 +11,8 @@ from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.keys import LINK_VALID_MS, key_id, secret_digest
 from mesos_actor.protocol.messages.access import HttpSecret, Invite, Join, RevokeKeys, SetHttpSecret, SignIn
 from mesos_actor.protocol.messages.watching import Watch
-from mesos_actor.raft import key_rules
+from mesos_actor.protocol.ownership import BANNED
+from mesos_actor.raft.rules import key_rules
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import cluster
@@ -172,3 +173,17 @@ def test_the_files_of_the_previous_release_are_taken_over_once(max_version: int,
         assert ask(sim, "cluster", RevokeKeys(new_id(sim), ANN)).ok
         change_leader(sim)
         assert listed(sim) == []
+
+
+def test_a_revoked_key_of_a_file_stays_out_under_the_next_leader(sim: SimCluster) -> None:
+    public = "f" * 40
+    for master in sim.masters:
+        master.actor.key_files = lambda: KeyFiles(authorized={public.encode(): ANN})
+    change_leader(sim)
+    assert sign_in(sim, ANN, "link").ok
+
+    assert ask(sim, "cluster", RevokeKeys(new_id(sim), key_id(public))).ok
+    change_leader(sim)
+    assert listed(sim) == []
+    assert sim.leader.cluster.keys.for_agents.clients == ((public, BANNED),)
+    assert "in use" in ask(sim, "cluster", Invite(new_id(sim), public, "eve", 1, 60_000)).text

@@ -26,7 +26,7 @@ BLIND = (
         "compaction-drops-submission",
         "registry",
         "Compacting a job's log (after some 8 KiB of changes) drops its spec, so the job is lost at the next failover.",
-        "raft.command_rules",
+        "raft.rules.command_rules",
         old=(
             "    start = max(job.submitted_chunks, command.first_index - job.first_index)\n"
             "    chunks = (*job.chunks[: job.submitted_chunks], *job.chunks[start:], command.chunk)\n"

@@ -7,11 +7,11 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from ..protocol.access import ORDER_RIGHTS
-from ..protocol.ids import Principal, dns_name, id_number, qualified_name
-from ..protocol.keys import PAGE_KINDS
-from ..protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
-from ..protocol.messages.registry import (
+from ...protocol.access import ORDER_RIGHTS
+from ...protocol.ids import Principal, dns_name, id_number, qualified_name
+from ...protocol.keys import PAGE_KINDS
+from ...protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
+from ...protocol.messages.registry import (
     FIRST_VERSION,
     AddHttpSecrets,
     AddInvitation,
@@ -19,6 +19,7 @@ from ..protocol.messages.registry import (
     AdmitFramework,
     AgentRecord,
     AppendToJob,
+    BanKey,
     Command,
     CreateJob,
     DropPool,
@@ -37,11 +38,11 @@ from ..protocol.messages.registry import (
     TransferJob,
     UpdateFramework,
 )
-from ..protocol.messages.values import FrameworkInfo
-from ..protocol.ownership import INVITED_PRINCIPAL, may_act_for
-from .accounts import size_of
-from .registry_records import RegistryState
-from .segment import MAX_COMMAND_BYTES
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.ownership import INVITED_PRINCIPAL, may_act_for
+from ..accounts import size_of
+from ..registry_records import RegistryState
+from ..segment import MAX_COMMAND_BYTES
 
 MAX_STRING_LENGTH = 255
 """The maximum characters of each id, name, role and registration in a command."""
@@ -129,6 +130,9 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
             is_own = new is not None and new.secret.kind in PAGE_KINDS and new.user == principal
             allowed = is_own or state.access.has(principal, "all")
             text = f"'{principal}' needs the right 'all' to make an HTTP secret"
+        case BanKey() | ExpireKeys():
+            allowed = state.access.has(principal, "all")
+            text = f"'{principal}' needs the right 'all' to end a key"
         case RedeemInvitation():
             allowed = principal == INVITED_PRINCIPAL + command.invitation_id
             text = "This is another's invitation"

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ..protocol.keys import PAGE_KINDS, PUBLIC_KEY, SPENT_LINK, UNKNOWN_INVITATION, key_id, redemption_error
-from ..protocol.messages.access import HttpSecret
-from ..protocol.messages.registry import (
+from ...protocol.keys import PAGE_KINDS, PUBLIC_KEY, SPENT_LINK, UNKNOWN_INVITATION, key_id, redemption_error
+from ...protocol.messages.access import HttpSecret
+from ...protocol.messages.registry import (
     AddHttpSecrets,
     AddInvitation,
     AddJobKey,
     AnyClusterRecord,
+    BanKey,
+    BannedKeyRecord,
     ClusterRecord,
     ExpireKeys,
     HttpSecretRecord,
@@ -20,8 +22,8 @@ from ..protocol.messages.registry import (
     RemoveKeys,
     SecretFilesRecord,
 )
-from ..protocol.ownership import JOB_PRINCIPAL
-from .registry_records import Applied, NotApplied, RegistryState
+from ...protocol.ownership import JOB_PRINCIPAL
+from ..registry_records import Applied, NotApplied, RegistryState
 
 MAX_JOB_KEYS = 2_000
 MAX_INVITATIONS = 1_000
@@ -67,7 +69,7 @@ def add_invitation(state: RegistryState, _cluster: ClusterRecord, command: AddIn
 
 
 def _is_in_use(state: RegistryState, name: str) -> bool:
-    return name in state.keys or name in state.invitations or name in state.http_secrets
+    return any(name in state.tables[kind] for kind in (KeyRecord, InvitationRecord, HttpSecretRecord, BannedKeyRecord))
 
 
 def _new_key_refusal(state: RegistryState, record: KeyRecord | InvitationRecord) -> NotApplied | None:
@@ -145,6 +147,19 @@ def remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKe
             return NotApplied("invalid", f"{problem} the name {name!r}; give an ID from: mesos-actor keys list")
         found = [*of_user, *made, *of_hosts]
     return Applied((), tuple(sorted(map(state.drop, found))))
+
+
+def ban_key(state: RegistryState, _cluster: ClusterRecord, command: BanKey) -> Applied:
+    """Apply the command. Even a full registry takes it, since each ban needs a file that an operator has written."""
+    name = key_id(command.public)
+    ended: list[AnyClusterRecord] = [*_page_secrets_of(state, command.user)]
+    if same := state.keys.get(name) or state.invitations.get(name):
+        ended.append(same)
+    removed = tuple(sorted(map(state.drop, ended)))
+
+    record = BannedKeyRecord(name, command.public)
+    state.put(record)
+    return Applied((record,), removed)
 
 
 # -- HTTP secrets ------------------------------------------------------------------------------------------------------

@@ -20,7 +20,10 @@ from cosmic_ray.plugins import get_operator, operator_names
 AREAS = {
     "access rules": "protocol/access.py protocol/ownership.py protocol/validation/access.py"
     " actors/agent_parts/agent_access.py actors/access/authorizer.py actors/access/visibility.py",
-    "registry": "raft/registry_state.py raft/state_machine.py raft/rules/command_rules.py raft/rules/key_rules.py raft/accounts.py raft/room.py",
+    "registry": (
+        "raft/registry_state.py raft/state_machine.py raft/rules/command_rules.py "
+        "raft/rules/key_rules.py raft/accounts.py raft/room.py"
+    ),
     "stores": "runtime/store.py runtime/commits.py runtime/storage/checksummed.py runtime/storage/high_water.py"
     " raft/log.py raft/segment.py raft/snapshot.py",
     "launches": "actors/master_parts/launches.py actors/agent_parts/launches.py actors/agent_parts/tasks.py"

@@ -228,6 +228,7 @@ def revoke(
         return
     known = cluster.query("keys")
     named = [row for row in known if name in (row["name"], row["key_id"])]
+    (table,) = cluster.query("access")
     in_files = [row for row in named if row["source"] == "file"]
     has_invited = any(row["source"] == "invitation" and row["invited_by"] == name for row in known)
     if not in_files or in_files != named or has_invited:
@@ -236,10 +237,10 @@ def revoke(
     files = [row for row in in_files if not _ban(cluster, row)]
     if not files:
         print(f"{name} is revoked. Jobs and tasks go on until you cancel them")
-        if any(row["kind"] == "user" and row["name"] == name for row in named):
+        if any(name in rule.get("members", ()) for rule in table["rules"]):
             print(
                 f"before colleagues can take over services and cron jobs, remove {name} from the team: "
-                "mesos-actor access set @TEAM --members OTHERS"
+                f"mesos-actor team remove {name}"
             )
         if guests := sorted(
             {row["name"] for row in known if row.get("invited_by") == name and row["source"] in ("joined", "made")}

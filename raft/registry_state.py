@@ -29,6 +29,7 @@ from ..protocol.messages.registry import (
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
+    AnyClusterRecord,
     AppendAudit,
     AppendEvents,
     AppendToJob,

@@ -106,7 +106,7 @@ def add(
     if user in _key_holders(cluster):
         note(f"{user} has a key or an invitation already. For another one: mesos-actor invite user {user}")
     else:
-        invitations.user(user, 1, INVITATION_S, cluster)
+        invitations.user(user, 1, INVITATION_S, cluster=cluster)
 
 
 def remove(user: Member, force: Force = False, cluster: SecureConnection = CLUSTER) -> None:

@@ -7,19 +7,23 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from ..protocol.access import ORDER_RIGHTS, OWN_USER
-from ..protocol.ids import Principal, dns_name, id_number, qualified_name
-from ..protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
-from ..protocol.messages.registry import (
+from ...protocol.access import ORDER_RIGHTS, OWN_USER
+from ...protocol.ids import Principal, dns_name, id_number, qualified_name
+from ...protocol.keys import PAGE_KINDS
+from ...protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
+from ...protocol.messages.registry import (
     FIRST_VERSION,
+    AddHttpSecrets,
     AddInvitation,
     AddJobKey,
     AdmitFramework,
     AgentRecord,
     AppendToJob,
+    BanKey,
     Command,
     CreateJob,
     DropPool,
+    ExpireKeys,
     ForgetAgents,
     FrameworkRecord,
     KeyRecord,
@@ -36,11 +40,11 @@ from ..protocol.messages.registry import (
     TransferJob,
     UpdateFramework,
 )
-from ..protocol.messages.values import FrameworkInfo
-from ..protocol.ownership import INVITED_PRINCIPAL, may_act_for
-from .accounts import size_of
-from .registry_records import RegistryState
-from .segment import MAX_COMMAND_BYTES
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.ownership import INVITED_PRINCIPAL, may_act_for
+from ..accounts import size_of
+from ..registry_records import RegistryState
+from ..segment import MAX_COMMAND_BYTES
 
 MAX_STRING_LENGTH = 255
 """The maximum characters of each id, name, role and registration in a command."""
@@ -63,6 +67,8 @@ def needed_version(command: Command) -> int:
 def _first_version(command: Command) -> int:
     """The first version of the rules that can apply the command."""
     version = FIRST_VERSION.get(type(command), 1)
+    if isinstance(command, AddInvitation) and command.key_valid_ms:
+        return FIRST_VERSION[ExpireKeys]
     if isinstance(command, CreateJob):
         return max(version, command.job.properties.registry_version)
     if isinstance(command, SetQuotas) and any(quota.user_limits for quota in command.quotas):
@@ -126,6 +132,13 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
         case SetSecret():
             text = state.access.roles_error(principal, [command.path.rpartition("/")[0]]) or ""
             allowed = not text
+        case AddHttpSecrets(new=new):
+            is_own = new is not None and new.secret.kind in PAGE_KINDS and new.user == principal
+            allowed = is_own or state.access.has(principal, "all")
+            text = f"'{principal}' needs the right 'all' to make an HTTP secret"
+        case BanKey() | ExpireKeys():
+            allowed = state.access.has(principal, "all")
+            text = f"'{principal}' needs the right 'all' to end a key"
         case RedeemInvitation():
             allowed = principal == INVITED_PRINCIPAL + command.invitation_id
             text = "This is another's invitation"

@@ -75,8 +75,12 @@ class Folder:
                 ignored = self._git(directory, *listing, "--ignored", "--directory")
                 self._ignored += [str(below / name) for name in ignored]
 
+        # git still lists the tracked files of a folder that a link has replaced, but takes them for deleted.
+        folders = {Path(name).parent for name in names}
+        linked = {folder for folder in folders if os.path.realpath(directory / folder) != str(directory / folder)}
         for name in names:
-            self._add(below / name)
+            if Path(name).parent not in linked:
+                self._add(below / name)
 
     def _add(self, name: Path) -> None:
         try:

@@ -51,6 +51,13 @@ def test_a_folder_is_packed_as_git_sees_it(top: Path, is_repository: bool) -> No
     assert Folder(str(top)).describe().endswith("'data' (1.0 GiB), 'src/a.log' (1 B)")
 
 
+def test_nothing_is_sent_from_behind_a_link_that_has_replaced_a_tracked_folder(top: Path) -> None:
+    for line in ("mv lib src", "git init -q", "git add src", "mv src data", "ln -s data/src src"):
+        subprocess.run(line.split(), cwd=top, check=True)
+
+    assert list(packed(top)[1]) == [".gitignore", "deleted", "src"]
+
+
 def test_only_the_content_decides_the_name(top: Path) -> None:
     name, _ = packed(top)
     os.utime(top / "src/a.py", (5, 5))

@@ -45,6 +45,7 @@ from ...protocol.messages.exec_sessions import (
 from ..launcher.process_tree import kill_descendants
 from ..pipeline.command import CommandError
 from ..pipeline.threads import Threads
+from ..pipeline.usage import SUPERVISED
 from ..portable_calls import memfd_create, pidfd_open
 from .input_queue import InputQueue
 from .target import Targets
@@ -286,7 +287,8 @@ def _start_supervisor(
         return _popen(program, os.environ, targets.engine_plan(spawn), streams, control)
     with targets.open(spawn.launch, spawn.pid) as target:
         plan = targets.plan(spawn, target)
-        return _popen(("-I", "-S", "-c", PROGRAM.format("supervisor")), {}, plan, streams, target.pidfd, control)
+        env = {SUPERVISED: spawn.launch.container_id}
+        return _popen(("-I", "-S", "-c", PROGRAM.format("supervisor")), env, plan, streams, target.pidfd, control)
 
 
 def _popen(

@@ -125,15 +125,15 @@ class OwnChildren:
         os.close(self._descriptor)
 
 
-def marker_of(pid: int) -> str | None:
+def marker_of(pid: int, prefix: bytes = MARKER_PREFIX) -> str | None:
     """The container id in the process's initial environment, if any."""
     try:
         environment = read(f"/proc/{pid}/environ", _ENVIRON_BYTES)
     except OSError:
         return None
     for entry in environment.split(b"\0"):
-        if entry.startswith(MARKER_PREFIX):
-            return os.fsdecode(entry[len(MARKER_PREFIX) :])
+        if entry.startswith(prefix):
+            return os.fsdecode(entry[len(prefix) :])
     return None
 
 

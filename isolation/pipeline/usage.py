@@ -13,6 +13,9 @@ from .threads import Threads
 MAX_PROCESSES = 20_000
 """Maximum processes read per measurement. Beyond this, usage is underreported."""
 
+SUPERVISED = "SUPERVISED_CONTAINER_ID"
+"""The variable in which a session's supervisor names its container. With the container's own marker, the supervisor
+would be killed together with the task, before it has done its work."""
 
 MAX_WAITING = 4
 """Maximum pending MeasureContainers requests. Further ones get an empty reply."""
@@ -121,13 +124,17 @@ def _owner(
     container = known.get(at)
     for link in reversed(chain):
         if container is None:
-            container = leaders.get(_session_of(link)) or _marked_owner(link, marked)
+            container = leaders.get(_session_of(link)) or _marked_owner(link, parents.get(link, 0), marked)
         known[link] = container
     return container
 
 
-def _marked_owner(pid: int, marked: Collection[ContainerId]) -> ContainerId | None:
-    marker = marker_of(pid) if marked else None
+def _marked_owner(pid: int, parent: int, marked: Collection[ContainerId]) -> ContainerId | None:
+    """A program that sets its title overwrites its own marker. In a session, it is still the supervisor's child."""
+    if not marked:
+        return None
+
+    marker = marker_of(pid) or marker_of(parent, f"{SUPERVISED}=".encode())
     return ContainerId(marker) if marker is not None and marker in marked else None
 
 

@@ -22,6 +22,7 @@ from mesos_actor.isolation.exec_sessions import target
 from mesos_actor.isolation.exec_sessions.session import SessionProcess, Streams
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.pipeline.command import CommandError
+from mesos_actor.isolation.pipeline.usage import measure
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import (
@@ -218,6 +219,19 @@ def test_the_keepers_of_detached_processes_are_bounded_and_leave_with_them(monke
 
         os.kill(daemon, signal.SIGKILL)
         until(lambda: not has_keeper(), "the supervisor leaves")
+
+
+@pytest.mark.slow
+def test_a_detached_process_is_measured_although_its_environment_is_gone() -> None:
+    """A program that sets its title, as the workers of Ray and vLLM do, overwrites its environment."""
+    with beside() as bench:
+        bench.start(shell("exec env -i setsid -f sh -c 'while :; do :; done'"), keeps_detached=True)
+        bench.rest()
+        bench.session.close()
+
+        pids = {ContainerId("c"): bench.task.pid}
+        until(lambda: measure(pids, 0)[0].cpu_time_ms >= 100, "its work is seen")
+        assert measure(pids, 0)[0].processes == 2
 
 
 def test_writes_in_flight_may_arrive_backwards_and_twice() -> None:

@@ -54,6 +54,7 @@ from .exec_audit import ExecAudit
 from .launches import as_user, with_mesos_environment
 from .registration import Registration
 from .shares import with_share
+from .task_kills import idle_notice
 from .workload import Executor, TaskRun, Workload
 
 EXEC = local("exec")
@@ -167,9 +168,12 @@ class ExecSessions:
         """Serve a ZeroMQ client. Each request renews the session's lease."""
         operation_id = request.operation_id
         source = ctx.origin_of(node_of(sender)) or node_of(sender)
+        session = None if isinstance(request, SignalContainer) else self._running.get(request.session)
+        entry = None if session is None else self._workload.containers.get(session.container_id)
 
         def reply(ctx: Context, result: ExecResult) -> None:
-            ctx.send(sender, replace(result, operation_id=operation_id))
+            notice = idle_notice(entry) if isinstance(entry, TaskRun) else ""
+            ctx.send(sender, replace(result, operation_id=operation_id, notice=notice))
 
         try:
             if isinstance(request, SignalContainer):

@@ -20,7 +20,7 @@ from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId
 from ...protocol.messages.agents import KillTaken, KillTask, ShutdownExecutor, ShutdownFramework
 from ...protocol.messages.containers import KillContainer
 from ...protocol.senders import Sender
-from ...protocol.task_state import Reason, TaskState
+from ...protocol.task_state import IDLE_WARNING, Reason, TaskState
 from ..actor import Context, handles
 from ..composition import timer
 from .executors import Executors
@@ -53,13 +53,29 @@ def sidecar_failure(run: TaskRun, outcome: TaskOutcome) -> str:
     return f"Its sidecar {run.task.task_id} has failed: {why}" if why and run.task.sidecar else ""
 
 
-def idle_outcome(run: TaskRun, killed: TaskOutcome) -> TaskOutcome:
-    """Return the outcome of a task that was killed for its idle limit."""
-    text = (
+def _idle_end_text(run: TaskRun) -> str:
+    return (
         f"Ended at its idle limit: for {exact_text(run.task.idle_limit_ms)} it had next to no CPU or GPU use, and no "
         "traffic in a session. For longer pauses, raise --idle-limit"
     )
-    return replace(killed, state=TaskState.FAILED, reason=Reason.IDLE_LIMIT_REACHED, message=text)
+
+
+def idle_outcome(run: TaskRun, killed: TaskOutcome) -> TaskOutcome:
+    """Return the outcome of a task that was killed for its idle limit."""
+    return replace(killed, state=TaskState.FAILED, reason=Reason.IDLE_LIMIT_REACHED, message=_idle_end_text(run))
+
+
+def idle_notice(run: TaskRun) -> str:
+    """Return `ExecResult.notice`: the end at the idle limit, or a warning that no traffic has answered yet."""
+    if run.stream.is_idle:
+        return f"{run.task.task_id}: {_idle_end_text(run)}"
+    if not run.stream.history:
+        return ""
+
+    told_us, _, _, message = run.stream.history[-1]
+    if message.startswith(IDLE_WARNING) and run.traffic_us < told_us:
+        return f"{run.task.task_id}: {message}"
+    return ""
 
 
 class TaskKills:

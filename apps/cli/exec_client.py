@@ -11,7 +11,15 @@ from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
-from ...features.commands.shell.exec_session import SIGNALS, DetachKeys, ExecSession, raw_terminal, window
+from ...features.commands.shell.exec_session import (
+    SIGNALS,
+    DetachKeys,
+    ExecSession,
+    Notices,
+    raw_terminal,
+    window,
+    write_output,
+)
 from ...features.commands.shell.ssh.config import SUFFIX, config_text
 from ...features.jobs.shell.orders import signal_number
 from ...features.jobs.summary import count_waiting, has_ended, instance_of, state_of
@@ -137,7 +145,10 @@ async def _wait_for_task(client: Client, name: str) -> TaskRow:
     """Return the one task that `name` means, once it runs, and say why it waits. Raises NotFound if it will not run,
     InvalidInput if there are several, and Unavailable if no leader answers or ssh has ended."""
     ssh_pid = os.getppid()
-    target = await resolve(client, name, exact=True)
+    # Colleagues use the same names, and an editor or rsync must not write into another's job once the own has ended.
+    (access,) = await client.query("access")
+    target = await resolve(client, name, exact=True, owner=access["asker"])
+
     last_reason = ""
     while os.getppid() == ssh_pid:
         try:
@@ -274,5 +285,6 @@ async def type_into(client: Client, task: TaskRow, shown: Filter) -> None:
 async def _opened(client: Client, task: TaskRow, is_raw: bool) -> AsyncIterator[ExecSession]:
     async with output_filter(client, task["framework_id"], (1, 2), is_raw) as shown:
         session = ExecSession(client, agent_of(task), shown)
+        session.notices = Notices(partial(write_output, 2))
         with loop_signals(SIGNALS, session.signals.put_nowait):
             yield session

@@ -209,8 +209,9 @@ async def latest_run(client: Client, job: JobRow) -> JobRow:
 # -- tasks ----------------------------------------------------------------------------------------------------------
 
 
-async def resolve(client: Client, word: str, job_word: str = "", exact: bool = False) -> Target:
-    """Return the job or the task that `word` means; with `job_word`, a task of that job. Raises like `find_job`."""
+async def resolve(client: Client, word: str, job_word: str = "", exact: bool = False, owner: str = "") -> Target:
+    """Return the job or the task that `word` means; with `job_word`, a task of that job. Of the jobs with one
+    name, those of `owner` come first, even if they have ended. Raises like `find_job`."""
     if job_word:
         return Target(await latest_run(client, await find_job(client, job_word, exact=exact)), word)
     if jobs := await _by_id(client, word):
@@ -221,7 +222,7 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     if len(live) > 1:
         numbers = _listed([str(id_number(task["framework_id"])) for task in live])
         raise InvalidInput(f"{len(live)} jobs have a task {word!r}; say which with --job: {numbers}")
-    target = await _by_job_name(client, word, bool(tasks))
+    target = await _by_job_name(client, word, bool(tasks), owner)
     if target and live and target.part and target.job["framework_id"] != live[0]["framework_id"]:
         numbers = f"{target.job['number']} or {id_number(live[0]['framework_id'])}"
         raise InvalidInput(
@@ -246,14 +247,18 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     return Target(await find_job(client, task["framework_id"]), word)
 
 
-async def _by_job_name(client: Client, word: str, is_task_id: bool) -> Target | None:
+def _prefer_own(jobs: list[JobRow], owner: str) -> list[JobRow]:
+    return [job for job in jobs if owner and job["principal"] == owner] or jobs
+
+
+async def _by_job_name(client: Client, word: str, is_task_id: bool, owner: str) -> Target | None:
     """The job with this name, or its instance `NAME.INDEX`, unless that is only known as a task of another job."""
     if jobs := await _by_name(client, word):
-        return Target(the_only(word, jobs))
+        return Target(the_only(word, _prefer_own(jobs, owner)))
     name, _, index = word.rpartition(".")
     if not index.isdecimal() or not (jobs := await _by_name(client, name) or await _in_history(client, name)):
         return None
-    job = await latest_run(client, the_only(name, jobs))
+    job = await latest_run(client, the_only(name, _prefer_own(jobs, owner)))
     instances = {instance_of(task["task_id"]) for task in await tasks_of(client, Target(job))}
     groups = {instance.rpartition(".")[0] for instance in instances}
     part = f"{groups.pop() if len(groups) == 1 else job['name']}.{index}"  # an only group may have any name

@@ -125,6 +125,8 @@ class ExecResult(Message, frozen=True):
     """The command's status as wait(2) encodes it; set in the answer to ReadExec after all output."""
     error: Text = ""
     """Why the request failed."""
+    notice: Text = ""
+    """What the person in the session must know about the task's idle limit. Each answer repeats it while it holds."""
 
 
 class SpawnExec(Message, frozen=True):

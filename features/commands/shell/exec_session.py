@@ -76,6 +76,22 @@ async def ask_until_answered(client: Client, agent: Address, request: Request, l
     raise Unavailable(f"the agent at {agent} did not answer within {limit_s:g} s")
 
 
+class Notices:
+    """Passes each new `ExecResult.notice` to `write`, as a line that also suits a raw terminal."""
+
+    def __init__(self, write: Callable[[bytes], None]) -> None:
+        self._write = write
+        self._last = ""
+
+    def show(self, result: ExecResult) -> None:
+        """Write the result's notice, unless the previous result had the same."""
+        if result.notice and result.notice != self._last:
+            text = "".join(filter(str.isprintable, result.notice))
+            with contextlib.suppress(OSError):  # a closed standard error must not end the session
+                self._write(f"mesos-actor: {text}\r\n".encode())
+        self._last = result.notice
+
+
 class InputSender:
     """Sends the input of the session `name`, with several chunks in flight.
 
@@ -159,6 +175,7 @@ class ExecSession:
         self.name = new_id()
         self.signals: asyncio.Queue[int] = asyncio.Queue()
         self.keys: DetachKeys | None = None
+        self.notices: Notices | None = None
         self._client = client
         self._agent = agent
         self._shown = shown
@@ -166,7 +183,10 @@ class ExecSession:
 
     async def ask(self, request: Request, limit_s: float = math.inf) -> ExecResult:
         """Repeat the request until it is answered."""
-        return await ask_until_answered(self._client, self._agent, request, limit_s)
+        result = await ask_until_answered(self._client, self._agent, request, limit_s)
+        if self.notices is not None:
+            self.notices.show(result)
+        return result
 
     async def run(self, interactive: bool) -> int:
         """Return a shell's status. Reads and writes wait without limit; the keep-alives notice a silent agent."""

@@ -160,3 +160,33 @@ def test_a_control_master_waits_for_its_job_and_ends_with_it_as_detached_process
     lab.ok("cancel", "later")
     until(lambda: not lab.pids_with("sleep 86402") and not control.exists(), "all have ended")
     assert b"is cancelled, so there is nothing to enter" in run(lab, "ssh", "later.mesos", status=255).stderr
+
+
+def test_silent_sessions_hear_of_the_idle_limit_before_and_at_the_end(lab: Cluster) -> None:
+    submit(lab, "forgotten", "--idle-limit", "28s")  # its seven seconds of notice include a keep-alive
+    ssh = lab.spawn_program("silent", line(lab, "ssh", "forgotten.mesos", "echo in; sleep 1000"), None)
+    until(ssh.out, "ssh is in the task")
+    by_exec = lab.spawn_cli("exec", "forgotten", "--", "sleep", "1000")
+
+    for session in (ssh, by_exec):
+        *warnings, end = session.ended().err.splitlines()
+        assert "Idle, and will be ended" in warnings[-1]
+        assert "Ended at its idle limit" in end
+
+
+@pytest.mark.skipif(not can_have_members(), reason="needs root, for a team")
+def test_a_name_means_the_users_own_job_and_never_a_colleagues_in_its_place(lab: Cluster) -> None:
+    as_alice = lab.user_env
+    lab.user_env = {}
+    as_bob = invite(lab, "bob")
+    lab.ok("access", "set", "@ads", "--members", "alice,bob")
+    for name, env in (("bob", as_bob), ("alice", as_alice)):
+        lab.user_env = env
+        submit(lab, "common", "--env", f"WHOSE={name}")
+
+    for address in ("common.mesos", "common.0.mesos"):
+        assert run(lab, "ssh", address, "echo $WHOSE").stdout == b"alice\n"
+
+    own_id = run(lab, "ssh", "common.mesos", "echo $MESOS_FRAMEWORK_ID").stdout.decode().strip()
+    lab.ok("cancel", own_id)
+    assert b"is cancelled" in run(lab, "ssh", "common.mesos", "true", status=255).stderr

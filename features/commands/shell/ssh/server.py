@@ -22,7 +22,7 @@ from .....protocol.task_state import TERMINAL
 from .....runtime.agent_client import read_task
 from .....runtime.client import Client
 from .....runtime.loop_signals import loop_signals
-from ..exec_session import REPEAT_S, run_beside, write_output
+from ..exec_session import REPEAT_S, Notices, run_beside, write_output
 from ..forwarding import CLOSE_S, Tunnel
 from .programs import connector_command, sftp_command, shell_command
 from .sessions import ChannelSession
@@ -185,7 +185,7 @@ class TaskServer(asyncssh.SSHServer):
         write_error = channel.write_stderr
         reader = asyncssh.SSHReader(process, channel)
         writer = asyncssh.SSHWriter(process, channel)
-        session = ChannelSession(self._client, self._task, reader, writer, write_error)
+        session = ChannelSession(self._client, self._task, reader, writer, write_error, Notices(write_error))
         # A closed channel has nobody left to tell.
         with contextlib.closing(channel), contextlib.suppress(ConnectionError, asyncssh.DisconnectError):
             try:

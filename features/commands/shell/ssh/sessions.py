@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import signal
 import time
 from collections.abc import Callable
@@ -23,7 +24,16 @@ from .....protocol.messages.exec_sessions import (
 from .....protocol.messages.values import Command
 from .....runtime.agent_client import agent_of
 from .....runtime.client import Client, new_id
-from ..exec_session import PROMPT_S, REPEAT_S, InputSender, Request, ask_until_answered, run_beside, shell_status
+from ..exec_session import (
+    PROMPT_S,
+    REPEAT_S,
+    InputSender,
+    Notices,
+    Request,
+    ask_until_answered,
+    run_beside,
+    shell_status,
+)
 from ..forwarding import CLOSE_S
 
 if TYPE_CHECKING:
@@ -43,6 +53,7 @@ class ChannelSession:
         reader: asyncssh.SSHReader[bytes],
         writer: asyncssh.SSHWriter[bytes],
         write_error: Callable[[bytes], None],
+        notices: Notices | None = None,
     ) -> None:
         self._client = client
         self._container_id = task["container_id"]
@@ -51,6 +62,7 @@ class ChannelSession:
         self._reader = reader
         self._writer = writer
         self._write_error = write_error
+        self._notices = notices
 
     async def run(self, command: Command, terminal: Window | None = None) -> int:
         """Return the command's status as a shell would. Raises BrokenPipeError if ssh closes the channel first,
@@ -66,11 +78,14 @@ class ChannelSession:
             await self._client.ask(self._agent, request, request.operation_id, CLOSE_S)
             raise
 
-    async def _ask(self, request: Request) -> ExecResult:
-        return await ask_until_answered(self._client, self._agent, request)
+    async def _ask(self, request: Request, limit_s: float = math.inf) -> ExecResult:
+        result = await ask_until_answered(self._client, self._agent, request, limit_s)
+        if self._notices is not None:
+            self._notices.show(result)
+        return result
 
     async def _ask_soon(self, request: Request) -> None:
-        await ask_until_answered(self._client, self._agent, request, SILENCE_S)
+        await self._ask(request, SILENCE_S)
 
     async def _copy_output(self) -> int:
         offset_bytes = 0

@@ -496,7 +496,8 @@ class Launches(TermPart):
     ) -> LaunchPlan:
         """Decide which tasks can start on what is left of the grant, beside `executors`. Changes nothing."""
         plan = LaunchPlan(grant.rest, dict(executors), len(tasks))
-        plan.time_limits = self.cluster.time_limits.on_host(framework, grant.role, grant.agent)
+        is_driver = framework.framework_id in self.scheduling.state.workers
+        plan.time_limits = self.cluster.time_limits.on_host(framework, grant.role, grant.agent, is_driver)
         agent_id = grant.agent.agent_id
         if group_problem:
             rejection = _Rejection(agent_id, Reason.TASK_GROUP_INVALID, group_problem, TaskState.ERROR)

@@ -9,6 +9,7 @@ The rules, in which 0 means for ever:
 4. The default is chosen for a demand, before the host. Or a task would be killed early just because it happened to land
    in a partition for short work. Only a task that was never declared gets the default of its host.
 5. A command without an idle limit gets that of its nearest role that has one. A sidecar ends with its main task.
+   A driver gets none: it may rest while its workers compute, and they would end with it.
 """
 
 from __future__ import annotations
@@ -216,7 +217,9 @@ class TimeLimitTable:
         """The same for a host that need not exist yet."""
         return self._default_ms(role, _partitions_in([_membership_of(info)])[0])
 
-    def on_host(self, framework: FrameworkEntry, role: Role, agent: AgentEntry) -> HostLimits | None:
+    def on_host(
+        self, framework: FrameworkEntry, role: Role, agent: AgentEntry, is_driver: bool = False
+    ) -> HostLimits | None:
         """None if no limits bind the framework."""
         if not self.binds(framework):
             return None
@@ -230,7 +233,7 @@ class TimeLimitTable:
         # An exclusive task is larger than it was declared, and one with sidecars is smaller.
         default_ms = next(iter(defaults_ms.values()), self.default_on(agent, role))
         idle_ms = next((limit.idle_ms for limit in self._of_roles(role) if limit.idle_ms), 0)
-        return HostLimits(self.strictest_on(agent, role), default_ms, defaults_ms, idle_ms)
+        return HostLimits(self.strictest_on(agent, role), default_ms, defaults_ms, 0 if is_driver else idle_ms)
 
     def mark_offer(self, framework: FrameworkEntry, offer: Offer) -> Offer:
         """Add what may not run there. An offer that is made for one demand could be used for another."""

@@ -120,6 +120,17 @@ def test_a_roles_default_spares_services_gangs_and_tasks_with_their_own_limit() 
     assert (len(sim.ledger()), len(sim.agents[0].running())) == (6, 5)
 
 
+def test_a_roles_default_spares_a_driver_that_waits_for_its_workers() -> None:
+    sim = hosts("cpus:4")
+    sim.run(2)
+    ask(sim, UpdateTimeLimit(OperationId("t"), TimeLimit("role", "lab", idle_ms=20_000)), "cluster")
+    workers = {"name": "workers", "command": ["sleep", "1000"], "mem": 32}
+    sim.play([batch(0, "driver", 0, command=IDLE, role="lab", service=[workers])])
+    sim.run(60)
+
+    assert (len(sim.ledger()), len(sim.agents[0].running())) == (2, 2)
+
+
 @pytest.mark.parametrize(
     ("is_quiet", "command", "promise"), [(True, ["sleep", "1000"], "kills-have-causes"), (False, IDLE, "limits-hold")]
 )

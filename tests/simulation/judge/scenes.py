@@ -11,7 +11,7 @@ from mesos_actor.simulation.judge.record import Process
 from mesos_actor.testing import SECOND_US, SimCluster, cluster, workload
 from tests.actors.problems import listing
 
-BATCH_KEYS = ("role", "priority", "preemptible", "hold", "nice")
+BATCH_KEYS = ("role", "priority", "preemptible", "hold", "nice", "service")
 POOL = {
     "name": "cloud",
     "resources": "cpus:2;mem:1024",

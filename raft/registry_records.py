@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any
 
+import msgspec
+
 from ..protocol.access import Access
 from ..protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
 from ..protocol.keys import principal_of
@@ -21,9 +23,11 @@ from ..protocol.messages.registry import (
     AgentRecord,
     AnyClusterRecord,
     AuditRecord,
+    BannedKeyRecord,
     ClusterRecord,
     EventsRecord,
     FrameworkRecord,
+    HttpSecretRecord,
     InvitationRecord,
     KeyRecord,
     MemberRecord,
@@ -35,7 +39,7 @@ from ..protocol.messages.registry import (
     name_in_key,
 )
 from ..protocol.messages.values import FrameworkInfo
-from ..protocol.ownership import LOCAL
+from ..protocol.ownership import BANNED, LOCAL
 from ..protocol.passed_variables import is_passed
 from ..protocol.validation.access import make_teams
 from .accounts import Account, Accounts, size_of
@@ -45,7 +49,8 @@ VERSION = 8
 may change anything, and ids are sequential. 2: clients may change only their own records, framework ids are
 unguessable, and each principal's frameworks are limited. 3: cordons, maintenance, jobs and the event journal. 4
 and 5: see docs/internals/registry.md. 6: a job may reserve numbers, and small passed variables count less. 7: past use,
-dormant jobs; batches and passed variables have limits of their own. 8: files of teams, `:own`, limits for each user."""
+dormant jobs; batches and passed variables have limits of their own. 8: files of teams, `:own`, limits for each user,
+HTTP secrets, keys that expire."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, the longest unreachable one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000
@@ -58,6 +63,20 @@ MAX_STATE_BYTES = 512 << 20
 the limit nothing new is admitted, but known agents that re-register may exceed it by half."""
 AMPLE_BYTES = 1 << 20
 """An upper bound on the size of one record."""
+
+
+class Applied(msgspec.Struct, frozen=True, gc=False):
+    """A successful command. `records` are the resulting records, `removed` the deleted keys."""
+
+    records: tuple[AnyClusterRecord, ...] = ()
+    removed: tuple[str, ...] = ()
+
+
+class NotApplied(msgspec.Struct, frozen=True, gc=False):
+    """Nothing changed. Reasons: those of ProposalRefused."""
+
+    reason: str
+    text: str
 
 
 class RegistryState:
@@ -79,6 +98,7 @@ class RegistryState:
         self.quotas: dict[Role, QuotaRecord] = self.tables[QuotaRecord]
         self.members: dict[str, MemberRecord] = self.tables[MemberRecord]
         self.keys: dict[str, KeyRecord] = self.tables[KeyRecord]
+        self.http_secrets: dict[str, HttpSecretRecord] = self.tables[HttpSecretRecord]
         self.invitations: dict[str, InvitationRecord] = self.tables[InvitationRecord]
         self.principals: dict[bytes, Principal] = {}
         """The public keys of both, with their principals."""
@@ -188,6 +208,12 @@ class RegistryState:
             if replaced is not None:
                 self.passed_bytes[replaced.principal] -= passed_bytes(replaced)
             self.passed_bytes[record.principal] += passed_bytes(record)
+        elif isinstance(record, BannedKeyRecord):
+            self.principals[record.public.encode()] = BANNED
+            self.has_new_principals = True
+        elif isinstance(record, KeyRecord) and record.is_expired:
+            self.principals.pop(record.public.encode(), None)
+            self.has_new_principals = True
         elif isinstance(record, KeyRecord | InvitationRecord):
             self.principals[record.public.encode()] = principal_of(record)
             self.has_new_principals = True
@@ -217,7 +243,7 @@ class RegistryState:
         elif isinstance(record, SecretRecord):
             self.passed_bytes[record.principal] -= passed_bytes(record)
         elif isinstance(record, KeyRecord | InvitationRecord):
-            del self.principals[record.public.encode()]
+            self.principals.pop(record.public.encode(), None)
             self.has_new_principals = True
         return key_of(record)
 

@@ -32,14 +32,15 @@ from ..protocol.messages.registry import (
 )
 from ..protocol.ownership import LOCAL
 from . import registry_state as registry
-from .command_rules import needed_version
 from .registry_records import (
     MAX_AGENTS,
     MAX_FRAMEWORKS,
     VERSION,
+    Applied,
+    NotApplied,
     RegistryState,
 )
-from .registry_state import Applied, NotApplied
+from .rules.command_rules import needed_version
 
 FORMAT_VERSION = VERSION
 """The newest version of proposals and images that this release knows. A newer one stops the replica."""

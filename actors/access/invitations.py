@@ -12,6 +12,8 @@ from ...protocol.messages.access import Invite, Join, PublishedKeys, RevokeKeys
 from ...protocol.messages.registry import (
     AddInvitation,
     AddJobKey,
+    BanKey,
+    BannedKeyRecord,
     Committed,
     InvitationRecord,
     KeyRecord,
@@ -19,15 +21,16 @@ from ...protocol.messages.registry import (
     RemoveKeys,
 )
 from ...protocol.messages.scheduler import OperationResult
-from ...protocol.ownership import INVITED_PRINCIPAL
+from ...protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
 from ..registry_client import Operation, RegistryClient, request_of
 from ..tables.key_table import KeyFiles
 from ..tables.term_tables import TermPart, TermTables
-from .authorizer import MAX_NAME_CHARS, MAX_PUSHED_BYTES
+from .authorizer import MAX_NAME_CHARS
 from .job_keys import JobKeys
+from .logins import Logins
 
 NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rotate the cluster's key, and try again"
 
@@ -35,11 +38,12 @@ NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rota
 class Invitations(TermPart):
     """Keeps `cluster.keys` equal to the registry's records."""
 
-    def __init__(self, tables: TermTables, registry: RegistryClient, job_keys: JobKeys) -> None:
+    def __init__(self, tables: TermTables, registry: RegistryClient, job_keys: JobKeys, logins: Logins) -> None:
         super().__init__(tables)
         self.table = tables.cluster.keys
         self.registry = registry
         self.job_keys = job_keys
+        self.logins = logins
 
     @recovers(KeyRecord)
     def recover_key(self, ctx: Context, record: KeyRecord) -> None:
@@ -51,22 +55,21 @@ class Invitations(TermPart):
     def recover_invitation(self, _ctx: Context, record: InvitationRecord) -> None:
         self.table.put(record)
 
+    @recovers(BannedKeyRecord)
+    def recover_ban(self, _ctx: Context, record: BannedKeyRecord) -> None:
+        self.table.ban(record.public)
+
     def use_files(self, ctx: Context, files: KeyFiles) -> None:
         """Follow this master's key directory."""
         self.table.use_files(files)
-        self._tell_agents(ctx)
-
-    def _tell_agents(self, ctx: Context) -> None:
-        connected = [agent for agent in self.cluster.agents.values() if agent.connected]
-        for agent in connected[: MAX_PUSHED_BYTES // len(msgspec.msgpack.encode(self.table.for_agents))]:
-            agent.send_keys(ctx, self.term.number, self.table)
+        self.logins.publish(ctx)
 
     def _propose(
         self,
         ctx: Context,
         sender: Address,
         message: Invite | Join | RevokeKeys,
-        command: AddInvitation | RedeemInvitation | RemoveKeys,
+        command: AddInvitation | RedeemInvitation | RemoveKeys | BanKey,
     ) -> None:
         # Without the id, a delayed duplicate could bring back what was revoked, or revoke what came later.
         request_id = f"{ctx.principal} {type(message).__name__} {message.operation_id}" if message.operation_id else ""
@@ -74,13 +77,14 @@ class Invitations(TermPart):
 
     @handles(Invite, sender=Sender.OPERATOR)
     def on_invite(self, ctx: Context, sender: Address, message: Invite) -> None:
-        if problem := invitation_error(message.user, message.uses, message.valid_ms) or self._agents_error(
-            message.user
-        ):
+        problem = invitation_error(message.user, message.uses, message.valid_ms, message.key_valid_ms)
+        if problem := problem or self._agents_error(message.user):
             self.replies.refuse(ctx, sender, message, "invalid", problem)
             return
         expires_us = ctx.now_us + message.valid_ms * 1_000
-        command = AddInvitation(message.public, message.user, message.uses, expires_us, ctx.principal, ctx.now_us)
+        command = AddInvitation(
+            message.public, message.user, message.uses, expires_us, ctx.principal, ctx.now_us, message.key_valid_ms
+        )
         self._propose(ctx, sender, message, command)
 
     def _agents_error(self, user: str) -> str | None:
@@ -95,7 +99,7 @@ class Invitations(TermPart):
     @after_commit(AddJobKey)
     def job_key_added(self, ctx: Context, _operation: Operation, committed: Committed) -> None:
         self._take(committed)
-        self._tell_agents(ctx)
+        self.logins.publish(ctx)
         self.job_keys.watch(ctx)
 
     def _take(self, committed: Committed) -> None:
@@ -112,6 +116,10 @@ class Invitations(TermPart):
         known = self.table.keys.get(key_id(message.public))
         if invitation is None:
             self.replies.refuse(ctx, sender, message, "invalid", UNKNOWN_INVITATION)
+        elif known is not None and known.is_expired:
+            self.replies.refuse(
+                ctx, sender, message, "invalid", "This invitation's key has expired; get a new invitation"
+            )
         elif known is not None and known.invitation_id == name and not known.retired_until_us:
             self._welcome(ctx, sender, message, known)  # the first answer was lost
         elif problem := redemption_error(invitation, ctx.now_us) or self._agents_error(invitation.user):
@@ -131,7 +139,7 @@ class Invitations(TermPart):
             return
         ctx.log("key_joined", key=key.key_id, user=key.user, hostname=key.hostname, invited_by=key.invited_by)
         if key.user:
-            self._tell_agents(ctx)
+            self.logins.publish(ctx)
         for request in operation.requests:
             assert isinstance(request.message, Join)
             self._welcome(ctx, request.sender, request.message, key)
@@ -143,9 +151,20 @@ class Invitations(TermPart):
 
     @handles(RevokeKeys, sender=Sender.OPERATOR)
     def on_revoke_keys(self, ctx: Context, sender: Address, message: RevokeKeys) -> None:
+        for public, user in self.table.files.authorized.items():
+            if key_id(public.decode()) == message.name and not user.startswith(AGENT_PRINCIPAL):
+                self._propose(ctx, sender, message, BanKey(public.decode(), user))
+                return
         self._propose(ctx, sender, message, RemoveKeys(message.name))
+
+    @after_commit(BanKey)
+    def banned(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        for record in committed.records:
+            if isinstance(record, BannedKeyRecord):
+                self.table.ban(record.public)
+        self.revoked(ctx, operation, committed)
 
     @after_commit(RemoveKeys)
     def revoked(self, ctx: Context, operation: Operation, _committed: Committed) -> None:
-        self._tell_agents(ctx)
+        self.logins.publish(ctx)
         self.registry.answer_done(ctx, operation)

@@ -23,7 +23,7 @@ from ..ids import (
     id_number,
 )
 from ..resources.ranges import contains
-from .access import AccessRule, AccessTable, AuditLine, Teams
+from .access import AccessRule, AccessTable, AuditLine, HttpSecret, Teams
 from .base import Message, Record
 from .events import ClusterEvent
 from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow, Pool, PoolState
@@ -197,6 +197,7 @@ class InvitationRecord(Record, frozen=True):
     expires_us: int
     invited_by: str
     used: int = 0
+    key_valid_ms: int = 0
 
 
 class KeyRecord(Record, frozen=True):
@@ -215,12 +216,44 @@ class KeyRecord(Record, frozen=True):
     """If set, it is this framework's key, and `user` is `job:OWNER`."""
     retired_until_us: int = 0
     """If set, its agent is gone. Until then the key may still connect, only to be told so."""
+    expires_us: int = 0
+    """0: never."""
+    is_expired: bool = False
+    """The key admits nobody. Its record stays, so that the user's jobs keep their credentials until a revocation."""
+
+
+class BannedKeyRecord(Record, frozen=True):
+    """Key `banned-key/<id>`: a user's key that was revoked, and is refused although files in `authorized/` name it."""
+
+    key_id: str
+    public: str
+
+
+class HttpSecretRecord(Record, frozen=True):
+    """Key `http-secret/<id>`."""
+
+    key_id: str
+    secret: HttpSecret
+    made_by: str
+    since_us: int
+    expires_us: int = 0
+    """0: never."""
+
+    @property
+    def user(self) -> str:
+        return self.secret.user
+
+
+class SecretFilesRecord(Record, frozen=True):
+    """Key `secret-files`: the HTTP secrets that 0.3.0 kept in files have been taken over. No file is taken again, so
+    none can bring back a revoked secret."""
 
 
 class ClientKeysRecord(Record, frozen=True):
     """Key `client-keys` in an agent's store: the users' public keys with their principals."""
 
     clients: tuple[tuple[str, Principal], ...]
+    http_secrets: tuple[HttpSecret, ...] = ()
 
 
 AnyClusterRecord = (
@@ -240,6 +273,9 @@ AnyClusterRecord = (
     | SecretRecord
     | InvitationRecord
     | KeyRecord
+    | BannedKeyRecord
+    | HttpSecretRecord
+    | SecretFilesRecord
     | PastUseRecord
 )
 ClusterRecords = tuple[AnyClusterRecord, ...]
@@ -272,6 +308,9 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     SecretRecord: RecordKind("secret", "path"),
     InvitationRecord: RecordKind("invitation", "key_id"),
     KeyRecord: RecordKind("key", "key_id"),
+    BannedKeyRecord: RecordKind("banned-key", "key_id"),
+    HttpSecretRecord: RecordKind("http-secret", "key_id"),
+    SecretFilesRecord: RecordKind("secret-files"),
     AuditRecord: RecordKind("audit", "principal"),
 }
 """All registry record classes, in the order in which they are sent and exported."""
@@ -570,6 +609,7 @@ class AddInvitation(Message, frozen=True):
     expires_us: int
     invited_by: str
     now_us: int
+    key_valid_ms: int = 0
 
 
 class RedeemInvitation(Message, frozen=True):
@@ -589,9 +629,32 @@ class AddJobKey(Message, frozen=True):
     now_us: int
 
 
+class AddHttpSecrets(Message, frozen=True):
+    """Takes over `from_files`, if this is the first such command, and then registers `new`."""
+
+    from_files: tuple[HttpSecretRecord, ...]
+    new: HttpSecretRecord | None = None
+    link: str = ""
+    """For a session: the digest of the link that it spends."""
+
+
+class BanKey(Message, frozen=True):
+    """Revokes a key that a file admits as `user`, for ever, with the user's links and sessions."""
+
+    public: str
+    user: str
+
+
+class ExpireKeys(Message, frozen=True):
+    """Marks the keys with these ids as expired, and deletes the HTTP secrets with them."""
+
+    key_ids: tuple[str, ...]
+
+
 class RemoveKeys(Message, frozen=True):
     """Deletes the key or invitation with the id `name`; or else all of the user `name` with the invitations that she
-    made, or the key of the agent with that hostname. Refused if the name means several of them."""
+    made, or the key of the agent with that hostname. Refused if the name means several of them. HTTP secrets count
+    as keys. A user who loses one key also loses all links and sessions, since that key may have made them."""
 
     name: str
 
@@ -629,6 +692,9 @@ Command = (
     | AddInvitation
     | RedeemInvitation
     | RemoveKeys
+    | AddHttpSecrets
+    | ExpireKeys
+    | BanKey
     | AddJobKey
     | SetPastUse
 )
@@ -646,6 +712,9 @@ FIRST_VERSION: dict[type[Message], int] = {
     RedeemInvitation: 5,
     RemoveKeys: 5,
     AddJobKey: 5,
+    AddHttpSecrets: 8,
+    ExpireKeys: 8,
+    BanKey: 8,
     ChangeMembers: 5,
     ForgetAgents: 7,
     SetPastUse: 7,
@@ -669,6 +738,7 @@ NEW_WORK = (
     AppendAudit,
     AppendEvents,
     AddInvitation,
+    AddHttpSecrets,
     SetPastUse,
 )
 """Commands that a master refuses while its disk is nearly full. The other commands record what has already happened

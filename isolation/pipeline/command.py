@@ -30,8 +30,8 @@ from ..launcher.spawn import DEFAULT_PATH
 
 INHERITED = ("PATH", "HOME", "LANG")
 """The only variables that a task without an image inherits from the agent. Others may contain secrets."""
-NOBODY_IDS = (65_534, 4_294_967_294)
-"""The ids of `nobody` and `nfsnobody`, which are above those of people."""
+HIGH_SYSTEM_IDS = (range(61_184, 65_536), range(4_294_967_294, 1 << 32))
+"""The ids of systemd's dynamic users, of Debian's `slurm`, `ceph` and the like, and of `nobody` and `nfsnobody`."""
 
 _NONE: Mapping[str, str] = {}
 
@@ -55,10 +55,10 @@ def check_personal_account(launch: LaunchContainer) -> None:
 
     user = launch.command.user
     owner = owner_of(user)
-    if owner is None or owner.user_id < FIRST_PERSON_ID or owner.user_id in NOBODY_IDS:
+    if owner is None or owner.user_id < FIRST_PERSON_ID or any(owner.user_id in ids for ids in HIGH_SYSTEM_IDS):
         raise CommandError(
-            f"user: a member's own account needs an id from {FIRST_PERSON_ID} up, but {user!r} is a system account or "
-            "the agent's on this host"
+            f"user: by its id, {user!r} is a system account or the agent's on this host; if it is a person's account, "
+            "ask an operator to list it by name in that person's `users`"
         )
 
 

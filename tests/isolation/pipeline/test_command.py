@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import resource
+from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from mesos_actor.isolation.disk.homes import Homes
+from mesos_actor.isolation.host_paths.accounts import Owner
 from mesos_actor.isolation.launcher.program import Program
-from mesos_actor.isolation.pipeline.command import CommandError, limits_of, may_raise
+from mesos_actor.isolation.pipeline.command import CommandError, check_personal_account, limits_of, may_raise
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError
 from mesos_actor.isolation.pipeline.preparation import Preparation, Sandbox
@@ -116,3 +118,20 @@ def test_launch_with_limits_that_cannot_be_had_fails_with_the_reason(real: RealB
     failed = real.expect(ContainerFailed, A)
     assert failed.reason == "spawn"
     assert "nofile" in failed.text
+
+
+@pytest.mark.parametrize(
+    ("user_id", "is_personal"),
+    [(999, False), (1_000, True), (60_100, True), (61_184, False), (64_045, False), (65_534, False), (70_000, True)],
+)
+def test_own_accounts_exclude_the_ids_of_services(
+    user_id: int, is_personal: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    owner = Owner("ceph", user_id, user_id, (), "/")
+    monkeypatch.setattr("mesos_actor.isolation.pipeline.command.last_account", lambda _: owner)
+    launch = LaunchContainer(
+        A, FrameworkId("f"), Command(("id",), user="ceph"), Resources(), needs_personal_account=True
+    )
+
+    with nullcontext() if is_personal else pytest.raises(CommandError, match="system account"):
+        check_personal_account(launch)

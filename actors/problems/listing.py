@@ -31,7 +31,7 @@ from ..wall_clock import MIN_STEP_US
 from .addresses import of_addresses
 from .drivers import of_drivers
 from .idle_tasks import of_idle_tasks
-from .members import of_lost_role, of_root_users
+from .members import of_expired_users, of_lost_role, of_root_users
 from .memory_share import memory_share_rows
 from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
@@ -666,6 +666,7 @@ def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
     found += of_root_users(view)
+    found += of_expired_users(view)
     found += of_drivers(view)
     found += of_slow_starts(view)
     found += of_idle_tasks(view)

@@ -1,13 +1,17 @@
-"""The problems of users' rights: users whose tasks run as root, and jobs whose owner has left their team."""
+"""The problems of users' rights: tasks that run as root, and jobs whose owner has left or has no valid key."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from ...protocol.access import AGENT_USER, Access
+from ...protocol.messages.history import DAY_US
 from ..inspection.queries import View
 from ..tables.entries import FrameworkEntry
 from .problem import Problem, command, counted, named
+
+RENEWAL_GRACE_US = 7 * DAY_US
+"""For this long after a key has expired, its holder may just not have needed a new one yet."""
 
 
 def of_root_users(view: View) -> Iterator[Problem]:
@@ -39,6 +43,34 @@ def _may_be_root(access: Access, principal: str) -> bool:
     if access.has(principal, "all"):
         return False
     return any(access.may_run_as(principal, user) for user in ("root", "0", AGENT_USER))
+
+
+def of_expired_users(view: View) -> Iterator[Problem]:
+    """Yield a problem if people whose keys expired long ago can still use a job's credential. Only operators are told.
+
+    Ending those credentials unasked would break the services of whoever is on leave.
+    """
+    if not view.cluster.access.has(view.viewer.principal, "all"):
+        return
+
+    keys = view.cluster.keys.keys.values()
+    owners = {key.invited_by for key in keys if key.framework_id}
+    if not owners:
+        return
+
+    expired = [key for key in keys if key.is_expired and key.user in owners]
+    recent = {key.user for key in expired if view.now_us - key.expires_us < RENEWAL_GRACE_US}
+    names = sorted({key.user for key in expired} - recent - view.cluster.keys.key_holders())
+    if names:
+        yield Problem(
+            kind="users-expired",
+            severity="warning",
+            title=f"{counted(len(names), 'user')} without a valid key can still use the cluster",
+            text=f"The keys of {named(names)} have expired, but their jobs have credentials, which work from any host.",
+            remedy="Remove whoever has left, and let the others join again.",
+            command=command("team", "remove", names[0]),
+            count=len(names),
+        )
 
 
 def of_lost_role(framework: FrameworkEntry) -> Problem:

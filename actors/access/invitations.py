@@ -151,11 +151,12 @@ class Invitations(TermPart):
 
     @handles(RevokeKeys, sender=Sender.OPERATOR)
     def on_revoke_keys(self, ctx: Context, sender: Address, message: RevokeKeys) -> None:
+        self.logins.finish_takeover(ctx)
         for public, user in self.table.files.authorized.items():
             if key_id(public.decode()) == message.name and not user.startswith(AGENT_PRINCIPAL):
                 self._propose(ctx, sender, message, BanKey(public.decode(), user))
                 return
-        self._propose(ctx, sender, message, RemoveKeys(message.name))
+        self._propose(ctx, sender, message, RemoveKeys(message.name, message.spares_hosts))
 
     @after_commit(BanKey)
     def banned(self, ctx: Context, operation: Operation, committed: Committed) -> None:

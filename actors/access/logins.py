@@ -141,6 +141,11 @@ class Logins(TermPart):
             self.registry.propose(ctx, "secret-files", AddHttpSecrets(records))
             self.timers.arm(ctx, "secret-files", RETRY_US)
 
+    def finish_takeover(self, ctx: Context) -> None:
+        """Call this before a revocation. Otherwise a later leader would take over its files, with a revoked secret."""
+        if not self.table.has_taken_files:
+            self.registry.propose(ctx, "secret-files", AddHttpSecrets(self._from_files(ctx)))
+
     @after_commit(AddHttpSecrets)
     def added(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         for record in committed.records:

@@ -36,7 +36,8 @@ class KeyTable:
         """The keys of gone agents, also before the registry has retired them. They register no agent."""
         self.files = KeyFiles()
         self.secrets: dict[str, HttpSecretRecord] = {}
-        self._has_taken_files = False
+        self.has_taken_files = False
+        """Whether the registry has replaced the secrets in all masters' files."""
         self._banned: set[str] = set()
 
     def put(self, record: KeyRecord | InvitationRecord) -> None:
@@ -51,7 +52,7 @@ class KeyTable:
 
     def put_secret(self, record: HttpSecretRecord | SecretFilesRecord) -> None:
         if isinstance(record, SecretFilesRecord):
-            self._has_taken_files = True
+            self.has_taken_files = True
         else:
             self.secrets[record.key_id] = record
         self._changed()
@@ -79,7 +80,7 @@ class KeyTable:
     @property
     def secrets_in_files(self) -> tuple[HttpSecret, ...]:
         """The secrets that the registry has yet to take over. They count meanwhile, so an upgrade locks nobody out."""
-        return () if self._has_taken_files else self.files.http_secrets
+        return () if self.has_taken_files else self.files.http_secrets
 
     @property
     def http_secrets(self) -> tuple[HttpSecret, ...]:

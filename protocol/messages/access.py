@@ -117,6 +117,7 @@ class RevokeKeys(Message, frozen=True):
 
     operation_id: Id[OperationId]
     name: Id[str]
+    spares_hosts: bool = False
 
 
 # -- the access table and the audit log --------------------------------------------------------------------------------

@@ -657,6 +657,8 @@ class RemoveKeys(Message, frozen=True):
     as keys. A user who loses one key also loses all links and sessions, since that key may have made them."""
 
     name: str
+    spares_hosts: bool = False
+    """The name is a person's, even if a host has the same."""
 
 
 Command = (

@@ -69,6 +69,8 @@ def _first_version(command: Command) -> int:
     version = FIRST_VERSION.get(type(command), 1)
     if isinstance(command, AddInvitation) and command.key_valid_ms:
         return FIRST_VERSION[ExpireKeys]
+    if isinstance(command, RemoveKeys) and command.spares_hosts:
+        return FIRST_VERSION[SetTeams]
     if isinstance(command, CreateJob):
         return max(version, command.job.properties.registry_version)
     if isinstance(command, SetQuotas) and any(quota.user_limits for quota in command.quotas):

@@ -137,7 +137,7 @@ def remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKe
     if not found:
         of_user = [record for record in records if name and record.user == name]
         in_use = (key for key in state.keys.values() if not key.retired_until_us)
-        of_hosts = [key for key in in_use if not key.user and key.hostname == name]
+        of_hosts = [key for key in in_use if not key.user and key.hostname == name and not command.spares_hosts]
         # Her open invitations would let her back in, under another name.
         made = [
             invitation for invitation in state.invitations.values() if invitation.invited_by == name != invitation.user

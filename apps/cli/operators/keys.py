@@ -226,13 +226,20 @@ def revoke(
                 print(f"{own / changed} is deleted; delete it wherever it was copied")
         print("if that host has also joined by invitation, run this again")
         return
+    revoke_in_cluster(cluster, name)
+
+
+def revoke_in_cluster(cluster: SecureConnection, name: str, *, spares_hosts: bool = False) -> None:
+    """Revoke what the leader knows under this name or ID, and print what remains. Exits if a file must be deleted."""
     known = cluster.query("keys")
     named = [row for row in known if name in (row["name"], row["key_id"])]
+    if spares_hosts:
+        named = [row for row in named if row["kind"] != "agent"]
     (table,) = cluster.query("access")
     in_files = [row for row in named if row["source"] == "file"]
     has_invited = any(row["source"] == "invitation" and row["invited_by"] == name for row in known)
     if not in_files or in_files != named or has_invited:
-        cluster.order(RevokeKeys(new_id(), name))
+        cluster.order(RevokeKeys(new_id(), name, spares_hosts))
 
     files = [row for row in in_files if not _ban(cluster, row)]
     if not files:

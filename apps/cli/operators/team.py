@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from ....protocol.access import GROUP_PREFIX, Access, is_group
 from ....protocol.messages.access import AccessRule, AccessTable, ApplyTeams, Teams
+from ....protocol.ownership import TRUSTED
 from ....protocol.validation.access import changed_table, digest_of, quota_changes
 from ....protocol.validation.quotas import INVALID
 from ....runtime.connection import Connection, new_id
@@ -45,8 +46,15 @@ def _people_in(table: AccessTable) -> set[str]:
 
 
 def _key_holders(cluster: Connection) -> set[str]:
-    """The people who have a key or an open invitation."""
-    return {row["name"] for row in cluster.query("keys") if row["kind"] != "agent"}
+    """The people who have a valid key or an open invitation."""
+    return {row["name"] for row in cluster.query("keys") if row["kind"] == "user" and row["source"] != "expired"}
+
+
+def _revocable_people(cluster: Connection) -> set[str]:
+    """The people who have any key, secret or invitation, or have made an invitation that is still open."""
+    rows = cluster.query("keys")
+    inviters = {row["invited_by"] for row in rows if row["source"] == "invitation"} - TRUSTED
+    return inviters | {row["name"] for row in rows if row["kind"] != "agent"}
 
 
 def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: bool) -> None:
@@ -69,6 +77,7 @@ def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: b
     # These are asked first, since the file may take away the right to ask.
     warn_of_agents(cluster, after.table)
     key_holders = _key_holders(cluster)
+    revocable = _revocable_people(cluster)
     if dry_run:
         note("nothing was changed" + ("; applying this file needs --force" if losses else ""))
         return
@@ -79,7 +88,7 @@ def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: b
         note("from now on, whoever is not in the file can start nothing")
     for name in sorted(_people_in(after.table) - _people_in(before.table) - key_holders):
         note(f"{name} has no key yet: mesos-actor invite user {name}")
-    for name in sorted((_people_in(before.table) - _people_in(after.table)) & key_holders):
+    for name in sorted((_people_in(before.table) - _people_in(after.table)) & revocable):
         note(f"{name} still has a key; revoke it: mesos-actor team remove {name}")
 
 
@@ -113,7 +122,7 @@ def remove(user: Member, force: Force = False, cluster: SecureConnection = CLUST
     """Take a person out of all teams, and revoke the person's keys. If that fails halfway, run it again."""
     before = _ask_teams(cluster)
     is_listed = user in _people_in(before.table)
-    has_key = user in _key_holders(cluster)
+    has_key = user in _revocable_people(cluster)
     if not (is_listed or has_key):
         fail(f"{user!r} is in no team and has no key; see: mesos-actor team show")
     if cluster.query("access")[0]["asker"] == user:
@@ -128,7 +137,7 @@ def remove(user: Member, force: Force = False, cluster: SecureConnection = CLUST
         cluster.order(_make_order(before, after))
         print(f"{user} is in no team any more")
     if has_key:
-        keys.revoke(user, cluster)
+        keys.revoke_in_cluster(cluster, user, spares_hosts=True)
 
 
 team = Group("Add and remove members, and print the teams as a file.", show, add, remove)

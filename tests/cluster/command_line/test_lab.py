@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 from pathlib import Path
@@ -111,6 +112,22 @@ def check_system_accounts(lab: Lab) -> None:
     lab.operate("mesos-actor team remove toor")
 
 
+def check_what_a_removal_revokes(lab: Lab) -> None:
+    """One person has the name of a host, and another has nothing left but an invitation that she has made."""
+    lab.operate("mesos-actor init --http gpu1")
+    assert "mesos-actor join" in lab.operate("mesos-actor team add lab gpu1")
+    lab.operate("mesos-actor team remove gpu1")
+
+    lab.operate("mesos-actor access set olga --rights all; mesos-actor invite user olga >olga.invitation")
+    lab.join("olga")
+    lab.work("olga", "mesos-actor invite user friend")
+    lab.operate("""mesos-actor keys revoke $(mesos-actor keys list | awk '$3 == "olga" {print $1}')""")
+    lab.operate("mesos-actor team remove olga")
+
+    rows = json.loads(lab.operate("mesos-actor keys list --json"))
+    assert [row["kind"] for row in rows if row["name"] in ("gpu1", "friend")] == ["agent"]
+
+
 def check_a_leaver(lab: Lab) -> None:
     lab.work("alice", "mesos-actor submit --name train --gpus 1 --cpus 0.1 --instances 3 -- sleep 999")
     wait_until(lambda: "allows each user gpus:2" in lab.work("alice", "mesos-actor why train"), "she is at her limit")
@@ -135,3 +152,4 @@ def test_three_people_start_a_fourth_joins_and_the_first_leaves(tmp_path: Path) 
         check_a_new_member(lab)
         check_a_leaver(lab)
         check_system_accounts(lab)
+        check_what_a_removal_revokes(lab)

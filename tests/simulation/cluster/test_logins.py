@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.problems import members
 from mesos_actor.actors.tables.key_table import KeyFiles
 from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.keys import LINK_VALID_MS, key_id, secret_digest
@@ -187,3 +188,37 @@ def test_a_revoked_key_of_a_file_stays_out_under_the_next_leader(sim: SimCluster
     assert listed(sim) == []
     assert sim.leader.cluster.keys.for_agents.clients == ((public, BANNED),)
     assert "in use" in ask(sim, "cluster", Invite(new_id(sim), public, "eve", 1, 60_000)).text
+
+
+def test_a_secret_that_only_a_follower_has_does_not_bring_a_revoked_user_back(sim: SimCluster) -> None:
+    old = (HttpSecret(secret_digest("ann.old"), ANN, "http"),)
+    for master in sim.masters:
+        if not master.leads:
+            master.actor.key_files = lambda: KeyFiles(http_secrets=old)
+    join(sim, ANN)
+
+    assert ask(sim, "cluster", RevokeKeys(new_id(sim), ANN)).ok
+    change_leader(sim)
+    assert listed(sim) == []
+
+
+def test_operators_hear_of_a_credential_that_outlasts_its_owners_key(
+    sim: SimCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def commands(viewer: str = "cluster") -> list[str]:
+        (status,) = rows(sim, viewer, "status")
+        return [problem["command"] for problem in status["problems"] if problem["kind"] == "users-expired"]
+
+    monkeypatch.setattr(members, "RENEWAL_GRACE_US", 10_000_000, raising=False)
+    join(sim, "idle", 5_000)
+    join(sim, ANN, 5_000)
+    submit(sim, "batch", {"name": "b", "task": [{"name": "t", "command": ["sleep", "99"], "credential": True}]}, ANN)
+    sim.run(7)
+    assert commands() == []
+
+    sim.run(10)
+    assert commands() == ["mesos-actor team remove ann"]
+    assert commands("eve") == []
+
+    join(sim, ANN, 60_000)
+    assert commands() == []

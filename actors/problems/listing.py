@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict, replace
 
+from ...protocol.access import DEFAULT_ROLE
 from ...protocol.ids import AgentId, FrameworkId, TaskId, id_number, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.containers import ONLY_LOOPBACK
@@ -416,6 +417,10 @@ def of_framework(
         if waits and is_served:
             continue
         if view.now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0) or (waits and is_hopeless):
+            if fault.kind == "starved":
+                obstacle = obstacle or _obstacle_of_gang(finder, framework)
+                if obstacle is None and not view.forecasts.is_hopeless(framework.framework_id, view.now_us):
+                    continue  # it merely waits its turn
             problem = _of_fault(view, framework, progress, fault, since_us, is_name_unique)
             cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
             yield replace(problem, **_advice(cause)) if cause else problem
@@ -423,6 +428,12 @@ def of_framework(
         title = f"A task of {framework.info.name} cannot start"
         framework_id = framework.framework_id
         yield Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
+
+
+def _obstacle_of_gang(finder: ObstacleFinder, batch: FrameworkEntry) -> Obstacle | None:
+    """What keeps the ranks of a gang from starting together, although each of them would fit."""
+    gangs = (Needs.of(demand) for demand in batch.demands[:MAX_DEMANDS] if demand.gang)
+    return next(filter(None, map(finder.obstacle, gangs)), None)
 
 
 def _number(framework: FrameworkEntry) -> str:
@@ -566,10 +577,10 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
     match fault.kind:
         case "starved":
             title = f"{name} has no running task"
-            text = f"It waits in the queue with {counted(fault.count, 'task')} of {_needs(progress)}."
+            text = f"Waiting will make no room for its {counted(fault.count, 'task')} of {_needs(progress)}."
             if fault.text:
                 text += f" It starts only together with the minimum of its services: {quoted(fault.text)}."
-            remedy = "See its place, the reason and the expected start."
+            remedy = "See the reason. Then ask for less, or add hosts."
             line = why
         case "not-scaling":
             title = f"{name} cannot read the number by which it scales"
@@ -685,7 +696,16 @@ def problems(view: View) -> list[Problem]:
             found += of_framework(view, finder, framework, names[framework.info.name] == 1)
         if framework.job is not None and framework.job.properties.has_copies:
             found += _of_loopback(framework)
-    return sorted(found, key=lambda problem: problem.severity != "critical")
+    found.sort(key=lambda problem: problem.severity != "critical")
+    return [_with_role(view, problem) for problem in found]
+
+
+def _with_role(view: View, problem: Problem) -> Problem:
+    """Add the role of the problem's job, unless the cause is in a host or a master, which only an operator can mend."""
+    framework = view.cluster.frameworks.get(FrameworkId(problem.framework_id))
+    if framework is None or problem.agent_id or (problem.kind == "scheduler-away" and framework.scheduler_problem):
+        return problem
+    return replace(problem, role=next(iter(framework.info.roles), DEFAULT_ROLE))
 
 
 def _waits_for_driver(view: View, framework: FrameworkEntry) -> bool:

@@ -28,6 +28,7 @@ from mesos_actor.protocol.ids import (
     node_of,
 )
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.history import ExportedHistory
 from mesos_actor.protocol.messages.raft import (
     DescribeMember,
     MemberDescription,
@@ -67,6 +68,9 @@ RECORDS: tuple[AnyClusterRecord, ...] = (
 )
 TEXT = encode_backup(RECORDS, 40, 3, 9)
 BACKUP = decode_backup(TEXT)
+KEYLESS_TEXT = encode_backup((ClusterRecord(ClusterId("c"), 1, 2), *RECORDS[1:]), 40, 3, 9)
+"""The backup of a cluster without keys, which a master with any key may import."""
+KEYLESS = decode_backup(KEYLESS_TEXT)
 
 
 def address_of(name: str) -> Address:
@@ -169,6 +173,8 @@ class FakeClient(Client):
         self.replicas = replicas
 
     async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
+        if actor_of(to) == "history":
+            return ExportedHistory(operation_id)
         assert actor_of(to) == "registry"
         answer = self.replicas.answer(node_of(to).removeprefix("tcp://"), message)
         if answer is None:
@@ -554,7 +560,7 @@ def imports(monkeypatch: pytest.MonkeyPatch) -> Imports:
 
 @pytest.fixture
 def saved(tmp_path: Path) -> str:
-    (tmp_path / "saved.json").write_bytes(TEXT)
+    (tmp_path / "saved.json").write_bytes(KEYLESS_TEXT)
     return str(tmp_path / "saved.json")
 
 
@@ -567,10 +573,10 @@ def test_import_prepares_one_of_several_masters(cli: Cli, imports: Imports, save
 
     path = work / "master" / "registry"
     assert ended.status == 0, ended
-    assert imports.calls == [(path, BACKUP, "127.0.0.1:5051", tuple(THREE.split(",")))]
+    assert imports.calls == [(path, KEYLESS, "127.0.0.1:5051", tuple(THREE.split(",")))]
     assert path.parent.is_dir()
     assert ended.out.startswith(f"{path}: cluster c as of index 40")
-    assert digest(BACKUP) in ended.out
+    assert digest(KEYLESS) in ended.out
     assert "next: import the same file on 127.0.0.1:5050, 127.0.0.1:5052" in ended.err
     assert "without --initialize" in ended.err
     assert "never start a former disk" in ended.err
@@ -594,11 +600,11 @@ def test_roots_import_belongs_to_the_owner_of_the_masters_key(cli: Cli, saved: s
 def test_import_prepares_a_cluster_of_one_host(
     cli: Cli, imports: Imports, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(TEXT)))
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(KEYLESS_TEXT)))
     ended = cli("registry", "import", "-", "--work-dir", str(tmp_path / "w"))
 
     assert ended.status == 0, ended
-    assert imports.calls == [(tmp_path / "w" / "registry", BACKUP, "127.0.0.1:5050", ("127.0.0.1:5050",))]
+    assert imports.calls == [(tmp_path / "w" / "registry", KEYLESS, "127.0.0.1:5050", ("127.0.0.1:5050",))]
     assert "then: start it as always" in ended.err
 
 

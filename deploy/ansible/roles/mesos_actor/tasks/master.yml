@@ -1,11 +1,24 @@
+- name: Keep what was added by hand to the second key directory of 0.3.0, such as certificates
+  ansible.builtin.command:
+    cmd: cp -a /etc/mesos-actor/master-keys/. /etc/mesos-actor/keys/
+    removes: /etc/mesos-actor/master-keys
+
 - name: Copy the keys for the master's user
   ansible.builtin.copy:
     src: "{{ mesos_actor_key_dir }}/"
-    dest: /etc/mesos-actor/master-keys/
+    dest: /etc/mesos-actor/keys/
     owner: mesos-actor
     mode: "0600"
     directory_mode: "0700"
   diff: false
+
+# The copy leaves the owner of a directory that exists already.
+- name: Give the key directory to the master's user
+  ansible.builtin.file:
+    path: /etc/mesos-actor/keys
+    owner: mesos-actor
+    recurse: true
+    follow: false
 
 - name: Look for the registry
   ansible.builtin.stat:

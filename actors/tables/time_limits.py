@@ -10,6 +10,8 @@ The rules, in which 0 means for ever:
    in a partition for short work. Only a task that was never declared gets the default of its host.
 5. A command without an idle limit gets that of its nearest role that has one. A sidecar ends with its main task.
    A driver gets none: it may rest while its workers compute, and they would end with it.
+6. Nor does a command with a credential, unless it holds GPUs. It may be a workflow tool that waits for the jobs that it
+   has submitted, and nothing records which job has submitted another.
 """
 
 from __future__ import annotations
@@ -33,6 +35,12 @@ WORK_PER_HOST = 4
 """The comparisons with hosts and constraints for one message. Beyond it, every host counts as suitable."""
 
 
+def _takes_default_idle_limit(task: Task) -> bool:
+    if task.command is None or task.idle_limit_ms or task.sidecar:
+        return False
+    return not task.command.credential or task.resources.scalar("gpus") > 0
+
+
 class HostLimits(NamedTuple):
     """What holds for the tasks of one framework and role on one host."""
 
@@ -52,7 +60,7 @@ class HostLimits(NamedTuple):
     def apply(self, task: Task) -> Task:
         """Return the task with its default limits, and with no grace period by which it could evade the maximum."""
         task = self._with_default(task)
-        if self.idle_ms and task.command is not None and not (task.idle_limit_ms or task.sidecar):
+        if self.idle_ms and _takes_default_idle_limit(task):
             task = replace(task, idle_limit_ms=self.idle_ms)
 
         longest_grace_ms = self.strictest.max_ms - task.max_completion_ms + FREE_GRACE_MS

@@ -131,6 +131,25 @@ def test_a_roles_default_spares_a_driver_that_waits_for_its_workers() -> None:
     assert (len(sim.ledger()), len(sim.agents[0].running())) == (2, 2)
 
 
+def test_a_roles_default_spares_a_task_that_can_submit_jobs_unless_it_holds_a_gpu() -> None:
+    sim = hosts("cpus:4")
+    add_gpu_host(sim, reading(0))
+    sim.run(2)
+    ask(sim, UpdateTimeLimit(OperationId("t"), TimeLimit("role", "lab", idle_ms=20_000)), "cluster")
+    sim.play(
+        [
+            batch(0, "workflow", 0, command=IDLE, role="lab", credential=True),
+            batch(0, "with-gpu", 0, command=IDLE, role="lab", credential=True, gpus=1),
+            batch(0, "own-limit", 0, command=IDLE, role="lab", credential=True, idle_limit="20s"),
+        ]
+    )
+    sim.run(120)
+
+    ended = {job.name for job in sim.read_record().jobs if "idle limit" in job.outcome}
+    assert ended == {"with-gpu", "own-limit"}
+    assert [row["state"] for row in rows(sim, "tasks")].count("RUNNING") == 1
+
+
 @pytest.mark.parametrize(
     ("is_quiet", "command", "promise"), [(True, ["sleep", "1000"], "kills-have-causes"), (False, IDLE, "limits-hold")]
 )

@@ -14,6 +14,7 @@ from io import BufferedRandom
 from itertools import islice
 from pathlib import Path
 
+from ....isolation.pipeline.paths import TEMPORARY
 from ....protocol.errors import InvalidInput
 from ....protocol.validation.workdirs import MAX_WORKDIR_BYTES, WorkdirName
 from ....runtime.progress import activity
@@ -104,7 +105,10 @@ class Folder:
             )
 
         for name in self.sizes_bytes:
-            if name.partition("/")[0] in RESERVED_NAMES:
+            top_name = name.partition("/")[0]
+            if top_name in TEMPORARY.values():
+                raise InvalidInput(f"{self._where}: {top_name!r} is the task's temporary folder; rename or ignore it")
+            if top_name in RESERVED_NAMES:
                 raise InvalidInput(f"{self._where}: {name!r} would replace the task's own stream; rename or ignore it")
 
     def _total_text(self) -> str:

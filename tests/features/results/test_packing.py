@@ -73,10 +73,13 @@ def test_only_the_content_decides_the_name(top: Path) -> None:
         (".gitignore", "", r"The largest are 'data/set' \(1.0 GiB\)"),
         (".gitignore", "*", "has no files that git does not ignore"),
         ("stdout", "", "the task's own stream"),
+        (".tmp/notes", "", "'.tmp' is the task's temporary folder"),
+        (".var-tmp", "", "the task's temporary folder"),
         (".git", "damaged", "git cannot list it"),
     ],
 )
 def test_a_folder_that_cannot_be_sent_is_refused(top: Path, name: str, text: str, error: str) -> None:
+    (top / name).parent.mkdir(exist_ok=True)
     (top / name).write_text(text)
 
     with pytest.raises(InvalidInput, match=error):

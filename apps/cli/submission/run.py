@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import signal
 import time
 from collections.abc import Iterator
@@ -107,6 +108,8 @@ class Foreground(InstanceScheduler):
         self.unanswered = False
         #: The reason for the latest rejection by a master.
         self.refusal = ""
+        #: The memory of a task if that is only the default, and the user has not been told so yet; otherwise 0.
+        self.default_mem_mib = 0
         #: Holds the progress line; after the first launch, only for several tasks whose output is shown.
         self.progress_line = contextlib.ExitStack()
         self._activity = Activity("")
@@ -126,6 +129,14 @@ class Foreground(InstanceScheduler):
     def wait_because(self, why: str) -> None:
         """Tell the user why nothing starts, unless that was said."""
         self._waits.say(why)
+        if re.search(r"\bmem(ory)?\b", why):
+            self._suggest_less_memory()
+
+    def _suggest_less_memory(self) -> None:
+        if self.default_mem_mib:
+            asked = f"it asks for {self.default_mem_mib:,} MiB of memory, the default for its cpus"
+            _tell(f"{asked}; if it needs less, it may start sooner with --mem")
+            self.default_mem_mib = 0
 
     def on_start(self) -> None:
         self._activity = self.progress_line.enter_context(activity("waiting for a leading master"))
@@ -185,6 +196,8 @@ class Foreground(InstanceScheduler):
         if row["reason"] != self._told_reason:
             self._told_reason = row["reason"]
             _tell(self._activity.text)
+        if row["reason"] in ("resources", "priority", "quota"):  # the queue does not say which resource is short
+            self._suggest_less_memory()
 
     def on_disconnected(self) -> None:
         running = len(self.state.running)
@@ -432,12 +445,19 @@ class Interactive(Foreground):
 
 
 def run_in_foreground(
-    spec: BatchSpec, cluster: Connection, failover_timeout_s: float, is_typed: bool, labels: dict[str, str]
+    spec: BatchSpec,
+    cluster: Connection,
+    failover_timeout_s: float,
+    is_typed: bool,
+    labels: dict[str, str],
+    default_mem_mib: int,
 ) -> int:
-    """Run the batch, return the exit status: the task's own, or that of the first of several that failed."""
+    """Run the batch, return the exit status: the task's own, or that of the first of several that failed.
+    `default_mem_mib` is the memory that a task has got for its cpus, or 0."""
     batch = Interactive(spec, cluster) if is_typed else Foreground(spec, cluster.timeout_s)
     batch.labels = {**batch.labels, **labels}
     batch.failover_timeout_s = failover_timeout_s
+    batch.default_mem_mib = default_mem_mib
     own_input = TaskInput()
 
     # Warnings about links and late replies are for operators; this user gets notes instead.
@@ -588,7 +608,9 @@ def run_command(
         from .workdirs import with_sent_workdirs
 
         batch = with_sent_workdirs(cluster, spec.role, batch)
+    has_own_mem = "mem" in batch["task"][0]
     batch = advice.with_memory_share(cluster, spec, batch)
+    default_mem_mib = 0 if has_own_mem else batch["task"][0].get("mem", 0)
 
     # One task cannot differ from another, so it starts from the host's cache without a question to the registry.
     if any(group.has_image() and (group.instances > 1 or group.retries) for group in spec.task):
@@ -598,4 +620,4 @@ def run_command(
 
     batch, labels = own_variables.store(cluster, batch, own_variables.names_given(given))
     spec = batch_spec(batch)
-    raise SystemExit(run_in_foreground(spec, cluster, failover_timeout_s, is_typed, labels))
+    raise SystemExit(run_in_foreground(spec, cluster, failover_timeout_s, is_typed, labels, default_mem_mib))

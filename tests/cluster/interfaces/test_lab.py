@@ -89,6 +89,22 @@ def test_memory_follows_the_cpus_and_what_cannot_work_is_refused(bare: Cluster) 
     assert "starts in its workdir" in bare.cli("run", "--workdir", ".", "--cwd", "/srv", "--", "true").err
 
 
+def test_a_run_that_waits_says_if_its_memory_is_only_the_default(bare: Cluster) -> None:
+    bare.start_master()
+    bare.start_agent(resources="cpus:8;mem:32GiB")
+    become_member(bare)
+    bare.ok("submit", "--name", "large", "--mem", "30GiB", "--", "sleep", "1000")
+    until(lambda: bare.rows("tasks"), "the memory is taken")
+
+    runs = [bare.spawn_cli("run", *options, "--", "true") for options in ([], ["--mem", "4GiB"])]
+    until(lambda: all("place " in run.err() for run in runs), "both wait")
+    bare.ok("cancel", "large")
+
+    by_default, by_choice = (run.ended().err for run in runs)
+    assert by_default.count("4,096 MiB of memory, the default for its cpus") == 1
+    assert "--mem" not in by_choice
+
+
 def test_the_example_serves_a_model_from_zero_copies(bare: Cluster) -> None:
     ports = sorted(free_ports(4))
     bare.start_master()

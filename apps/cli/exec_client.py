@@ -145,9 +145,7 @@ async def _wait_for_task(client: Client, name: str) -> TaskRow:
     """Return the one task that `name` means, once it runs, and say why it waits. Raises NotFound if it will not run,
     InvalidInput if there are several, and Unavailable if no leader answers or ssh has ended."""
     ssh_pid = os.getppid()
-    # Colleagues use the same names, and an editor or rsync must not write into another's job once the own has ended.
-    (access,) = await client.query("access")
-    target = await resolve(client, name, exact=True, owner=access["asker"])
+    target = await resolve(client, name, exact=True)
 
     last_reason = ""
     while os.getppid() == ssh_pid:

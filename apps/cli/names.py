@@ -3,7 +3,7 @@
 In this order, a word is: a job's id or number; the id of a live task; a job's name, or `NAME.ROLE`; an instance or a
 copy, `web.0`; the id of an ended task; a job or a task that only the history remembers; the beginning of just one job's
 name or id, or of one task's id. Of several that have ended, it means the newest. An instance means its latest attempt;
-the first, whose id is the instance's name, is `web.0.0`.
+the first, whose id is the instance's name, is `web.0.0`. Among colleagues' jobs of one name, it means the asker's own.
 
 A command that changes something resolves with `exact`, which refuses the beginning of a name: `cancel build` must not
 end `build-prod`.
@@ -102,7 +102,7 @@ async def find_job(client: Client, word: str, kind: str = "", exact: bool = Fals
     InvalidInput if it could mean several."""
     for search in (_by_id, _by_name, _in_history, partial(_by_prefix, exact=exact)):
         if found := [job for job in await search(client, word) if kind in ("", kind_of(job))]:
-            return the_only(word, found)
+            return await _choose_job(client, word, found)
     raise await _not_found(client, word, {"": "job", "cron": "cron job"}.get(kind, kind))
 
 
@@ -111,6 +111,24 @@ async def find_live_job(client: Client, word: str, kind: str) -> JobRow:
     if has_ended(job := await find_job(client, word, kind, exact=True)):
         raise NotFound(f"{label(job)} is {state_of(job)}; start it again with: mesos-actor apply FILE")
     return job
+
+
+async def _choose_job(client: Client, word: str, jobs: Sequence[JobRow]) -> JobRow:
+    """Like `the_only`, but the asker's own jobs come first, even if they have ended: a repeated `cancel` or rsync must
+    not reach a colleague's job."""
+    owners = {job["principal"] for job in jobs}
+    if len(owners) == 1 or _are_one_shared_job(jobs):
+        return the_only(word, jobs)
+
+    (access,) = await client.query("access")
+    own = [job for job in jobs if job["principal"] == access["asker"]]
+    return the_only(word, own or jobs)
+
+
+def _are_one_shared_job(jobs: Sequence[JobRow]) -> bool:
+    """The name of a service or a cron job belongs to its role, whichever member has applied the file."""
+    roles = {tuple(job["roles"]) for job in jobs}
+    return len(roles) == 1 and all(kind_of(job) in ("service", "cron") or CRON_LABEL in job["labels"] for job in jobs)
 
 
 def the_only(word: str, jobs: Sequence[JobRow]) -> JobRow:
@@ -209,9 +227,8 @@ async def latest_run(client: Client, job: JobRow) -> JobRow:
 # -- tasks ----------------------------------------------------------------------------------------------------------
 
 
-async def resolve(client: Client, word: str, job_word: str = "", exact: bool = False, owner: str = "") -> Target:
-    """Return the job or the task that `word` means; with `job_word`, a task of that job. Of the jobs with one
-    name, those of `owner` come first, even if they have ended. Raises like `find_job`."""
+async def resolve(client: Client, word: str, job_word: str = "", exact: bool = False) -> Target:
+    """Return the job or the task that `word` means; with `job_word`, a task of that job. Raises like `find_job`."""
     if job_word:
         return Target(await latest_run(client, await find_job(client, job_word, exact=exact)), word)
     if jobs := await _by_id(client, word):
@@ -222,7 +239,7 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     if len(live) > 1:
         numbers = _listed([str(id_number(task["framework_id"])) for task in live])
         raise InvalidInput(f"{len(live)} jobs have a task {word!r}; say which with --job: {numbers}")
-    target = await _by_job_name(client, word, bool(tasks), owner)
+    target = await _by_job_name(client, word, bool(tasks))
     if target and live and target.part and target.job["framework_id"] != live[0]["framework_id"]:
         numbers = f"{target.job['number']} or {id_number(live[0]['framework_id'])}"
         raise InvalidInput(
@@ -238,7 +255,7 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
         tasks = [_task_from_history(past, {}) for past in await read_history(client, "tasks", {"task_id": first_id}, 1)]
     if not tasks:
         if jobs := await _in_history(client, word) or await _by_prefix(client, word, exact):
-            return Target(the_only(word, jobs))
+            return Target(await _choose_job(client, word, jobs))
         tasks = [task for task in await client.query("tasks") if word and task["task_id"].startswith(word)]
         if exact or len({task["task_id"] for task in tasks}) != 1:
             raise await _not_found(client, word, "job or task")
@@ -247,18 +264,14 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     return Target(await find_job(client, task["framework_id"]), word)
 
 
-def _prefer_own(jobs: list[JobRow], owner: str) -> list[JobRow]:
-    return [job for job in jobs if owner and job["principal"] == owner] or jobs
-
-
-async def _by_job_name(client: Client, word: str, is_task_id: bool, owner: str) -> Target | None:
+async def _by_job_name(client: Client, word: str, is_task_id: bool) -> Target | None:
     """The job with this name, or its instance `NAME.INDEX`, unless that is only known as a task of another job."""
     if jobs := await _by_name(client, word):
-        return Target(the_only(word, _prefer_own(jobs, owner)))
+        return Target(await _choose_job(client, word, jobs))
     name, _, index = word.rpartition(".")
     if not index.isdecimal() or not (jobs := await _by_name(client, name) or await _in_history(client, name)):
         return None
-    job = await latest_run(client, the_only(name, _prefer_own(jobs, owner)))
+    job = await latest_run(client, await _choose_job(client, name, jobs))
     instances = {instance_of(task["task_id"]) for task in await tasks_of(client, Target(job))}
     groups = {instance.rpartition(".")[0] for instance in instances}
     part = f"{groups.pop() if len(groups) == 1 else job['name']}.{index}"  # an only group may have any name

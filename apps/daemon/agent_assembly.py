@@ -27,7 +27,7 @@ from ...isolation.composing import ComposingContainerizer, find
 from ...isolation.containerizer import Containerizer, ContainerizerConfig, FindShortcut
 from ...isolation.devices.selection import GpuSelection
 from ...isolation.disk.volumes import VolumesPort, check_disks
-from ...isolation.exec_sessions.port import ExecPort
+from ...isolation.exec_sessions.port import ExecPort, WrapSession
 from ...isolation.exec_sessions.stand_in import FindStandIn
 from ...isolation.host_paths.rights import Hidden
 from ...isolation.host_resources import detect, measure
@@ -156,7 +156,12 @@ class AgentAssembly:
         choice = self._isolation()
         gpus = gpus_of(config, choice.name)
         containers = self._containerizer(choice.name, work_dir, detected.resources, gpus.selection)
-        sessions = ExecPort(work_dir, has_cgroups=choice.name == "cgroups", find_stand_in=_load_stand_ins())
+        sessions = ExecPort(
+            work_dir,
+            has_cgroups=choice.name == "cgroups",
+            find_stand_in=_load_stand_ins(),
+            wrap_session=_load_session_wrapper(),
+        )
         if config.http:
             from .agent_http import AgentHttp
 
@@ -322,3 +327,13 @@ def _load_stand_ins() -> FindStandIn | None:
     from ...features.slurm.shell.nodes.plain import plan_stand_in
 
     return plan_stand_in
+
+
+def _load_session_wrapper() -> WrapSession | None:
+    """Return what gives a session in a Slurm job the job's variables."""
+    if not has_feature("slurm"):
+        return None
+
+    from ...features.slurm.shell.nodes.session import wrap_session
+
+    return wrap_session

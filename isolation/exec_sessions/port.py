@@ -14,6 +14,8 @@ import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from ...protocol.backoff import Backoff
 from ...protocol.errors import MesosActorError
 from ...protocol.ids import Address, Principal
@@ -31,6 +33,7 @@ from ...protocol.messages.exec_sessions import (
     SpawnExec,
     WriteExec,
 )
+from ...protocol.messages.values import Command
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from ..confinement.wait_loops import INPUT, TERMINAL
@@ -43,6 +46,8 @@ from .forwarding import Forwarding
 from .session import SessionProcess, Streams
 from .stand_in import FindStandIn, start_stand_in
 from .target import Targets
+
+WrapSession = Callable[[Command], Command]
 
 POLL_LEAST_S = 0.002
 POLL_MOST_S = 0.1
@@ -119,9 +124,17 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
 
 
 class ExecPort:
-    """`has_cgroups`: every container has a cgroup, so a session that cannot enter it is refused."""
+    """`has_cgroups`: every container has a cgroup, so a session that cannot enter it is refused.
+    `wrap_session` may change the command of a session of ssh or `exec`."""
 
-    def __init__(self, work_dir: Path, has_cgroups: bool, find_stand_in: FindStandIn | None = None) -> None:
+    def __init__(
+        self,
+        work_dir: Path,
+        has_cgroups: bool,
+        find_stand_in: FindStandIn | None = None,
+        wrap_session: WrapSession | None = None,
+    ) -> None:
+        self._wrap_session = wrap_session
         self._find_stand_in = find_stand_in
         self._work_dir = work_dir.absolute()
         self._has_cgroups = has_cgroups
@@ -176,6 +189,10 @@ class ExecPort:
             stand_in = self._find_stand_in(request.launch.command)
             if stand_in is not None:
                 return start_stand_in(stand_in, request, targets, send)
+
+        if self._wrap_session is not None and request.keeps_detached:  # only a person's session asks for that
+            launch = replace(request.launch, command=self._wrap_session(request.launch.command))
+            request = replace(request, launch=launch)
         return SessionProcess(request, targets, send)
 
     def close(self) -> None:

@@ -28,6 +28,7 @@ INTERNAL = {
     "node": "nodes.node.main",
     "step": "nodes.step.main",
     "enter": "srun.enter",
+    "session": "nodes.session.main",
     "bridge": "nodes.bridge.main",
     "keeper": "nodes.keeper.main",
     "mail": "mail.delivery.main",

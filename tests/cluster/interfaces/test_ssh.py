@@ -9,6 +9,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import termios
 from collections.abc import Iterator
 from pathlib import Path
@@ -187,6 +188,44 @@ def test_a_name_means_the_users_own_job_and_never_a_colleagues_in_its_place(lab:
     for address in ("common.mesos", "common.0.mesos"):
         assert run(lab, "ssh", address, "echo $WHOSE").stdout == b"alice\n"
 
-    own_id = run(lab, "ssh", "common.mesos", "echo $MESOS_FRAMEWORK_ID").stdout.decode().strip()
-    lab.ok("cancel", own_id)
+    lab.ok("exec", "common", "--", "sh", "-c", "echo $WHOSE >>stdout")
+    assert lab.ok("logs", "common") == "alice\n"
+
+    lab.ok("cancel", "common")
+    lab.cli("cancel", "common")
+    assert lab.cli("exec", "common", "--", "printenv", "WHOSE", env=as_bob).out == "bob\n"
     assert b"is cancelled" in run(lab, "ssh", "common.mesos", "true", status=255).stderr
+
+
+@pytest.mark.parametrize("options", [(), ("--time=10", "--signal=USR1@60")], ids=["plain", "with-node"])
+def test_a_session_in_a_slurm_job_has_the_scripts_variables(lab: Cluster, options: tuple[str, ...]) -> None:
+    sbatch = [sys.executable, "-m", "mesos_actor.slurm", "sbatch", "--parsable", "--mem=256", "-D/", "-o/dev/null"]
+    exported = "--export=ALL,COLOUR=blue,SHAPE=round,TMUX=/elsewhere"
+    submitted = lab.spawn_program("sbatch", [*sbatch, exported, *options, "--wrap=sleep 1000"], lab.user_env).ended()
+    job = submitted.out.split()[-1]
+
+    script = "echo $SLURM_JOB_ID $COLOUR $SHAPE $TMUX; yes | head -1"
+    ended = run(lab, "ssh", "-o", "SetEnv=SHAPE=flat", f"{job}.mesos", script)
+
+    assert ended.stdout.decode() == f"{job} blue flat\ny\n"
+    assert b"Broken pipe" not in ended.stderr
+    assert lab.ok("exec", job, "--", "srun", "printenv", "SLURM_JOB_ID", "SLURM_STEP_ID") == f"{job}\n0\n"
+    assert "cannot execute 'missing'" in lab.cli("exec", job, "--", "missing").err
+    lab.ok("cancel", job)
+
+
+@pytest.mark.skipif(not can_have_members(), reason="needs root, for a team")
+def test_a_services_name_means_the_live_one_whoever_has_applied_it(lab: Cluster) -> None:
+    as_alice = lab.user_env
+    lab.user_env = {}
+    as_carol = invite(lab, "carol")
+    lab.ok("access", "set", "@ads", "--members", "alice,carol")
+    lab.user_env = as_alice
+    lab.write_file("web.toml", 'name = "web"\ncommand = ["sleep", "1000"]\ncpus = 0.1\nmem = 32\n')
+    apply = ("service", "apply", str(lab.directory / "web.toml"))
+    lab.ok(*apply)
+    lab.ok("service", "remove", "web")
+
+    number = lab.cli(*apply, env=as_carol).out.split()[0]
+
+    assert f"web ({number})" in lab.ok("show", "web")

@@ -32,11 +32,6 @@ LAST_OUTPUT_S = 3
 
 def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
     """Take the job's directory, umask and limits, and return the script's environment. Raises MesosActorError."""
-    task_env = script.without_our_defaults(os.environ)
-
-    # The submitter's TMPDIR may not exist on this host.
-    submitted_env = {name: value for name, value in passed["env"].items() if name != "TMPDIR" or os.path.isdir(value)}
-
     directory = passed["directory"]
     try:
         os.chdir(directory)
@@ -46,6 +41,15 @@ def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
     os.umask(passed["umask"])
     raise_soft_limits(passed.get("least_limits", {}))
     limits.set_limits(passed.get("exact_limits", {}))
+    return job_environment(job, passed["env"], directory)
+
+
+def job_environment(job: Allocation, passed_env: Mapping[str, str], directory: str) -> dict[str, str]:
+    """Return the variables of a process of the job that starts in `directory`. `passed_env` are the submitter's."""
+    task_env = script.without_our_defaults(os.environ)
+
+    # The submitter's TMPDIR may not exist on this host.
+    submitted_env = {name: value for name, value in passed_env.items() if name != "TMPDIR" or os.path.isdir(value)}
 
     # Lightning and JAX connect to the first node's name, so addresses replace names that do not resolve.
     if sum(job.request.layout) > 1 and not all(script.resolves(node.name) for node in job.nodes):

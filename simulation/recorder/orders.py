@@ -21,6 +21,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.messages.access import ApplyTeams, Teams
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct, KillByOperator, MarkAgentGone, OnBehalf, SetRoleWeight
+from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
 from ...protocol.messages.jobs import SubmitJob
 from ...protocol.messages.operations import ChangeResources
@@ -93,8 +94,15 @@ class Orders:
         sim.world.listen(OperationResult, self._on_result)
         sim.world.listen(Refused, self._on_refusal)
         sim.world.listen(Subscribe, self._on_subscribe)
+        # An agent that is down tells no id, and it may die with a task before the first look.
+        sim.world.listen(LaunchContainer, lambda _host, _message: self._note_new_agents())
         sim.world.listen(Query, self._on_query)
         sim.world.listen(QueryResult, self._on_rows)
+
+    def _note_new_agents(self) -> None:
+        agents = self._sim.agents
+        if len(self._hosts) < len(agents):
+            self._hosts.update((agent.agent_id, agent.name) for agent in agents if agent.agent_id)
 
     def look(self) -> None:
         """Note the ids of agents and programs, and the ends of jobs, as `mesos-actor jobs` would show them."""
@@ -103,8 +111,7 @@ class Orders:
             if mine.framework_id and mine.framework_id not in job.ids:
                 self._add_id(job, mine.framework_id)
                 job.versions[0].done_s = min(job.accepted_s, sim.now_s)
-        if len(self._hosts) < len(sim.agents):
-            self._hosts.update((agent.agent_id, agent.name) for agent in sim.agents if agent.agent_id)
+        self._note_new_agents()
 
         leader = sim.leading()
         if leader is None:

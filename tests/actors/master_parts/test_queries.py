@@ -225,7 +225,7 @@ def test_paging_ends_for_every_question(what: str) -> None:
             "agents, agents/kinds, agents/named, frameworks, tasks, "
             "offers, endpoints, roles, access, "
             "why, events, audit, secrets, keys, cluster-keys, maintenance, quotas, resources, volumes, "
-            "queue, timeline, shares, demand, time-limits, time-limits/verdict, pools/list, slurm/jobs, "
+            "queue, timeline, shares, demand, time-limits, time-limits/verdict, teams, pools/list, slurm/jobs, "
             "slurm/trial, not 'moon'",
         ),
         (Query(OperationId("q"), "tasks", limit=0), "Query.limit must be positive, not 0"),

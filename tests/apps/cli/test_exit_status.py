@@ -64,6 +64,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "service rollback": ("name",),
     "service scale": ("name", "2"),
     "service retire": ("name.0",),
+    "ssh-proxy": ("job.mesos",),
     "submit": ("@batch",),
     "teardown": ("framework",),
     "trace": ("task",),
@@ -87,10 +88,13 @@ FILES = {
 
 
 def commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[str]:
-    """The commands that ask masters, except `dns`: a server stays up while the cluster is away."""
+    """The commands that ask masters, except `dns`: a server stays up while the cluster is away. `ssh-config` only
+    passes its options on."""
     for name, inner in getattr(command, "commands", {}).items():
         yield from commands(inner, (*path, name))
-    if path not in ((), ("dns",)) and any(parameter.name == "timeout_s" for parameter in command.params):
+    if path not in ((), ("dns",), ("ssh-config",)) and any(
+        parameter.name == "timeout_s" for parameter in command.params
+    ):
         yield " ".join(path)
 
 

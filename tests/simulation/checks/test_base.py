@@ -197,6 +197,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "jobs-of-a-gang-go-together",
         "jobs-repeat-nothing",
         "lent-resources-return",
+        "links-work-once",
         "no-command-twice",
         "no-volume-is-lost",
         "invitations-are-not-overused",

@@ -11,6 +11,7 @@ import pytest
 
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.scheduling import PreemptionSearch
+from mesos_actor.actors.scheduling.preemption.elastic_victims import ElasticPlanner
 from mesos_actor.actors.scheduling.preemption.victims import VictimPlanner
 from mesos_actor.actors.scheduling.queue.demand import PendingDemand
 from mesos_actor.actors.scheduling.queue.quota_book import Meter
@@ -441,7 +442,6 @@ AGAINST_PROMISES: list[tuple[Callable[[], None], str, object, str, object]] = [
         "_is_victim",
         lambda self, holder, by_use=False: True,
     ),
-    (a_priority_counts_only_in_its_team, "kills-have-causes", SchedulingState, "priority_group", lambda *_: 0),
     (a_large_share_is_not_starved, "turns-are-kept", SchedulingState, "preferred", lambda state: ()),
 ]
 
@@ -468,6 +468,15 @@ def test_a_planted_bug_breaks_a_promise(
 ) -> None:
     monkeypatch.setattr(owner, name, bug)
     assert promise in promises_broken_in(scenario)
+
+
+def test_a_priority_that_counts_against_strangers_breaks_a_promise(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two rules keep a stranger's work safe, so both must be broken."""
+    a_priority_counts_only_in_its_team()
+    monkeypatch.setattr(SchedulingState, "priority_group", lambda *_: 0)
+    monkeypatch.setattr(VictimPlanner, "_yields_to_priority", ElasticPlanner._yields_to_priority)
+
+    assert "kills-have-causes" in promises_broken_in(a_priority_counts_only_in_its_team)
 
 
 def test_an_offer_that_counts_against_a_guarantee_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

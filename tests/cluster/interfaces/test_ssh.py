@@ -38,6 +38,17 @@ def lab(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterato
         yield cluster
 
 
+@pytest.fixture(scope="module")
+def as_bob(lab: Cluster) -> dict[str, str]:
+    """The variables of a colleague in the team."""
+    as_alice = lab.user_env
+    lab.user_env = {}
+    env = invite(lab, "bob")
+    lab.ok("access", "set", "@ads", "--members", "alice,bob")
+    lab.user_env = as_alice
+    return env
+
+
 def submit(lab: Cluster, name: str, *options: str) -> None:
     lab.ok("submit", "--name", name, "--cpus", "0.1", "--mem", "64", *options, "--", "sleep", "infinity")
 
@@ -176,11 +187,10 @@ def test_silent_sessions_hear_of_the_idle_limit_before_and_at_the_end(lab: Clust
 
 
 @pytest.mark.skipif(not can_have_members(), reason="needs root, for a team")
-def test_a_name_means_the_users_own_job_and_never_a_colleagues_in_its_place(lab: Cluster) -> None:
+def test_a_name_means_the_users_own_job_and_never_a_colleagues_in_its_place(
+    lab: Cluster, as_bob: dict[str, str]
+) -> None:
     as_alice = lab.user_env
-    lab.user_env = {}
-    as_bob = invite(lab, "bob")
-    lab.ok("access", "set", "@ads", "--members", "alice,bob")
     for name, env in (("bob", as_bob), ("alice", as_alice)):
         lab.user_env = env
         submit(lab, "common", "--env", f"WHOSE={name}")
@@ -215,17 +225,12 @@ def test_a_session_in_a_slurm_job_has_the_scripts_variables(lab: Cluster, option
 
 
 @pytest.mark.skipif(not can_have_members(), reason="needs root, for a team")
-def test_a_services_name_means_the_live_one_whoever_has_applied_it(lab: Cluster) -> None:
-    as_alice = lab.user_env
-    lab.user_env = {}
-    as_carol = invite(lab, "carol")
-    lab.ok("access", "set", "@ads", "--members", "alice,carol")
-    lab.user_env = as_alice
+def test_a_services_name_means_the_live_one_whoever_has_applied_it(lab: Cluster, as_bob: dict[str, str]) -> None:
     lab.write_file("web.toml", 'name = "web"\ncommand = ["sleep", "1000"]\ncpus = 0.1\nmem = 32\n')
     apply = ("service", "apply", str(lab.directory / "web.toml"))
     lab.ok(*apply)
     lab.ok("service", "remove", "web")
 
-    number = lab.cli(*apply, env=as_carol).out.split()[0]
+    number = lab.cli(*apply, env=as_bob).out.split()[0]
 
     assert f"web ({number})" in lab.ok("show", "web")

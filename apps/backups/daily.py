@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from ...protocol.errors import MesosActorError
+from ...protocol.errors import MesosActorError, Unavailable
 from ...protocol.messages.history import HistoryRows
 from ...raft.backup import decode_backup
 from ...runtime.client import Client
@@ -21,37 +21,62 @@ from .history import fetch_history
 from .port import BackupPlan
 
 TIMEOUT_S = 60.0
+PARTIAL_SUFFIX = "-no-history.json"
 
 
 async def back_up(client: Client, plan: BackupPlan) -> Path:
-    """Write today's backup unless it exists, and return its path. Raises MesosActorError, OSError."""
+    """Write today's backup unless it exists, and return its path. Raises MesosActorError, OSError.
+
+    If only the history fails, the registry is first saved under another name, so that the next attempt still tries for
+    a whole backup.
+    """
     directory = Path(plan.directory)
     directory.mkdir(mode=0o700, exist_ok=True)
     registry = await read_registry(client)
 
     # With the id in the name, a cluster that was founded anew by mistake does not delete its predecessor's backups.
     cluster_id = decode_backup(registry.data).cluster_id
-    pattern = f"{cluster_id}-????-??-??.json"
+    any_day = f"{cluster_id}-????-??-??"
     path = directory / f"{cluster_id}-{time.strftime('%Y-%m-%d', time.gmtime())}.json"
-    for draft in directory.glob(f".{pattern}.*"):
+    partial = directory / f"{path.stem}{PARTIAL_SUFFIX}"
+    for draft in directory.glob(f".{any_day}*.json.*"):
         draft.unlink(missing_ok=True)
 
     if not path.exists():
         _check_room(plan, len(registry.data))
-        with replacing(path) as file:
-            writer = BackupWriter(file, registry.data)
+        try:
+            await _write_whole(client, plan, path, registry.data, registry.source)
+        except (MesosActorError, OSError) as error:
+            with replacing(partial) as file:
+                BackupWriter(file, registry.data).finish()
+            _delete_oldest(plan, any_day + PARTIAL_SUFFIX, partial)
+            raise Unavailable(f"the history is missing, and {partial.name} has only the registry: {error}") from error
 
-            def add(rows: HistoryRows) -> None:
-                _check_room(plan)
-                writer.add(rows)
+    partial.unlink(missing_ok=True)
+    _delete_oldest(plan, f"{any_day}.json", path)
+    whole = sorted(directory.glob(f"{any_day}.json"))
+    for old in directory.glob(any_day + PARTIAL_SUFFIX):
+        if len(whole) >= plan.count and old < whole[0]:
+            old.unlink(missing_ok=True)
+    return path
 
-            await fetch_history(client, registry.source, add)
-            writer.finish()
 
-    others = sorted(set(directory.glob(pattern)) - {path}, reverse=True)
+async def _write_whole(client: Client, plan: BackupPlan, path: Path, registry: bytes, master: str) -> None:
+    with replacing(path) as file:
+        writer = BackupWriter(file, registry)
+
+        def add(rows: HistoryRows) -> None:
+            _check_room(plan)
+            writer.add(rows)
+
+        await fetch_history(client, master, add)
+        writer.finish()
+
+
+def _delete_oldest(plan: BackupPlan, pattern: str, todays: Path) -> None:
+    others = sorted(set(todays.parent.glob(pattern)) - {todays}, reverse=True)
     for old in others[plan.count - 1 :]:
         old.unlink(missing_ok=True)
-    return path
 
 
 def _check_room(plan: BackupPlan, needed_bytes: int = 0) -> None:

@@ -5,7 +5,14 @@ from __future__ import annotations
 import json
 import subprocess
 from pathlib import Path
+from unittest.mock import AsyncMock
 
+import pytest
+
+from mesos_actor.apps.backups import daily
+from mesos_actor.apps.backups.port import BackupPlan
+from mesos_actor.protocol.errors import Unavailable
+from mesos_actor.runtime.connection import Connection
 from mesos_actor.transport import key_files
 from mesos_actor.transport.security import create_cluster_key, load_keys
 from tests.cluster.real_cluster import MESOS_ACTOR, Cluster, until
@@ -77,3 +84,31 @@ def test_a_restore_with_another_key_is_refused_by_name(bare: Cluster, tmp_path: 
     assert not work.exists()
 
     bare.ok(*restore, "--key-dir", str(other), "--new-key")
+
+
+def test_a_damaged_history_costs_neither_the_registry_nor_the_last_whole_backup(
+    bare: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bare.start_master()
+    backups = bare.directory / "backups"
+    backups.mkdir()
+    cluster_id = bare.rows("status")[0]["cluster_id"]
+    whole = backups / f"{cluster_id}-2020-01-01.json"
+    older_partial = backups / f"{cluster_id}-2020-01-02-no-history.json"
+    whole.touch()
+    older_partial.touch()
+    plan = BackupPlan(master=bare.masters, key_dir=str(bare.key_dir), directory=str(backups), count=1, low_bytes=0)
+
+    def back_up() -> Path:
+        return Connection(plan.master, plan.key_dir).call(lambda client: daily.back_up(client, plan))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(daily, "fetch_history", AsyncMock(side_effect=Unavailable("malformed")))
+        with pytest.raises(Unavailable, match=r"the history is missing.*only the registry: malformed"):
+            back_up()
+    (partial,) = set(backups.iterdir()) - {whole}
+    assert whole.exists()
+    assert json.loads(partial.read_text())["records"]
+
+    older_partial.touch()
+    assert [back_up()] == list(backups.iterdir())

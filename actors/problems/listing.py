@@ -34,7 +34,7 @@ from .drivers import of_drivers
 from .idle_tasks import of_idle_tasks
 from .members import of_expired_users, of_lost_role, of_root_users
 from .memory_share import memory_share_rows
-from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, start_agent_command
+from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, limit_obstacle, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 from .restores import of_newer_copies, of_orphan
 from .slow_starts import of_slow_starts
@@ -421,6 +421,8 @@ def of_framework(
                 obstacle = obstacle or _obstacle_of_gang(finder, framework)
                 if obstacle is None and not view.forecasts.is_hopeless(framework.framework_id, view.now_us):
                     continue  # it merely waits its turn
+            if fault.kind == "unplaced" and obstacle is None and _waits_its_turn(view, framework, progress):
+                continue
             problem = _of_fault(view, framework, progress, fault, since_us, is_name_unique)
             cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
             yield replace(problem, **_advice(cause)) if cause else problem
@@ -428,6 +430,20 @@ def of_framework(
         title = f"A task of {framework.info.name} cannot start"
         framework_id = framework.framework_id
         yield Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
+
+
+def _waits_its_turn(view: View, service: FrameworkEntry, progress: Progress) -> bool:
+    """Whether the service is up and has lost no copy, and its further copies start once other work has ended."""
+    if not (progress.only_adds and progress.ready and service.demands):
+        return False
+    if service.completed and service.completed[-1].state is TaskState.DROPPED:
+        return False
+
+    # No wait helps a service whose own copies fill the quota.
+    with_own = (replace(Needs.of(demand), together=progress.running + 1) for demand in service.demands[:MAX_DEMANDS])
+    if any(limit_obstacle(view.cluster.quotas, needs) for needs in with_own):
+        return False
+    return not view.forecasts.is_hopeless(service.framework_id, view.now_us)
 
 
 def _obstacle_of_gang(finder: ObstacleFinder, batch: FrameworkEntry) -> Obstacle | None:

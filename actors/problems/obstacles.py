@@ -11,6 +11,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import AgentId, Role, node_of
 from ...protocol.messages.clients import Needs
 from ...protocol.messages.hosts import HOST_STOPS
+from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import MILLI, Resources
@@ -41,6 +42,26 @@ class Obstacle(NamedTuple):
     command: str = ""
     is_lasting: bool = True
     """False if a host could hold the task, but takes none now."""
+
+
+def limit_obstacle(quotas: Mapping[Role, Quota], needs: Needs) -> Obstacle | None:
+    """Return the limit that is too low for the task even if nothing else runs, or None."""
+    wanted = needs.resources.scalars()
+    who = "a task" if needs.together == 1 else "the gang"
+    for quota in filter(None, (quotas.get(Role(name)) for name in lineage(needs.role))):
+        for name, limit in quota.limits.items():
+            needed = needs.together * wanted.get(name, 0)
+            if needed > limit:
+                text = f"{who} needs {_amount(name, needed)}, and the quota of the role '{quota.role}' allows"
+                remedy = "ask for less, or raise the quota"
+                return Obstacle(f"{text} {_amount(name, limit)} in all", remedy, command("quota", "list"))
+        for name, limit in quota.user_limits.items():
+            needed = needs.together * wanted.get(name, 0)
+            if needed > limit:
+                text = f"{who} needs {_amount(name, needed)}, and the role '{quota.role}' allows each user"
+                remedy = "ask for less, or raise the quota"
+                return Obstacle(f"{text} {_amount(name, limit)}", remedy, command("quota", "list"))
+    return None
 
 
 class ObstacleFinder:
@@ -86,7 +107,7 @@ class ObstacleFinder:
                 room += result.count
                 peers.add(spec, result.count)
                 if room >= needs.together:
-                    return self._of_limit(needs.role, needs.resources.scalars(), needs.together)
+                    return limit_obstacle(self._cluster.quotas, needs)
 
         if room:
             # Under CLUSTER or GROUP_BY, the count depends on the order of the hosts, and so proves nothing.
@@ -102,23 +123,6 @@ class ObstacleFinder:
             text = "all hosts are ephemeral, and those take no volume and no service with at_most_one"
             return Obstacle(text, "add a lasting host", command("hosts"))
         return _of_constraints(list(unmet)) if unmet else None
-
-    def _of_limit(self, role: str, wanted: Mapping[str, int], together: int) -> Obstacle | None:
-        who = "a task" if together == 1 else "the gang"
-        for quota in filter(None, (self._cluster.quotas.get(Role(name)) for name in lineage(role))):
-            for name, limit in quota.limits.items():
-                needed = together * wanted.get(name, 0)
-                if needed > limit:
-                    text = f"{who} needs {_amount(name, needed)}, and the quota of the role '{quota.role}' allows"
-                    remedy = "ask for less, or raise the quota"
-                    return Obstacle(f"{text} {_amount(name, limit)} in all", remedy, command("quota", "list"))
-            for name, limit in quota.user_limits.items():
-                needed = together * wanted.get(name, 0)
-                if needed > limit:
-                    text = f"{who} needs {_amount(name, needed)}, and the role '{quota.role}' allows each user"
-                    remedy = "ask for less, or raise the quota"
-                    return Obstacle(f"{text} {_amount(name, limit)}", remedy, command("quota", "list"))
-        return None
 
     def _of_closed(self, hosts: Sequence[AnyAgent], of_volume: bool) -> Obstacle:
         host = hosts[0]

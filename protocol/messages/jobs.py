@@ -328,6 +328,8 @@ class Progress(Value, frozen=True):
     scaling: Scaling | None = None
     per_host: Pending | None = None
     """The copy that a service with `every_host` wants on each host."""
+    only_adds: bool = False
+    """Whether a service's pending copies are all added ones, or successors of copies that still run."""
 
     def counts(self) -> ProgressCounts:
         """Return the numbers that a job's row has."""

@@ -85,9 +85,11 @@ def progress_of(scheduler: Framework, now_us: int) -> Progress:
 def _service_progress(service: Service, now_us: int) -> Progress:
     state = service.state
     update = state.progress(now_us)
+    missing = state.missing(now_us)
+    has_lost_copies = any(not copy.task_id and copy.room is not None for group in missing for copy in group.copies)
     pending = tuple(
         Pending("", len(copies), version.resources, _texts(version.constraints))
-        for version, copies, _ in state.missing(now_us)[:MAX_PENDING]
+        for version, copies, _ in missing[:MAX_PENDING]
     )
 
     faults = []
@@ -120,6 +122,7 @@ def _service_progress(service: Service, now_us: int) -> Progress:
         outdated=update["behind"],
         can_roll_back=update["can_go_back"],
         pending=pending,
+        only_adds=bool(missing) and not has_lost_copies,
         faults=() if state.removing else tuple(faults),
         scaling=service.autoscaler.report(),
         per_host=per_host,

@@ -274,3 +274,36 @@ def test_room_is_not_blamed_for_other_causes(fields: dict[str, Any], cause: str)
     said = " ".join(" ".join(problem_lines(rows(sim, "status")[0])).split())
     assert cause in said
     assert not re.search("add a host|framework|principal|[0-9a-f]{16}", said)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_quota", [False, True])
+@pytest.mark.parametrize("change", [{"instances": 3}, {"command": ["sleep", "9001"]}])
+def test_a_service_that_is_up_may_wait_its_turn(change: dict[str, Any], has_quota: bool) -> None:
+    sim = cluster(agents=1, resources=f"cpus:{8 if has_quota else 3};mem:1024")
+    if has_quota:
+        ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("eng"), limits={"cpus": 3_000}),)), "cluster")
+    spec = WEB | {"role": "eng"}
+    web = submit(sim, "service", spec)
+    submit(sim, "batch", {"name": "b", "role": "eng", "task": [{"name": "t", "command": ["sleep", "99"], "cpus": 1}]})
+    sim.run(5)
+    instruct(sim, web, "apply", spec=spec | change)
+    submit(sim, "service", spec | {"name": "down", "instances": 1})
+
+    for _ in range(2):
+        sim.run(10)
+        assert titles(sim) == [("critical", "service-unplaced", "down has 0 of 1 copy ready")]
+    assert "wait" in why_blocked(instruct(sim, web, "show"))
+
+
+@pytest.mark.slow
+def test_a_lost_copy_is_a_problem_although_it_only_waits_for_a_batch() -> None:
+    sim = cluster(agents=3, resources="cpus:1;mem:1024")
+    web = submit(sim, "service", WEB)
+    submit(sim, "batch", {"name": "b", "task": [{"name": "t", "command": ["sleep", "99"], "cpus": 1}]})
+    sim.run(5)
+    host = next(task["agent_id"] for task in rows(sim, "tasks") if task["framework_id"] == web)
+    ask(sim, CordonAgent(OperationId("d"), host, drain=Drain(force=True)), "cluster")
+    sim.run(20)
+
+    assert ("critical", "service-unplaced", "web has 1 of 2 copies ready") in titles(sim)

@@ -10,6 +10,7 @@ The registry exchanges the link for the session in one step, so a link works onc
 
 from __future__ import annotations
 
+import hashlib
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
@@ -37,6 +38,7 @@ from ...protocol.messages.registry import (
     SecretFilesRecord,
 )
 from ...protocol.messages.scheduler import OperationResult
+from ...protocol.ownership import TRUSTED
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, recovers, timer
@@ -124,11 +126,19 @@ class Logins(TermPart):
 
         expires_us = ctx.now_us + valid_ms * 1_000 if valid_ms else 0
         record = HttpSecretRecord(key_id(secret.digest), secret, ctx.principal, ctx.now_us, expires_us)
+        if secret.kind in PAGE_KINDS and secret.user in TRUSTED and (key_ids := self._cluster_key_ids()):
+            # During a rotation both keys have one principal, so the sender may hold only the previous key.
+            record = msgspec.structs.replace(record, cluster_key_id=key_ids[-1])
         link = message.link if isinstance(message, SignIn) else ""
         command = AddHttpSecrets(self._from_files(ctx), record, link)
         # Without the id, a delayed duplicate could bring back what was spent or revoked.
         request_id = f"{ctx.principal} {secret.kind} {record.key_id}"
         self.registry.propose(ctx, (ctx.principal, message), command, request_of(ctx, sender, message), request_id)
+
+    def _cluster_key_ids(self) -> list[str]:
+        """Return a name for each valid key of the cluster, the current one first."""
+        keys = self.cluster.secrets.keys()
+        return [hashlib.blake2b(digest_size=8, key=key, person=b"session").hexdigest() for key in keys]
 
     def _from_files(self, ctx: Context) -> tuple[HttpSecretRecord, ...]:
         secrets = self.table.secrets_in_files
@@ -177,8 +187,10 @@ class Logins(TermPart):
         keys = self.table.keys.values()
         ends_us = {key.key_id: key.expires_us for key in keys if key.expires_us and not key.is_expired}
         holders = self.table.key_holders()
+        valid_key_ids = ("", *self._cluster_key_ids())
         for record in self.table.secrets.values():
-            if record.secret.kind in PAGE_KINDS and record.user not in holders:
+            has_key = record.user in holders and record.cluster_key_id in valid_key_ids
+            if record.secret.kind in PAGE_KINDS and not has_key:
                 ends_us[record.key_id] = 0
             elif record.expires_us:
                 ends_us[record.key_id] = record.expires_us

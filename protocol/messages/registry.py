@@ -238,6 +238,8 @@ class HttpSecretRecord(Record, frozen=True):
     since_us: int
     expires_us: int = 0
     """0: never."""
+    cluster_key_id: str = ""
+    """If set, this link or session ends when that key of the cluster is retired."""
 
     @property
     def user(self) -> str:

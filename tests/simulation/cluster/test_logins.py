@@ -197,7 +197,8 @@ def test_a_secret_that_only_a_follower_has_does_not_bring_a_revoked_user_back(si
             master.actor.key_files = lambda: KeyFiles(http_secrets=old)
     join(sim, ANN)
 
-    assert ask(sim, "cluster", RevokeKeys(new_id(sim), ANN)).ok
+    revoked = ask(sim, "cluster", RevokeKeys(new_id(sim), ANN))
+    assert revoked.ok and not revoked.data
     change_leader(sim)
     assert listed(sim) == []
 
@@ -222,3 +223,17 @@ def test_operators_hear_of_a_credential_that_outlasts_its_owners_key(
 
     join(sim, ANN, 60_000)
     assert commands() == []
+
+
+def test_the_sessions_of_the_clusters_key_end_with_its_retirement(sim: SimCluster) -> None:
+    join(sim, ANN)
+    sign_in(sim, ANN, "hers")
+    sign_in(sim, "cluster", "link")
+    sign_in(sim, "cluster", "session", "link")
+    sim.cluster_keys.insert(0, b"the new key")
+    sign_in(sim, "cluster", "during the rotation")
+    assert listed(sim) == ["link made", "link made", "session made", "user joined"]
+
+    sim.cluster_keys.pop()
+    change_leader(sim)
+    assert listed(sim) == listed(sim, ANN) == ["link made", "user joined"]

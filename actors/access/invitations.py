@@ -33,6 +33,10 @@ from .job_keys import JobKeys
 from .logins import Logins
 
 NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rotate the cluster's key, and try again"
+FILES_STILL_COUNT = (
+    "the upgrade is not finished (see max_registry_version), so a secret in another master's files works again once "
+    "that master leads; delete this user's authorized/NAME.http and NAME.sasl on every master"
+)
 
 
 class Invitations(TermPart):
@@ -168,4 +172,8 @@ class Invitations(TermPart):
     @after_commit(RemoveKeys)
     def revoked(self, ctx: Context, operation: Operation, _committed: Committed) -> None:
         self.logins.publish(ctx)
-        self.registry.answer_done(ctx, operation)
+        caveat = b"" if self.table.has_taken_files else FILES_STILL_COUNT.encode()
+        for request in operation.requests:
+            assert isinstance(request.message, RevokeKeys)
+            if request.message.operation_id:
+                ctx.send(request.sender, OperationResult(request.message.operation_id, ok=True, data=caveat))

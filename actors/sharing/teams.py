@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
+from itertools import islice
 
 from ...protocol.access import Access
-from ...protocol.ids import Address
+from ...protocol.ids import Address, id_number
 from ...protocol.messages.access import ApplyTeams, Teams
+from ...protocol.messages.clients import Needs
 from ...protocol.messages.registry import AccessRecord, Committed, SetTeams, TimeLimitsRecord, WeightRecord
 from ...protocol.messages.scheduler import OperationResult
+from ...protocol.messages.values import Demand
 from ...protocol.senders import Sender
 from ...protocol.validation.access import make_teams, quota_changes, teams_error
 from ..access.authorizer import Authorizer
@@ -16,11 +20,15 @@ from ..actor import Context, handles
 from ..composition import after_commit
 from ..inspection.queries import Candidate, View, number_place
 from ..master_parts.operators import Operators
+from ..problems.obstacles import Obstacle, limit_obstacle
 from ..registry_client import Operation, request_of
 from ..tables.cluster_state import ClusterState
 from ..tables.term_tables import TermPart, TermTables
 from .quotas import Quotas
 from .time_limits import TimeLimits
+
+MAX_BLOCKED_JOBS = 20
+"""How many a dry run names."""
 
 
 class TeamOrders(TermPart):
@@ -46,7 +54,11 @@ class TeamOrders(TermPart):
         changes = quota_changes(teams_of(self.cluster), message.teams)
         objection = self._quotas.fit_error(changes, Access(message.teams.table)) or ""
         if message.dry_run:
-            ctx.send(sender, OperationResult(message.operation_id, ok=True, data=objection.encode()))
+            blocked = list(islice(self._blocked_jobs(message.teams), MAX_BLOCKED_JOBS + 1))
+            if len(blocked) > MAX_BLOCKED_JOBS:
+                blocked[-1] = "further jobs would wait for ever"
+            lines = "\n".join(filter(None, (objection, *blocked)))
+            ctx.send(sender, OperationResult(message.operation_id, ok=True, data=lines.encode()))
         elif objection and not message.force:
             self.replies.refuse(ctx, sender, message, "invalid", objection)
         else:
@@ -55,6 +67,21 @@ class TeamOrders(TermPart):
             subject = ("teams", request_id or self._registry.proposals)
             command = SetTeams(message.teams, message.based_on)
             self._registry.propose(ctx, subject, command, request_of(ctx, sender, message), request_id)
+
+    def _blocked_jobs(self, teams: Teams) -> Iterator[str]:
+        """Describe each job with a waiting task that today's limits allow, and those of `teams` never would."""
+        quotas = {quota.role: quota for quota in teams.quotas}
+
+        @cache  # a long queue has few different demands
+        def new_obstacle(demand: Demand) -> Obstacle | None:
+            needs = Needs.of(demand)
+            obstacle = limit_obstacle(quotas, needs)
+            return obstacle if obstacle and not limit_obstacle(self.cluster.quotas, needs) else None
+
+        for job in self.cluster.frameworks.values():
+            waiting = (demand for demand in job.demands if demand.count > demand.spare)
+            if found := next(filter(None, map(new_obstacle, waiting)), None):
+                yield f"{job.info.name!r} (job {id_number(job.framework_id)}) would wait for ever: {found.text}"
 
     @after_commit(SetTeams)
     def teams_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:

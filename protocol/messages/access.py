@@ -113,7 +113,7 @@ class SignIn(Message, frozen=True):
 
 class RevokeKeys(Message, frozen=True):
     """Operator: remove keys, HTTP secrets and invitations; see RemoveKeys. The id of a user's key in a file bans that
-    key. Answer: OperationResult."""
+    key. Answer: OperationResult, whose `data` is a warning if secrets in files are out of reach."""
 
     operation_id: Id[OperationId]
     name: Id[str]
@@ -185,7 +185,8 @@ class ApplyTeams(Message, frozen=True):
     based_on: Id[str]
     """The digest of the teams that the sender has seen. The order is refused if they have changed since."""
     dry_run: bool
-    """Change nothing. The answer's `data` is the text of the objection that `force` would override, if there is one."""
+    """Change nothing. The answer's `data` has a line for the objection that `force` would override, if there is
+    one, and for each waiting job that the new limits would never let start."""
     force: bool
     """As in UpdateQuotas."""
     teams: Teams

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+import tomllib
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 
@@ -15,6 +16,7 @@ from ....protocol.access import AGENT_USER, DEFAULT_ROLE, GROUP_PREFIX, OWN_USER
 from ....protocol.ids import Role
 from ....protocol.messages.access import AccessRule, AccessTable, ChangeAccess
 from ....protocol.messages.values import FrameworkInfo
+from ....protocol.rows.jobs import JobRow
 from ....protocol.validation.access import changed_table
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
@@ -23,6 +25,7 @@ from ..events import Since, Until, local_time, period_us
 from ..names import resolve
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_rows, printable
+from ..views.job_view import read_definition
 
 Name = Annotated[str, Argument(metavar="NAME", help="A user, or @GROUP.")]
 DryRun = Annotated[bool, Option("--dry-run", help="Show the resulting table and change nothing.")]
@@ -139,10 +142,37 @@ def find_orphans(cluster: Connection, before: Access, after: Access) -> list[str
             continue
         info = FrameworkInfo(row["name"], roles=tuple(map(Role, row["roles"])), user=row["user"] or AGENT_USER)
         problem = after.framework_error(row["principal"], info)
+        problem = problem or _lost_task_user(cluster, row, before, after)
         if problem and not before.framework_error(row["principal"], info):
             cause = problem.partition(";")[0]
             orphans.append(f"{row['name']} (job {row['number']}) keeps its tasks but can start no more: {cause}")
     return orphans
+
+
+def _lost_task_user(cluster: Connection, job: JobRow, before: Access, after: Access) -> str | None:
+    """Why the owner may no longer use a Unix user that the job's definition names, or None."""
+    owner = job["principal"]
+    if not after.enforced or after.has(owner, "all"):
+        return None
+    was_restricted = before.enforced and not before.has(owner, "all")
+    if was_restricted and all(after.may_run_as(owner, user) for user in before.grant(owner).users):
+        return None
+
+    text = read_definition(cluster, job)
+    definition = tomllib.loads(text)
+    if text and not definition:
+        note(f"warning: the Unix users of job {job['number']} are not checked: {text.removeprefix('# ')}")
+    errors = (after.user_error(owner, user) for user in _users_in(definition) if before.may_run_as(owner, user))
+    return next(filter(None, errors), None)
+
+
+def _users_in(table: dict[str, Any]) -> Iterator[str]:
+    if table.get("user"):
+        yield table["user"]
+    for key in ("task", "service", "sidecar", "init"):
+        parts = table.get(key, [])
+        for part in parts if isinstance(parts, list) else [parts]:
+            yield from _users_in(part)
 
 
 def require_consent(losses: Sequence[str], *, is_given: bool, other_way: str = "") -> None:

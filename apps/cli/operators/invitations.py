@@ -31,6 +31,7 @@ from ..exit_status import Exit
 from ..options import CLUSTER, Group, SecureConnection, Timeout, number_option, seconds_option
 from ..output import fail, note
 from . import serve
+from .keys import warn_of_credentials
 
 Uses = Annotated[int, number_option("How many hosts may join with it.", 1, MAX_USES)]
 Expires = Annotated[float, seconds_option("How long it is valid.", 1)]
@@ -78,6 +79,9 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
         return token
 
     token = cluster.call(ask)
+    if name and all(row["source"] == "invitation" for row in cluster.query("keys", {"name": name, "kind": "user"})):
+        warn_of_credentials(cluster, name)
+
     where = f"Send this to {name}" if name else "Run this on the new host"
     if not _for_others(token.masters.split(",")):
         where = "This cluster listens on loopback, so this works only on this host"

@@ -229,6 +229,20 @@ def revoke(
     revoke_in_cluster(cluster, name)
 
 
+def warn_of_credentials(cluster: SecureConnection, owner: str) -> None:
+    """Name the jobs through which the thief of a key could act as `owner`, if there are any.
+
+    New credentials would not keep the thief out, who may have submitted or changed the job that gets them.
+    """
+    jobs = [row for row in cluster.query("frameworks", {"principal": owner}) if row["state"] != "removed"]
+    if jobs:
+        numbers = " ".join(str(job["number"]) for job in jobs)
+        note(
+            f"warning: whenever {owner} has a key, even a new one, a credential that was copied from a job of {owner} "
+            f"can work. If a key was stolen, end those jobs before {owner} joins again: mesos-actor cancel {numbers}"
+        )
+
+
 def revoke_in_cluster(cluster: SecureConnection, name: str, *, spares_hosts: bool = False) -> None:
     """Revoke what the leader knows under this name or ID, and print what remains. Exits if a file must be deleted."""
     known = cluster.query("keys")
@@ -236,10 +250,16 @@ def revoke_in_cluster(cluster: SecureConnection, name: str, *, spares_hosts: boo
     if spares_hosts:
         named = [row for row in named if row["kind"] != "agent"]
     (table,) = cluster.query("access")
+    owners = {row["invited_by"] for row in known if row["source"] == "job"}
+    for owner in owners & {row["name"] for row in named if row["kind"] == "user"}:
+        warn_of_credentials(cluster, owner)
+
     in_files = [row for row in named if row["source"] == "file"]
     has_invited = any(row["source"] == "invitation" and row["invited_by"] == name for row in known)
     if not in_files or in_files != named or has_invited:
-        cluster.order(RevokeKeys(new_id(), name, spares_hosts))
+        caveat = cluster.order(RevokeKeys(new_id(), name, spares_hosts)).data
+        if caveat and any(row["kind"] != "agent" for row in named):
+            note(f"warning: {caveat.decode()}")
 
     files = [row for row in in_files if not _ban(cluster, row)]
     if not files:

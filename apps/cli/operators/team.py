@@ -69,9 +69,8 @@ def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: b
     print("\n".join(format_difference(before, after)), flush=True)
     losses = find_losses(cluster, before.table, after.table)
     if quota_changes(before, after):
-        objection = cluster.order(_make_order(before, after, dry_run=True)).data
-        if objection:
-            losses.append(objection.decode().removeprefix(INVALID))
+        objections = cluster.order(_make_order(before, after, dry_run=True)).data
+        losses += objections.decode().removeprefix(INVALID).splitlines()
     require_consent(losses, is_given=force or dry_run, other_way="For today's teams, see: mesos-actor team show")
 
     # These are asked first, since the file may take away the right to ask.

@@ -100,3 +100,51 @@ def test_an_agent_exchanges_the_clusters_key_for_its_own_and_keeps_its_task(bare
     bare.ok("run", "--cpus", "0.1", "--", "true")
     assert [host["agent_id"] for host in bare.rows("agents")] == [task["agent_id"]]
     assert bare.task(task["task_id"])["state"] == "RUNNING"
+
+
+def test_operators_hear_what_a_revocation_leaves_open(bare: Cluster) -> None:
+    config = bare.directory / "master.toml"
+    config.write_text("[master]\nmax_registry_version = 7")
+    bare.start_master(env={"MESOS_ACTOR_CONFIG": str(config)})
+    bare.start_agent("h1")
+    assert bare.cli(*bare.ok("invite", "user", "ann").split()[1:], env=UNSET).status == 0
+    assert bare.cli("submit", "--credential", "--", "sleep", "999", env=UNSET).status == 0
+    until(lambda: bare.rows("keys", source="job"), "the job has its credential")
+    (job,) = bare.rows("frameworks")
+    advice = f"mesos-actor cancel {job['number']}"
+    assert advice not in bare.cli("invite", "user", "ann").err + bare.cli("invite", "user", "bob").err
+
+    warnings = bare.cli("keys", "revoke", "ann").err
+    assert advice in warnings
+    assert "NAME.sasl on every master" in warnings
+    assert advice in bare.cli("invite", "user", "ann").err
+
+    bare.ok(*advice.split()[1:])
+    assert advice not in bare.cli("invite", "user", "ann").err
+
+
+def test_apply_names_the_jobs_that_a_lost_user_or_a_lower_limit_would_stop(bare: Cluster) -> None:
+    def apply(users: str, cpus: int) -> Ended:
+        file = bare.directory / "teams.toml"
+        file.write_text(f'[teams.lab]\nmembers = ["ann"]\nusers = {users.split()}\neach_user = "cpus:{cpus}"')
+        return bare.cli("apply", str(file))
+
+    bare.start_master()
+    assert apply("nobody daemon games", 4).status == 0
+    assert bare.cli(*bare.ok("invite", "user", "ann").split()[1:], env=UNSET).status == 0
+    task = 'command = ["true"]\nuser = "daemon"\ncpus = 2'
+    job = bare.directory / "job.toml"
+    for command, text in (
+        (("submit",), f'name = "once"\n[[task]]\nname = "t"\n{task}'),
+        (("cron", "apply"), f'name = "yearly"\nschedule = "0 0 29 2 *"\n[[task]]\nname = "t"\n{task}'),
+    ):
+        job.write_text(text)
+        submitted = bare.cli(*command, str(job), env=UNSET)
+        assert submitted.status == 0, submitted.err
+    until(lambda: bare.rows("demand"), "the batch waits")
+
+    refused = apply("nobody", 1)
+    assert refused.status == 1
+    assert refused.err.count("run tasks as 'daemon'") == 2
+    assert "would wait for ever: a task needs" in refused.err
+    assert apply("nobody daemon", 2).status == 0

@@ -1,4 +1,4 @@
-"""The leader's and the agent's parts in workdirs. Neither has state: their users repeat what is not answered.
+"""The leader's and the agent's parts in workdirs. Neither stores anything: their users repeat what is not answered.
 
 - A client sends the archive before it submits the job. Each piece is confirmed once a majority of the masters has it.
 - A job names its workdirs in a label. From time to time the leader tells all masters which workdirs are named.
@@ -33,7 +33,7 @@ from ...protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WORKDIRS_LABEL
 if TYPE_CHECKING:
     from ...actors.agent import Agent
     from ...actors.leader_term import LeaderTerm
-    from ...actors.tables.entries import AgentEntry
+    from ...actors.tables.entries import AgentEntry, FrameworkEntry
 
 RESULTS = local("results")
 DOWNLOADS = local("workdirs")
@@ -41,6 +41,8 @@ WORKDIRS = AgentId("workdirs")
 """Takes the place of the agent under which the store files a sandbox."""
 PIECES_PER_MESSAGE = 4
 COLLECT_US = 300 * SECOND_US
+QUIET_US = 6 * 3_600 * SECOND_US
+"""A cluster that has used no workdir for this long has released them all, and collects only at this interval."""
 MAX_LISTED = 10_000
 INCOMPLETE = "incomplete"
 """A store's answer to the question whether it has a whole workdir."""
@@ -54,6 +56,7 @@ class Workdirs:
         self._cluster = term.cluster
         self._access = term.cluster.access
         self._timers = term.tables.timers
+        self._used_us = 0
 
     def _team_of(self, principal: str, role: str) -> str:
         """Empty for the role `*` of operators, and of everybody while there is no access table."""
@@ -76,6 +79,7 @@ class Workdirs:
             text = "workdir: the archive's name is malformed, or its pieces do not match its size"
             ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=text))
             return
+        self._note_use(ctx)
         ctx.send(RESULTS, AskArchive(sender, ctx.principal, WORKDIRS, replace(message, workdir=str(name))))
 
     @handles(ReadWorkdir, sender=Sender.AGENT)
@@ -95,17 +99,30 @@ class Workdirs:
 
     @on_event("term_began")
     def begin(self, ctx: Context, _records: object) -> None:
-        self._timers.arm(ctx, "workdirs", COLLECT_US)
+        self._note_use(ctx)
+
+    @on_event("framework_changed")
+    def on_job_changed(self, ctx: Context, job: FrameworkEntry) -> None:
+        if WORKDIRS_LABEL in job.info.labels:
+            self._note_use(ctx)
+
+    def _note_use(self, ctx: Context) -> None:
+        self._used_us = ctx.now_us
+        self._timers.advance(ctx, "workdirs", COLLECT_US)
 
     @timer("workdirs")
     def collect(self, ctx: Context, _rest: str) -> None:
-        self._timers.arm(ctx, "workdirs", COLLECT_US)
         named: set[str] = set()
         for job in self._cluster.frameworks.values():
             if WORKDIRS_LABEL in job.info.labels and len(named) <= MAX_LISTED:
                 lines = job.info.labels[WORKDIRS_LABEL].split("\n", MAX_WORKDIRS_PER_JOB)
                 named.update(filter(WorkdirName.parse, lines))
         ctx.send(RESULTS, CollectWorkdirs(tuple(sorted(named)), is_complete=len(named) <= MAX_LISTED))
+
+        if named:
+            self._used_us = ctx.now_us
+        is_quiet = ctx.now_us >= self._used_us + QUIET_US
+        self._timers.arm(ctx, "workdirs", QUIET_US if is_quiet else COLLECT_US)
 
 
 def _has_whole_pieces(message: SendWorkdir, size_bytes: int) -> bool:

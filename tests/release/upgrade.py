@@ -237,7 +237,8 @@ class Site(ClusterProcesses):
         old.execute("bin/sbatch", "-J", "step", nodes, "--mem=200", "-o", "step.out", "--wrap", steps)
         count = 6 + len(self.agents)
         until(lambda: len(self.waiters()) == count, "all tasks have begun", PATIENCE_S)
-        self.pids, self.quotas = self.waiters(), old.ok("quota", "list")
+        self.pids = self.waiters()
+        (self.quota,) = old.rows("quota", "list")
         until(lambda: len(self.tasks()) == count, "all tasks are known to run", PATIENCE_S)
         self.containers = self.tasks()
         if self.has_cgroups:
@@ -292,7 +293,8 @@ class Site(ClusterProcesses):
     def end_work(self) -> None:
         """Read, enter, kill and finish the containers that the old release has started."""
         new = self.new
-        assert new.ok("quota", "list") == self.quotas
+        (quota,) = new.rows("quota", "list")
+        assert {key: quota[key] for key in self.quota} == self.quota  # a release may add keys
         assert new.ok("run", "--secret", "token", *SMALL, "--", "cat $MESOS_ACTOR_SECRETS/token") == "hush"
         assert "the file is unchanged" in new.ok("service", "apply", "-", "--dry-run", given=self.service_file)
         for copy in ("service.0", "service.1"):

@@ -188,3 +188,16 @@ def test_a_piece_that_does_not_fit_its_archive_is_refused(offset_bytes: int) -> 
     piece = SendWorkdir(ID, "*", upload().workdir, offset_bytes, (bytes(PIECE_BYTES),))
 
     assert ask(cluster(1), piece).reason == "invalid"
+
+
+@pytest.mark.slow
+def test_a_quiet_cluster_collects_again_when_it_gets_a_workdir(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(workdirs, "QUIET_US", 100_000_000)
+    sim = cluster(1, master={"results_max_age_ms": 1_000})
+    sim.run(120)
+
+    name = data_of(ask(sim, upload()))
+    assert copies(sim, name) == 1
+    sim.run(25)
+
+    assert copies(sim, name) == 0

@@ -436,6 +436,8 @@ def _waits_its_turn(view: View, service: FrameworkEntry, progress: Progress) -> 
     """Whether the service is up and has lost no copy, and its further copies start once other work has ended."""
     if not (progress.only_adds and progress.ready and service.demands):
         return False
+    if progress.outdated:  # a replacement goes before the queue, so an update that waits is stuck
+        return False
     if service.completed and service.completed[-1].state is TaskState.DROPPED:
         return False
 

@@ -278,8 +278,7 @@ def test_room_is_not_blamed_for_other_causes(fields: dict[str, Any], cause: str)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_quota", [False, True])
-@pytest.mark.parametrize("change", [{"instances": 3}, {"command": ["sleep", "9001"]}])
-def test_a_service_that_is_up_may_wait_its_turn(change: dict[str, Any], has_quota: bool) -> None:
+def test_a_service_that_is_up_may_wait_its_turn(has_quota: bool) -> None:
     sim = cluster(agents=1, resources=f"cpus:{8 if has_quota else 3};mem:1024")
     if has_quota:
         ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("eng"), limits={"cpus": 3_000}),)), "cluster")
@@ -287,7 +286,7 @@ def test_a_service_that_is_up_may_wait_its_turn(change: dict[str, Any], has_quot
     web = submit(sim, "service", spec)
     submit(sim, "batch", {"name": "b", "role": "eng", "task": [{"name": "t", "command": ["sleep", "99"], "cpus": 1}]})
     sim.run(5)
-    instruct(sim, web, "apply", spec=spec | change)
+    instruct(sim, web, "apply", spec=spec | {"instances": 3})
     submit(sim, "service", spec | {"name": "down", "instances": 1})
 
     for _ in range(2):

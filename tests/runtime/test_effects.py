@@ -220,11 +220,11 @@ def test_what_a_failed_incarnation_asked_for_before_is_still_kept_and_sent(make:
 def test_timers_are_named_and_setting_one_again_replaces_it(bench: Bench) -> None:
     def act(ctx: Context) -> None:
         ctx.set_timer("twice", 1_000)
+        ctx.set_timer("first", -5)  # not last: a delay counts from its own moment, and a busy host may pause in between
         ctx.set_timer("twice", 3_000)
         ctx.set_timer("never", 2_000)
         ctx.cancel_timer("never")
         ctx.cancel_timer("unknown")
-        ctx.set_timer("first", -5)
 
     scripted(bench, {0: act})
     bench.post("actor", ping(0))

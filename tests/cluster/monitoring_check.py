@@ -109,7 +109,7 @@ def check_alert(cluster: Cluster, api: Callable[..., Any]) -> None:
         return [one for one in api("alerts")["alerts"] if one["state"] == "firing" and "kind" in one["labels"]]
 
     alerts = until(firing, "the problem's alert fires", LIMIT_S)
-    problems = {one["kind"]: one for one in cluster.rows("problems")}
+    problems = {row["kind"]: row for row in cluster.rows("problems")}
     for alert in alerts:
         words, problem = alert["annotations"], problems[alert["labels"]["kind"]]
         print(alert["labels"], words)

@@ -58,7 +58,8 @@ def test_the_training_outlasts_the_laptops_network_and_the_agent(away_s: int, cl
     morning, afternoon = PAGE.read_text().split("## Lose the network")
 
     with Network() as network:
-        master, gpu = network.add("master", 1), network.add("gpu", 2)
+        master = network.add("master", 1)
+        gpu = network.add("gpu", 2)
         laptop = network.add("laptop", 3, behind_nat=True)
         gpu.cut_from(laptop)
         network.variables = {"MESOS_ACTOR_KEY_DIR": f"{master.home}/keys", "MESOS_ACTOR_MASTERS": f"{master.ip}:5050"}

@@ -454,7 +454,12 @@ class Launches(TermPart):
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], group_problem: str | None
     ) -> _Outcome:
         """Like `_launch`, but drop the tasks beyond their owner's limits. A group is dropped whole, and so is a launch
-        that would outlast its host."""
+        that would outlast its host, or pass its cordon."""
+        if grant.agent.cordon is not None and not _borrow_volumes(tasks):
+            refusal = f"{grant.agent.info.hostname} is cordoned, and takes only tasks that mount one of its volumes"
+            self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.INVALID_OFFERS, refusal), tasks)
+            return _Outcome(len(tasks), refusal)
+
         if grant.agent.info.ends_us and (text := _outlasting_error(grant.agent, tasks, ctx.now_us)):
             self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.INVALID_OFFERS, text), tasks)
             return _Outcome(len(tasks), text)
@@ -678,6 +683,12 @@ def _outlasting_error(agent: AgentEntry, tasks: Sequence[Task], now_us: int) -> 
     if all(task.max_completion_ms <= left_ms + OFFER_AGE_MS for task in tasks):
         return None
     return f"{agent.info.hostname} ends in {left_ms // 1_000} s, before a task's time limit; launch it on another host"
+
+
+def _borrow_volumes(tasks: Sequence[Task]) -> bool:
+    """Whether each of the tasks borrows a volume, or is in a group with one that does."""
+    borrows = (task.command is not None and any(mount.borrowed for mount in task.command.mounts) for task in tasks)
+    return any(borrows) if _is_group(tasks) else all(borrows)
 
 
 def _is_group(tasks: Sequence[Task]) -> bool:

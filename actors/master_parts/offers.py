@@ -319,6 +319,12 @@ class Offers(TermPart):
         is_whole = state.is_whole_host(state.hosts[offer.agent_id], state.kinds.vector(offer.resources))
         return replace(offer, is_whole_host=is_whole)
 
+    def _mark_volumes(self, offer: Offer) -> Offer:
+        agent = self.cluster.agents[offer.agent_id]
+        if agent.ledger is None:
+            return offer
+        return replace(offer, borrowable_volumes=agent.borrowable_volumes(offer.role), is_cordoned=not agent.ready)
+
     def send_outstanding(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Send the offers that were made while the job was dormant."""
         entries = filter(None, map(self.outstanding.get, self.outstanding.of_framework(framework.framework_id)))
@@ -334,6 +340,8 @@ class Offers(TermPart):
 
         if framework.demands and framework.demands[0].exclusive:
             offers = [self._mark_whole_host(offer) for offer in offers]
+        if self.cluster.has_ledgers:
+            offers = [self._mark_volumes(offer) for offer in offers]
         if self.cluster.time_limits.binds(framework):
             offers = [self.cluster.time_limits.mark_offer(framework, offer) for offer in offers]
         contended = self.outstanding.contended_agents(framework_id)

@@ -36,6 +36,7 @@ from ...protocol.ownership import may_act_for
 from ...protocol.resources.bundle import MIB, Resources
 from ...protocol.resources.details import NO_DETAILS
 from ...protocol.resources.operations import ResourceOperation, apply, redacted
+from ...protocol.resources.text import scalar_text
 from ...protocol.senders import Sender
 from ...protocol.validation.mounts import shared_mounts
 from ..actor import SECOND_US, Context, handles
@@ -56,13 +57,25 @@ MAX_OPERATOR_OPERATIONS = 16
 
 def order_error(access: Access, principal: Principal, operations: Sequence[ResourceOperation]) -> str | None:
     """Why `principal` may not order these operations. A team may manage what is reserved for its roles. Reserving more
-    without an offer would bypass fair sharing and quotas, so that is for operators."""
+    without an offer would bypass fair sharing and quotas, so that is for operators. The exception is the disk of a new
+    volume, which the team's service would get too; the caller checks that against the quota."""
     if access.has(principal, "roles"):
         return None
     roles = {entry.role for operation in operations for entry in operation.resources}
-    if not access.enforced or any(operation.kind == "RESERVE" for operation in operations):
+    reserves = any(operation.kind == "RESERVE" for operation in operations)
+    if not access.enforced or (reserves and not _reserves_for_volume(operations)):
         return f"This needs the cluster's key or the right 'roles'; '{principal}' has neither"
     return access.roles_error(principal, sorted(roles))
+
+
+def _reserves_for_volume(operations: Sequence[ResourceOperation]) -> bool:
+    """Whether the operations reserve disk, and make one volume of exactly that disk."""
+    if [operation.kind for operation in operations] != ["RESERVE", "CREATE"]:
+        return False
+    reservation, creation = operations
+    if reservation.error() or creation.error():
+        return False
+    return len(creation.resources.entries) == 1 and reservation.result == creation.consumed
 
 
 def framework_error(access: Access, operation: ResourceOperation, framework: FrameworkInfo, role: Role) -> str | None:
@@ -254,12 +267,32 @@ class ResourceOperations(TermPart):
             for operation in message.operations:
                 total = self._converted(agent, ctx.principal, operation, total, free)
                 free = free - unshared(operation.consumed) + unshared(operation.result)
+            if message.operations[0].kind == "RESERVE" and not self.cluster.access.has(ctx.principal, "roles"):
+                self._check_team_reservation(agent, message.operations[0])
         except InvalidInput as error:
             ctx.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=str(error)))
             return
         self._rescind(ctx, agent, agent.total.without(total))
         status = OperationStatus(message.operation_id, "PENDING", agent_id=agent.agent_id, principal=ctx.principal)
         self._send(ctx, agent, total, status, message.operations).asker = sender
+
+    def _check_team_reservation(self, agent: AgentEntry, reservation: ResourceOperation) -> None:
+        """Raises InvalidInput unless the role could also have got this disk by an offer."""
+        if not agent.ready:
+            raise InvalidInput(f"{agent.info.hostname} takes no new work; choose another host")
+
+        state = self.scheduling.state
+        (disk,) = reservation.resources
+        (unreserved,) = reservation.consumed
+        index = state.kinds.index_of(disk)
+        if state.book is None or index is None:
+            return
+        room_milli = state.book.account_of(disk.role).room(state.kinds.zero, unreserved.role)[index]
+        if disk.scalar > room_milli:
+            raise InvalidInput(
+                f"The quotas leave the role '{disk.role}' only {scalar_text(room_milli)} MB of disk now; see:"
+                " mesos-actor quota list"
+            )
 
     def give_up(self, ctx: Context, refused: Refused) -> None:
         """Leadership is lost: tell the waiting operators, whose retries the next leader recognises."""

@@ -412,7 +412,8 @@ class SchedulerCore:
         self.state.all_dirty = True
         self.state.wake_us = None
         self.state.constraint_budget.renew(WORK_PER_BATCH)
-        return self._allocate(now_us, rng, run.WORK_PER_BATCH)
+        offers = self._allocate(now_us, rng, run.WORK_PER_BATCH)
+        return offers + run.offer_cordoned_hosts(self.state)
 
     def next_expiry_us(self) -> int | None:
         """When `allocate` should be called without an event, as for the end of a filter; None: never."""

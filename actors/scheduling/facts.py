@@ -68,6 +68,10 @@ class HostFacts:
         """Return the hosts that will go away."""
         return ()
 
+    def roles_past_cordon(self, agent_id: AgentId) -> Collection[str]:
+        """Return the roles whose tasks may start on this inactive host, if they borrow a volume there."""
+        return ()
+
     def exclusive_hosts(self) -> Collection[AgentId]:
         """Return the hosts for which `has_exclusive_task` may be true."""
         return ()

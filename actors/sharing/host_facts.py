@@ -95,6 +95,12 @@ class MasterFacts(HostFacts):
     def ephemeral_hosts(self) -> Collection[AgentId]:
         return self._cluster.ephemeral
 
+    def roles_past_cordon(self, agent_id: AgentId) -> Collection[str]:
+        agent = self._cluster.agents.get(agent_id)
+        if agent is None or not (agent.connected and agent.takes_only_borrowers):
+            return ()
+        return agent.total.volumes().roles()
+
     def exclusive_hosts(self) -> Collection[AgentId]:
         return self._cluster.exclusive_tasks
 

@@ -136,7 +136,7 @@ def _offers(cluster: ClusterState, offers: OfferTable) -> Iterator[str]:
         framework = cluster.frameworks.get(outstanding.framework_id)
         if agent is None or not agent.connected:
             yield f"offer {offer.offer_id} outlived agent {offer.agent_id}"
-        elif not agent.ready:
+        elif not (agent.ready or agent.takes_only_borrowers):
             yield f"offer {offer.offer_id} is of agent {offer.agent_id}, which launches nothing: {agent.conditions}"
         if framework is None or not framework.is_active:
             yield f"offer {offer.offer_id} outlived framework {outstanding.framework_id}"

@@ -393,6 +393,17 @@ class AgentEntry(msgspec.Struct, eq=False):
         return self.cordon is None and not self.down and self.quarantine is None and self.healthy
 
     @property
+    def takes_only_borrowers(self) -> bool:
+        """Whether only a cordon keeps tasks away. A task that borrows a volume here, such as a backup, has nowhere else
+        to go, and so passes that cordon. A forced drain makes no exception."""
+        is_forced = self.drain is not None and self.drain.force
+        return self.cordon is not None and not is_forced and self.quarantine is None and self.healthy
+
+    def borrowable_volumes(self, role: str) -> tuple[str, ...]:
+        """Return the ids of the role's volumes here."""
+        return tuple(entry.volume_id for entry in self.total if entry.volume_id and entry.role == role)
+
+    @property
     def all_conditions(self) -> tuple[Condition, ...]:
         """The conditions that the agent reports, and its quarantine."""
         return self.conditions if self.quarantine is None else (*self.conditions, self.quarantine)

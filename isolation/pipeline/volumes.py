@@ -59,17 +59,23 @@ def directory_of(work_dir: Path, volume: VolumeDirectory) -> Path:
 
 def hand_over(volume: BoundVolume, sandbox: str, owner: tuple[int, int] | None) -> Path:
     """Return the volume's directory, after giving it to `owner` (user and group; None: leave it). A shared volume
-    changes its owner only while it is empty. Raises InvalidInput if it is missing: an empty one would hide the loss."""
+    changes its owner only while it is empty, and a borrowed one only while it is new, so that a job can restore a
+    backup into it. Raises InvalidInput if it is missing: an empty one would hide the loss."""
     path = directory_of(Path(sandbox).parents[2], volume.directory)
     try:
         if not path.is_dir():
             raise InvalidInput(f"volume: the directory {path} is missing; restore it, or destroy the volume")
-        is_guest = volume.read_only or volume.borrowed
+        is_guest = volume.read_only or (volume.borrowed and not _is_new(path))
         if owner is not None and not is_guest and not (volume.shared and has_entries(path)):
             os.chown(path, *owner)
     except OSError as error:
         raise InvalidInput(f"volume: cannot use {path}: {error.strerror}") from None
     return path
+
+
+def _is_new(directory: Path) -> bool:
+    """Whether a volume is as the agent has created it."""
+    return directory.stat().st_uid == os.geteuid() and not has_entries(directory)
 
 
 def has_entries(directory: Path) -> bool:

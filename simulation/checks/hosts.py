@@ -138,7 +138,8 @@ class EphemeralHostsTakeWhatFits(ClusterInvariant):
 
 
 class CordonsAreRespected(ClusterInvariant):
-    """A master launches no task on a cordoned agent, and evicts a service's copy only in a forced drain."""
+    """A master launches no task on a cordoned agent, unless the task borrows a volume there and no drain is forced. It
+    evicts a service's copy only in a forced drain."""
 
     name = "cordons-are-respected"
 
@@ -161,7 +162,9 @@ class CordonsAreRespected(ClusterInvariant):
         if task is None or (agent := cluster.agents.get(task.agent_id)) is None:
             return
         if isinstance(message, RunTasks):
-            if agent.cordon is not None or agent.down:
+            borrows = any(mount.borrowed for launched in message.tasks for mount in launched.mounts)
+            is_forced = agent.drain is not None and agent.drain.force
+            if is_forced or (agent.cordon is not None and not borrows):
                 self.fail_later(f"{host} launches {task.task_id} on {agent.agent_id}, which is cordoned")
         elif message.killed_by == DRAIN and (task.framework_id, task.task_id) not in self._evicted:
             self._evicted.add((task.framework_id, task.task_id))

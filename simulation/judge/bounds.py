@@ -129,7 +129,8 @@ def _check_placement(facts: Facts, job: Job, process: Process) -> Iterator[Breac
         yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} ran with less than it had asked for")
 
     cordons = facts.cordons(host.name, process.start_s, process.start_s)
-    if cordons and not facts.is_daemon(process) and not getattr(shapes[0], "volume", None):
+    has_volume = getattr(shapes[0], "volume", None) or getattr(shapes[0], "mounts", None)
+    if cordons and not facts.is_daemon(process) and not has_volume:
         from_s = facts.decided_after_s(process.start_s)
         if any(cordon.done_s < from_s and cordon.is_binding_at(process.start_s) for cordon in cordons):
             yield Breach(Promise.PLACEMENT_HOLDS, process.start_s, f"{name} started on {host.name}, which was cordoned")

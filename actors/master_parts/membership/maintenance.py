@@ -37,7 +37,7 @@ from ....protocol.task_state import TERMINAL
 from ...actor import Context, handles
 from ...composition import after_commit, recovers, timer
 from ...registry_client import Operation, RegistryClient, request_of
-from ...tables.entries import AgentEntry, FrameworkEntry
+from ...tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ...tables.losses import at_stake
 from ...tables.term_tables import TermPart, TermTables
 from ..kills import Kills
@@ -51,6 +51,10 @@ REPEAT_PASSES = 4
 """Unchanged inverse offers are sent again after this many passes."""
 EMPTY_PASSES = 20
 """How long an empty list of inverse offers is repeated."""
+
+
+def _main_task_of(task: TaskEntry) -> tuple[FrameworkId, str]:
+    return task.framework_id, task.task_id.partition(":")[0]
 
 
 # Evicts the tasks of draining agents, and sends inverse offers.
@@ -103,6 +107,10 @@ class Drains(TermPart):
         """Kill the tasks that no framework moves, and shut down their executors afterwards."""
         live = [task for task in agent.tasks if task.state not in TERMINAL]
         doomed = (task for task in live if drain.force or not self._handles_drains(task.framework_id))
+        if agent.ledger is not None and not drain.force:
+            # A backup of a volume could not run again elsewhere, so the drain waits for it, and for its sidecars.
+            borrowers = {_main_task_of(task) for task in live if any(mount.borrowed for mount in task.summary.mounts)}
+            doomed = (task for task in doomed if _main_task_of(task) not in borrowers)
         if self._is_in_use(agent):
             doomed = (task for task in doomed if not self._is_last_out(task.framework_id))
         due = (task for task in doomed if self.kills.would_hasten(task, drain.max_grace_ms))

@@ -56,9 +56,13 @@ class _Attempt(msgspec.Struct):
 
 
 class Placer:
-    """Finds offers, and allocates nothing. `candidates` are the hosts that have changed since the last run."""
+    """Finds offers, and allocates nothing. `candidates` are the hosts that have changed since the last run. With
+    `only_borrowers`, it serves only the demands that borrow volumes."""
 
-    def __init__(self, state: SchedulingState, candidates: list[Host], backfill: Backfill) -> None:
+    def __init__(
+        self, state: SchedulingState, candidates: list[Host], backfill: Backfill, *, only_borrowers: bool = False
+    ) -> None:
+        self._only_borrowers = only_borrowers
         self._state = state
         self._candidates = candidates
         self._backfill = backfill
@@ -245,6 +249,8 @@ class Placer:
             most = 1 if is_uncut else missing
             if attempt.is_for_replacements and request.demand.spread:
                 most = min(most, 1)
+            if self._only_borrowers and not request.demand.borrows_volumes:
+                most = 0
 
             count = 0
             if most:

@@ -77,6 +77,40 @@ def offer_kept_rooms(state: SchedulingState) -> list[Allocation]:
     return offers
 
 
+def offer_cordoned_hosts(state: SchedulingState) -> list[Allocation]:
+    """Offer each cordoned host to the jobs that wait to borrow a volume there, such as backups."""
+    closed = (host for host in state.hosts.values() if not (host.active or host.is_plain))
+    roles_by_host = {host: state.facts.roles_past_cordon(host.agent_id) for host in closed}
+    if not any(roles_by_host.values()):
+        return []
+
+    offers: list[Allocation] = []
+    borrowers = [job for job in state.waiting if job.pending is not None and job.pending.borrows_volumes]
+    for host, roles in roles_by_host.items():
+        jobs = [job for job in borrowers if job.role in roles]
+        if jobs:
+            offers += _offer_to_borrowers(state, host, jobs)
+    return offers
+
+
+def _offer_to_borrowers(state: SchedulingState, host: Host, jobs: list[QueueEntry]) -> list[Allocation]:
+    """The host is active for the time of this call, so that quotas count its free resources as available."""
+    host.active = True
+    state.mark_changed(host)
+
+    offers: list[Allocation] = []
+    placer = Placer(state, [host], Backfill(state), only_borrowers=True)
+    for job in jobs:
+        if job in state.waiting and job.pending is not None and placer.work < WORK_PER_BATCH:
+            parts = placer.place(job, job.pending)
+            if all(part.host is host for part in parts):  # a gang must not pass the queue on other hosts
+                offers += (_grant_part(state, job, part) for part in parts)
+
+    host.active = False
+    state.mark_changed(host)
+    return offers
+
+
 def _grant_part(state: SchedulingState, job: QueueEntry, part: Part) -> Allocation:
     if job.borrows_guarantees and job.account is not None:
         with job.account.counting_as_reclaimable():

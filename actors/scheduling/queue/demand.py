@@ -81,6 +81,7 @@ class PendingDemand:
         self.is_gang = any(demand.gang for demand in self.demands)
         self.has_workers = self.is_gang and any(demand.for_workers for demand in self.demands)
         self.is_exclusive = bool(self.demands) and all(demand.exclusive for demand in self.demands)
+        self.borrows_volumes = any(demand.borrows_volumes for demand in self.demands)
         self.is_packed = all(demand.pack for demand in self.demands)
         self.is_exact = self.is_gang or (self.is_packed and not any(demand.spread for demand in self.demands))
         """Whether its offers are cut to its tasks."""

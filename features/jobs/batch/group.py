@@ -188,7 +188,15 @@ class Group:
             return "it needs the whole host"
         if self._is_too_long_for(offer):
             return "its time limit is above the maximum there"
-        return self.placement.refusal(offer)
+        return self.placement.refusal(offer) or self._volume_refusal(offer)
+
+    def _volume_refusal(self, offer: Offer) -> str | None:
+        if not self.spec.mounts:
+            return "the host is cordoned" if offer.is_cordoned else None
+        for mount in self.spec.volume_mounts(offer.role):
+            if mount.volume_id not in offer.borrowable_volumes:
+                return f"the volume {mount.volume_id} is being moved, or is not there"
+        return None
 
     def _is_too_long_for(self, offer: Offer) -> bool:
         if not offer.max_time_limit_ms:
@@ -201,6 +209,7 @@ class Group:
         """How many of `waiting` instances to launch on each offer, of which `free` is left."""
         room = [self._count_fitting(resources, waiting) for resources in free]
         room = [0 if self._is_too_long_for(offer) else count for offer, count in zip(offers, room, strict=True)]
+        room = [0 if self._volume_refusal(offer) else count for offer, count in zip(offers, room, strict=True)]
         if self.spec.exclusive:
             room = [count if offer.is_whole_host else 0 for offer, count in zip(offers, room, strict=True)]
         if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter
@@ -257,6 +266,7 @@ class Group:
             picked_ports=spec.picked_ports,
             needs_ports=bool(spec.picked_ports or spec.fixed_ports()),
             group=spec.name if relations else "",
+            borrows_volumes=bool(spec.mounts),
         )
 
         if spec.exclusive:

@@ -117,6 +117,8 @@ class Demand(Value, frozen=True):
     """The running tasks that relations do not count, because these tasks will replace them."""
     is_replacement: bool = False
     """True: the tasks replace copies of a submitted service, and go before the queue. Ignored for other frameworks."""
+    borrows_volumes: bool = False
+    """True: the tasks borrow volumes of their role, so a cordoned or draining host with such volumes is offered too."""
 
 
 class KeptRoom(Value, frozen=True):
@@ -182,6 +184,10 @@ class Offer(Value, frozen=True):
     """The thousandths of cpus, mem and gpus of the declared tasks whose default time limit is above that."""
     is_ephemeral: bool = False
     """Whether the host will go away, and is removed without an operator if it stays unreachable."""
+    borrowable_volumes: Many[Id[str]] = ()
+    """The ids of the role's volumes on the host that a task may borrow now; see `VolumeMount.borrowed`."""
+    is_cordoned: bool = False
+    """Whether the host takes only tasks that borrow one of those. See `Demand.borrows_volumes`."""
 
 
 class Launch(Value, frozen=True):

@@ -1,12 +1,16 @@
-"""The directories that a task group shares."""
+"""The directories that a task group shares, and the owners of persistent volumes."""
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
-from mesos_actor.isolation.pipeline.volumes import make_group_volumes
+import pytest
+
+from mesos_actor.isolation.pipeline.volumes import directory_of, hand_over, make_group_volumes
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
 from mesos_actor.protocol.messages.values import Command, GroupVolume
 from mesos_actor.protocol.resources.bundle import Resources
 
@@ -23,3 +27,20 @@ def test_neither_a_name_nor_a_link_of_the_first_task_leads_the_agent_outside(tmp
 
     assert (tmp_path / "outside").stat().st_mode & 0o777 == 0o700
     assert (tmp_path / "second/b").resolve(strict=True).parent == tmp_path / "first"
+
+
+@pytest.mark.parametrize("case", ["new", "read-only", "filled"])
+def test_a_borrower_is_given_only_a_new_volume_that_it_may_write(
+    case: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    volume = BoundVolume(VolumeDirectory("db", "v", "1"), "data", read_only=case == "read-only", borrowed=True)
+    path = directory_of(tmp_path, volume.directory)
+    path.mkdir(parents=True)
+    if case == "filled":
+        (path / "rows").touch()
+    given: list[object] = []
+    monkeypatch.setattr(os, "chown", lambda *arguments: given.append(arguments))  # the test may not be root
+
+    hand_over(volume, str(tmp_path / "sandboxes/job/task"), (7, 8))
+
+    assert given == ([(path, 7, 8)] if case == "new" else [])

@@ -1,0 +1,33 @@
+"""A simulated cluster with a database, and the orders that concern its volume."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from mesos_actor import OperationResult
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.testing import SimCluster
+from tests.simulation.judge.scenes import hosts, runs_of, service
+
+VOLUME = "db.data.0"
+
+
+def database(other_host: str = "cpus:4;disk:1000", **keys: Any) -> SimCluster:
+    """The service `db` runs on the first of two hosts."""
+    sim = hosts("cpus:4;disk:1000")
+    sim.play([service(1, "db", **{"role": "db", "volume": {"name": "data", "size": 100}, **keys})])
+    sim.until(lambda: bool(runs_of(sim, "db")))
+    sim.add_agent(f"{other_host};mem:1024")
+    sim.run(3)
+    return sim
+
+
+def order(sim: SimCluster, make: Callable[[OperationId], Message]) -> OperationResult:
+    """Give an operator's order, and return its answer."""
+    operation_id = sim.clients.ask(make)
+    sim.until(lambda: sim.clients.answer(operation_id) is not None)
+    answer = sim.clients.answer(operation_id)
+    assert isinstance(answer, OperationResult)
+    return answer

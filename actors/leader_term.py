@@ -46,6 +46,7 @@ from .master_parts.tasks import Tasks
 from .master_parts.term_metrics import TermMetrics
 from .problems.reports import ProgressReports
 from .registry_client import COLLECT_INTERVAL_US, RegistryClient
+from .reservations.moves import VolumeMoves
 from .scheduling import SchedulerCore
 from .settings import MasterSettings
 from .sharing.ended_copies import EndedCopies
@@ -99,6 +100,7 @@ class LeaderTerm:
         self.operations = ResourceOperations(tables, self.offers)
         self.launches = Launches(tables, self.sessions, self.offers, self.operations, self.job_keys)
         self.kills = Kills(tables)
+        self.volume_moves = VolumeMoves(tables, self.operations, self.kills)
         self.image_lookups = ImageLookups(tables)
 
         self.history = History(tables)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ..protocol.ids import UpdateId
-from ..protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN
+from ..protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN, VOLUME_MOVE
 from ..protocol.task_state import TaskState
 
 Change = tuple[int, str, str, str]
@@ -29,6 +29,7 @@ MAX_TEXT = 500
 EVICTIONS: dict[str, str] = {
     DRAIN: "killed because its agent is draining",
     SHUTDOWN: "killed because its host was stopped",
+    VOLUME_MOVE: "killed because its volume is being moved",
     PREEMPTION: "preempted (CONTAINER_PREEMPTED): other tasks have a stronger claim to its resources",
 }
 

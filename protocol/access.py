@@ -146,6 +146,11 @@ class Access:
         users = self.grant(principal).users
         return user in users if user else bool(users)
 
+    def users_in_role(self, role: str) -> tuple[str, ...]:
+        """The Unix users, other than the agent's own, that the table gives to the members of `role`."""
+        grants = (grant for principal, grant in self._grants.items() if self._covers(principal, role))
+        return tuple(sorted({user for grant in grants for user in grant.users} - {AGENT_USER}))
+
     def needs_personal_account(self, principal: str, user: str) -> bool:
         """Whether nothing but `:own` could let `principal` run as `user`. Only a host knows what kind of account has
         that name, so the host must then refuse a system account."""

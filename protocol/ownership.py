@@ -40,7 +40,9 @@ PREEMPTION = Principal("/preemption")
 """`Status.killed_by` of a task that was preempted."""
 SHUTDOWN = Principal("/shutdown")
 """`Status.killed_by` of a task whose host was stopped in order, as for a reboot."""
-EVICTORS = (DRAIN, PREEMPTION, SHUTDOWN)
+VOLUME_MOVE = Principal("/volume-move")
+"""`Status.killed_by` of a task whose volume is being moved to another host."""
+EVICTORS = (DRAIN, PREEMPTION, SHUTDOWN, VOLUME_MOVE)
 """A task that one of these has killed was not at fault, and nobody wanted it to stay stopped."""
 KEY_BYTES = 32
 TOKEN_BYTES = 5

@@ -20,10 +20,14 @@ from ...protocol.messages.operations import (
     AcknowledgeOperation,
     ApplyOperations,
     BoundVolume,
+    EndTransfer,
     OperationUpdate,
+    PollTransfer,
     ResourcesRecord,
     ResourceState,
+    RunTransfer,
     TendVolume,
+    TransferReport,
     VolumeDirectory,
     VolumeTended,
 )
@@ -42,6 +46,7 @@ from .registration import Registration
 from .workload import Executor, HostedFramework, TaskRun, Workload
 
 VOLUMES = local("volumes")
+TRANSFERS = local("transfers")
 REST_TIMER = "volume-rest:"
 """Timer prefix, followed by the volume's name."""
 REST_FACTOR = 3
@@ -248,6 +253,8 @@ class AgentResources:
         """Those of the settings, without the GPUs that have gone."""
         self.total = settings.resources
         self.volumes: dict[Key, Resource] = {}
+        #: The moves from before this start. Their keys and their progress are lost.
+        self._interrupted: set[str] = set()
 
     def declare(self, ctx: Context, declared: Resources) -> None:
         """Change the declared resources. The leader learns of them when the agent registers."""
@@ -257,6 +264,7 @@ class AgentResources:
     def load(self, ctx: Context, record: object) -> None:
         """Continue from the checkpoint, if `record` is one."""
         if isinstance(record, ResourcesRecord):
+            self._interrupted = {move.move_id for move in record.moves}
             self._adopt(ctx, record)
             self.tend(ctx)
             self.sizes.follow(ctx, self._by_directory(), is_restart=True)
@@ -267,7 +275,9 @@ class AgentResources:
     def state(self) -> ResourceState | None:
         """What the agent reports when it registers; None before its first operation."""
         record = self.record
-        return ResourceState(self.total, record.version, record.finished, record.count) if record.version else None
+        if not record.version:
+            return None
+        return ResourceState(self.total, record.version, record.finished, record.count, record.moves)
 
     def _adopt(self, ctx: Context, record: ResourcesRecord) -> None:
         """Compute the total. An agent that was restarted with too few resources keeps all its volumes, and launches
@@ -299,6 +309,9 @@ class AgentResources:
             ctx.warn("operation_not_applied", text=str(error))
             self._registration.find_leader(ctx, at_once=True)
             return
+        for move in self.record.moves:
+            if move.is_copying and move not in record.moves:
+                ctx.send(TRANSFERS, EndTransfer(move.move_id))
         ctx.persist(RESOURCES_KEY, record)
         self._adopt(ctx, record)
         self.tend(ctx)
@@ -332,7 +345,14 @@ class AgentResources:
         finished = tuple(remembered([*record.finished, replace(message.status, state="FINISHED")]))
         to_create = tuple(volume for volume in created if volume not in deleted)
         return ResourcesRecord(
-            checkpointed(total), version, finished, (*directories.values(),), to_create, (*deleted,), record.count + 1
+            checkpointed(total),
+            version,
+            finished,
+            (*directories.values(),),
+            to_create,
+            (*deleted,),
+            record.count + 1,
+            message.moves,
         )
 
     @handles(AcknowledgeOperation, sender=Sender.LEADER)
@@ -372,14 +392,38 @@ class AgentResources:
             if not (self.record.to_create or self.record.to_delete):
                 self._conditions.clear(ctx, "volumes")
 
+    # -- moves
+
+    @handles(PollTransfer, sender=Sender.LEADER)
+    def on_poll_transfer(self, ctx: Context, sender: Address, message: PollTransfer) -> None:
+        move = next((move for move in self.record.moves if move.move_id == message.peer.move_id), None)
+        if move is None or not move.is_copying:
+            return
+        if move.move_id in self._interrupted:
+            ctx.send(sender, TransferReport(move.move_id, error="its agent was restarted"))
+            return
+
+        moving = (
+            directory for directory in self.record.directories if move.includes(directory.role, directory.volume_id)
+        )
+        directories = tuple(sorted(moving, key=lambda directory: directory.volume_id))
+        is_unused = not any(move.includes(*key) for key in self._uses(with_borrowers=True))
+        users = self._workload.access.users_in_role(move.role)
+        ctx.send(TRANSFERS, RunTransfer(move, directories, message.peer, is_unused, users))
+
+    @handles(TransferReport, sender=Sender.PORT)
+    def on_transfer_report(self, ctx: Context, _sender: Address, message: TransferReport) -> None:
+        if self._registration.connected:
+            ctx.send(self._registration.master, message)
+
     # -- containers
 
-    def _uses(self) -> Iterator[Key]:
+    def _uses(self, *, with_borrowers: bool = False) -> Iterator[Key]:
         """The volumes that containers hold."""
         for entry in self._workload.containers.values():
             owner = entry.info if isinstance(entry, Executor) else entry.task
             for mount in mounts_of(owner.command, owner.resources) if owner.command is not None else ():
-                if not mount.borrowed:
+                if with_borrowers or not mount.borrowed:
                     yield mount.role, mount.volume_id
 
     def refusal(self, task: Task, version: str, framework: HostedFramework) -> str | None:
@@ -394,6 +438,8 @@ class AgentResources:
             key = (mount.role, mount.volume_id)
             if key not in self.volumes:
                 return OUTDATED
+            if any(move.is_locked and move.includes(*key) for move in self.record.moves):
+                return f"Volume '{mount.volume_id}' is being moved"
             if not (mount.borrowed or self.volumes[key].is_shared) and key in self._uses():
                 return f"Volume '{mount.volume_id}' is still in use by a task that is being killed"
         return self.sizes.admit(owner)

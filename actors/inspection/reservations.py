@@ -7,10 +7,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ...protocol.ids import id_number
+from ...protocol.messages.operations import TransferReport, VolumeMove
 from ...protocol.messages.registry import AgentRecord
 from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.details import NO_DETAILS
 from ...protocol.resources.entry import json_of
+from ..reservations.move_rules import Peer, is_held, is_listed, peer_of
 from ..tables.entries import AgentEntry, users_of
 from .queries import Candidate, View, amounts
 
@@ -54,7 +56,10 @@ def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[C
     `match` so that it passes the filter.
 
     `prefix` matches the start of an id. With it, the first row has the `state` `visible`. The access filter removes
-    that row together with the role's volumes, so the asker can tell hidden volumes from absent ones."""
+    that row together with the role's volumes, so the asker can tell hidden volumes from absent ones.
+
+    A volume that is being moved is listed on its old host until the new one has taken over, and has the key `move`.
+    From then on, until the old copy is deleted, it also has `moved_from`."""
     role = match.get("role")
     prefix = match.get("prefix", "")
 
@@ -67,7 +72,9 @@ def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[C
         if isinstance(agent, AgentEntry) and agent.registered:
             for index, entry in enumerate(agent.total if agent.ledger else ()):
                 if is_wanted(entry.role, entry.volume_id) and (number, index) > after:
-                    yield f"{number}:{index}", partial(_volume_row, agent, entry, prefix), 1
+                    move = agent.ledger.move_of(entry) if agent.ledger else None
+                    if move is None or is_listed(move.phase, peer_of(view.cluster, move)):
+                        yield f"{number}:{index}", partial(_volume_row, view, agent, entry, prefix), 1
             continue
         row = {**match, "agent_id": agent.agent_id, "hostname": agent.info.hostname, "state": "unreachable"}
         if isinstance(agent, AgentEntry):
@@ -106,7 +113,7 @@ def _row(agent: AgentEntry, entry: Resource, free: Resources) -> JsonObject:
     }
 
 
-def _volume_row(agent: AgentEntry, entry: Resource, prefix: str) -> JsonObject:
+def _volume_row(view: View, agent: AgentEntry, entry: Resource, prefix: str) -> JsonObject:
     row = _row(agent, entry, Resources())
     del row["free"], row["unused"], row["reserved"], row["name"]
     users = [{"framework_id": framework_id, "task_id": name} for framework_id, name in users_of(agent, entry)]
@@ -116,7 +123,34 @@ def _volume_row(agent: AgentEntry, entry: Resource, prefix: str) -> JsonObject:
     row |= {"state": state, "shared": entry.is_shared, "used_by": users[:MAX_USERS]}
     if prefix:
         row["prefix"] = prefix
+
+    assert agent.ledger is not None
+    move = agent.ledger.move_of(entry)
+    if move is not None:
+        row |= _move_fields(view, move, agent.ledger.transfers.get(move.move_id, TransferReport(move.move_id)))
+    note = agent.ledger.move_notes.get((entry.role, entry.volume_id))
+    if note:
+        row["move_note"] = note
     return row
+
+
+def _move_fields(view: View, move: VolumeMove, report: TransferReport) -> JsonObject:
+    peer = peer_of(view.cluster, move)
+    fields: JsonObject = {
+        "move": {
+            "target": move.target,
+            "volume_ids": list(move.volume_ids),
+            "phase": move.phase,
+            "is_peer_away": peer is Peer.AWAY,
+            "total_bytes": report.total_bytes,
+            "copied_bytes": report.copied_bytes,
+        }
+    }
+    if move.is_locked:
+        fields["state"] = "held" if is_held(move.phase, peer) else "moving"
+    else:
+        fields["moved_from"] = move.source
+    return fields
 
 
 def _reservation_kind(entry: Resource) -> str:

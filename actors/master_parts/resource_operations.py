@@ -8,7 +8,7 @@ out nothing that follows a lost operation. Source: Mesos src/master/master.cpp `
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -29,10 +29,11 @@ from ...protocol.messages.operations import (
     OperationUpdate,
     ReconcileOperations,
     ResourceState,
+    VolumeMove,
 )
 from ...protocol.messages.scheduler import OperationResult, Refused
 from ...protocol.messages.values import FrameworkInfo, Task
-from ...protocol.ownership import may_act_for
+from ...protocol.ownership import VOLUME_MOVE, may_act_for
 from ...protocol.resources.bundle import MIB, Resources
 from ...protocol.resources.details import NO_DETAILS
 from ...protocol.resources.operations import ResourceOperation, apply, redacted
@@ -41,7 +42,7 @@ from ...protocol.senders import Sender
 from ...protocol.validation.mounts import shared_mounts
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
-from ..reservations.ledger import Ledger, Pending, remembered
+from ..reservations.ledger import MAX_MOVES, Ledger, Pending, remembered
 from ..tables.entries import AgentEntry, FrameworkEntry, users_of
 from ..tables.term_tables import TermPart, TermTables
 from .offers import Offers
@@ -105,6 +106,8 @@ def principal_error(operation: ResourceOperation, principal: Principal) -> str |
 def in_use_error(agent: AgentEntry, consumed: Resources, kind: str) -> str | None:
     """Why the volumes in `consumed` cannot be changed now. A backup must not keep a service from resizing its own."""
     for volume in consumed.volumes():
+        if agent.ledger is not None and agent.ledger.move_of(volume):
+            return f"Volume '{volume.volume_id}' is being moved; see `mesos-actor volume list`"
         if any(users_of(agent, volume, with_borrowers=kind == "DESTROY")):
             return f"Persistent volumes in use: '{volume.volume_id}'"
     return None
@@ -154,6 +157,8 @@ class ResourceOperations(TermPart):
         self.offers = offers
         #: the agents with operations that are pending or not acknowledged
         self._open: dict[AgentEntry, Ledger] = {}
+        self.on_moves: Callable[[Context, AgentEntry], None] = lambda _ctx, _agent: None
+        """Called when an agent that takes part in moves has registered, or has confirmed an operation."""
 
     # -- frameworks
 
@@ -186,7 +191,7 @@ class ResourceOperations(TermPart):
             self._rescind(ctx, agent, operation.consumed - consumed)
         self.scheduling.recover(framework_id, agent.agent_id, role, consumed)
         status = OperationStatus(OperationId(operation.operation_id), "PENDING", "", agent.agent_id, framework_id)
-        self._send(ctx, agent, total, replace(status, principal=principal), (operation,))
+        self._send(ctx, agent, total, replace(status, principal=principal), (operation,), agent.moves)
         self.scheduling.add_used(agent.agent_id, framework_id, role, result)
         return consumed, result
 
@@ -251,11 +256,7 @@ class ResourceOperations(TermPart):
             text = f"Agent {message.agent_id} is not connected; see `mesos-actor agents`"
             ctx.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=text))
             return
-        if (known := self._known(agent, "", ctx.principal, message.operation_id)) is not None:
-            if agent.ledger is not None and known.version in agent.ledger.pending:
-                agent.ledger.pending[known.version].asker = sender
-            else:
-                ctx.send(sender, OperationResult(message.operation_id, ok=True))
+        if self.answer_repeat(ctx, sender, agent, message.operation_id):
             return
         self.cluster.flush()
         reason = "invalid"
@@ -274,7 +275,37 @@ class ResourceOperations(TermPart):
             return
         self._rescind(ctx, agent, agent.total.without(total))
         status = OperationStatus(message.operation_id, "PENDING", agent_id=agent.agent_id, principal=ctx.principal)
-        self._send(ctx, agent, total, status, message.operations).asker = sender
+        self._send(ctx, agent, total, status, message.operations, agent.moves).asker = sender
+
+    def answer_repeat(self, ctx: Context, sender: Address, agent: AgentEntry, operation_id: OperationId) -> bool:
+        """Return whether the sender has given this order before. If so, it is answered now or when it is confirmed."""
+        known = self._known(agent, "", ctx.principal, operation_id)
+        if known is None:
+            return False
+        if agent.ledger is not None and known.version in agent.ledger.pending:
+            agent.ledger.pending[known.version].asker = sender
+        else:
+            ctx.send(sender, OperationResult(operation_id, ok=True))
+        return True
+
+    def set_moves(
+        self,
+        ctx: Context,
+        agent: AgentEntry,
+        moves: Sequence[VolumeMove],
+        operations: Sequence[ResourceOperation] = (),
+        operation_id: str = "",
+    ) -> Pending:
+        """Have a connected agent replace its moves and apply the operations, in one write. Raises InvalidInput, before
+        any change, if the operations do not fit."""
+        total = agent.total
+        for operation in operations:
+            total = apply(operation, total)
+
+        self.offers.rescind(ctx, self.outstanding.of_agent(agent.agent_id), "operation")
+        principal = ctx.principal if operation_id else VOLUME_MOVE
+        status = OperationStatus(OperationId(operation_id), "PENDING", agent_id=agent.agent_id, principal=principal)
+        return self._send(ctx, agent, total, status, tuple(operations), tuple(moves))
 
     def _check_team_reservation(self, agent: AgentEntry, reservation: ResourceOperation) -> None:
         """Raises InvalidInput unless the role could also have got this disk by an offer."""
@@ -361,22 +392,26 @@ class ResourceOperations(TermPart):
         total: Resources,
         status: OperationStatus,
         operations: tuple[ResourceOperation, ...],
+        moves: tuple[VolumeMove, ...],
     ) -> Pending:
         """Make `total` the agent's, and have the agent checkpoint the operations that lead to it."""
         ledger = self._ledger(agent)
+        kind = operations[-1].kind if operations else None
         # Mesos' API uses the version as a UUID, whose seventh byte names its type. Every decimal digit is a valid one.
-        status = replace(status, kind=operations[-1].kind, version=f"{ctx.rng.getrandbits(53):016d}")
-        ctx.send(agent.address, ApplyOperations(self.term.number, ledger.version, status, operations, agent.attempt))
-        ledger.set(total, status.version)
+        status = replace(status, kind=kind, version=f"{ctx.rng.getrandbits(53):016d}")
+        ctx.send(
+            agent.address, ApplyOperations(self.term.number, ledger.version, status, operations, agent.attempt, moves)
+        )
+        ledger.set(total, status.version, moves)
         pending = ledger.pending[status.version] = Pending(status, ctx.now_us)
-        self.scheduling.update_agent(agent.agent_id, total, agent.info.attributes)
+        self.scheduling.update_agent(agent.agent_id, agent.usable, agent.info.attributes)
         self.cluster.changes.note(("agent", agent.agent_id))
         # Every team sees the events that name no framework.
         shown = (
             f"{operation.kind} {operation.resources.brief()}" if status.framework_id else operation.kind
             for operation in operations
         )
-        cause = f"ordered by '{status.principal}': {', '.join(shown)}"
+        cause = f"ordered by '{status.principal}': {', '.join(shown) or 'a step of a move'}"
         self.journal.add(ctx, "resources-changed", cause, agent.agent_id, status.framework_id)
         self.offers.schedule_allocation(ctx)
         self.timers.arm(ctx, "operations", REPEAT_US)
@@ -391,6 +426,8 @@ class ResourceOperations(TermPart):
         version = message.status.version
         if ledger is not None and version in ledger.pending:
             self._confirm(ctx, ledger, version)
+            if ledger.moves:
+                self.on_moves(ctx, agent)
             self.cluster.changes.note(("agent", agent.agent_id))
 
     def _confirm(self, ctx: Context, ledger: Ledger, version: str) -> None:
@@ -408,7 +445,7 @@ class ResourceOperations(TermPart):
         if is_repeated or (message.resource_state is None and agent.ledger is None):
             return
         state = message.resource_state or ResourceState(agent.info.resources)
-        before = agent.total
+        before = agent.usable
         ledger = self._ledger(agent)
         if state.count < ledger.count:
             # A delayed registration, or the agent's disk was restored from a backup. The next one decides.
@@ -421,12 +458,14 @@ class ResourceOperations(TermPart):
             ledger.reset_at = self.cluster.next_number()
         self._abandon(ctx, ledger, "DROPPED", "The operation did not reach the agent")
         told = ledger.finished
-        ledger.set(state.total, state.version)
+        ledger.set(state.total, state.version, state.moves[:MAX_MOVES])
+        if ledger.moves:
+            self.on_moves(ctx, agent)
         ledger.finished = {status.version: status for status in state.finished}
         for status in state.finished:
             if status.version not in told:
                 self._tell(ctx, status)
-        if before != state.total:
+        if before != agent.usable:
             self.offers.rescind(ctx, self.outstanding.of_agent(agent.agent_id), "operation")
         self.timers.arm(ctx, "operations", REPEAT_US)
 

@@ -24,6 +24,7 @@ from ..actor import SECOND_US
 from ..conditions import lasting
 from ..inspection.consumption import limit_in_the_way
 from ..inspection.queries import Candidate, Sources, View, may_see_losses, number_place, status_row
+from ..reservations.move_rules import is_held, peer_of
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.losses import at_stake
 from ..tables.namesakes import find_superseded, find_unlisted
@@ -223,6 +224,7 @@ def of_agents(view: View) -> Iterator[Problem]:
     yield from _slow_drains(view)
     if may_see_losses(view):
         yield from islice(_held_removals(view), MAX_SUSPECTS)
+    yield from islice(_held_volumes(view), MAX_SUSPECTS)
     if view.lacks_hosts and view.now_us - view.elected_us >= AWAY_GRACE_US:
         yield Problem(
             kind="no-agents",
@@ -349,6 +351,24 @@ def _stopped(stopped: Sequence[AgentRecord]) -> Problem:
     )
 
 
+def _held_volumes(view: View) -> Iterator[Problem]:
+    """Yield a problem for each move that has lost its other host at the moment of the switch."""
+    for agent in view.cluster.agents.values() if view.cluster.has_ledgers else ():
+        for move in agent.moves:
+            if move.volume_ids and is_held(move.phase, peer_of(view.cluster, move)):
+                name = move.volume_ids[0]
+                yield Problem(
+                    kind="volume-held",
+                    severity="critical",
+                    title=f"the volume {name} has lost a host during its move",
+                    text=f"{agent.info.hostname} has a complete copy, without whatever was written after the move began.",
+                    remedy="Use that copy, and restore a backup over it if that is newer.",
+                    command=command("volume", "move", name, "--role", move.role, "--to", agent.agent_id),
+                    agent_id=agent.agent_id,
+                    role=move.role,
+                )
+
+
 def _held_removals(view: View) -> Iterator[Problem]:
     """Yield a problem for each host that a drain was to remove, and that now waits for an operator."""
     waiting: list[AgentEntry | AgentRecord] = [agent for agent in view.cluster.vacating.values() if agent.drained]
@@ -366,7 +386,7 @@ def _held_removals(view: View) -> Iterator[Problem]:
                 severity="warning",
                 title=f"{agent.info.hostname} is not removed",
                 text=sentence(f"That would destroy {'; '.join(losses.values())}"),
-                remedy="Copy what you need, and then accept the loss. Or uncordon the host.",
+                remedy="Save volumes with `mesos-actor volume move`, or copy what you need and accept the loss.",
                 command=command("gone", agent.agent_id, *options),
                 since_us=cordon.since_us,
                 agent_id=agent.agent_id,
@@ -583,7 +603,7 @@ def _of_fault(
         case "stranded":
             title = f"{name} has {copies} on a draining host with nowhere to go"
             text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
-            remedy = "Make room on another host, or uncordon this one. A volume does not move."
+            remedy = "Make room on another host, or uncordon this one. For a volume: mesos-actor volume move"
             line = why
         case _:
             return _of_warning(problem, name, progress, fault, why)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 
 from ...protocol.ids import Address
-from ...protocol.messages.operations import OperationStatus
-from ...protocol.resources.bundle import Resources
+from ...protocol.messages.operations import OperationStatus, TransferReport, VolumeMove
+from ...protocol.resources.bundle import Resource, Resources
 
 
 class Pending(msgspec.Struct):
@@ -18,9 +18,23 @@ class Pending(msgspec.Struct):
 
 
 class Ledger:
-    """`total` and `version` already include the `pending` operations. An agent without operations has no ledger."""
+    """`total`, `moves` and `version` already include the `pending` operations. An agent without operations has no
+    ledger."""
 
-    __slots__ = ("count", "finished", "pending", "reset_at", "shared", "total", "used_bytes", "version")
+    __slots__ = (
+        "count",
+        "finished",
+        "move_notes",
+        "moves",
+        "pending",
+        "reset_at",
+        "shared",
+        "total",
+        "transfers",
+        "usable",
+        "used_bytes",
+        "version",
+    )
 
     def __init__(self, total: Resources, version: str = "") -> None:
         self.set(total, version)
@@ -34,16 +48,34 @@ class Ledger:
         self.count = 0
         #: (role, id) of a volume -> its use, as in `Pong.volumes`
         self.used_bytes: dict[tuple[str, str], int] = {}
+        #: the id of a move -> the agent's last report of it
+        self.transfers: dict[str, TransferReport] = {}
+        #: (role, id) of a volume -> why its last move has failed, or what that has left out
+        self.move_notes: dict[tuple[str, str], str] = {}
 
-    def set(self, total: Resources, version: str) -> None:
+    def set(self, total: Resources, version: str, moves: tuple[VolumeMove, ...] = ()) -> None:
         self.total = total
         self.version = version
-        self.shared = Resources(tuple(entry for entry in total if entry.is_shared))
+        self.moves = moves
+        #: `total` without the volumes that a move has locked
+        self.usable = total
+        for move in moves:
+            if move.is_locked:
+                self.usable = self.usable.without(self.volumes_of(move))
+        self.shared = Resources(tuple(entry for entry in self.usable if entry.is_shared))
+
+    def volumes_of(self, move: VolumeMove) -> Resources:
+        return Resources(tuple(entry for entry in self.total.volumes() if move.includes(entry.role, entry.volume_id)))
+
+    def move_of(self, volume: Resource) -> VolumeMove | None:
+        return next((move for move in self.moves if move.includes(volume.role, volume.volume_id)), None)
 
     def statuses(self) -> tuple[OperationStatus, ...]:
         return (*self.finished.values(), *(operation.status for operation in self.pending.values()))
 
 
+MAX_MOVES = 16
+"""The moves in which one agent takes part at a time."""
 MAX_RECORDED_VOLUMES = 100
 """Volumes that the registry lists for an unreachable agent. One with more counts as having any volume."""
 MAX_OPERATOR_STATUSES = 100

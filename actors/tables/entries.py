@@ -32,6 +32,7 @@ from ...protocol.messages.agents import RunTasks, SlowStart, UpdateAccess
 from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import EVERY_HOST, Cordon, Drain
 from ...protocol.messages.jobs import Job, Progress
+from ...protocol.messages.operations import VolumeMove
 from ...protocol.messages.registry import FrameworkRecord
 from ...protocol.messages.values import (
     AgentInfo,
@@ -351,6 +352,16 @@ class AgentEntry(msgspec.Struct, eq=False):
         """Its resources with their reservations and volumes."""
         return self.info.resources if self.ledger is None else self.ledger.total
 
+    @property
+    def usable(self) -> Resources:
+        """The part of `total` that may be offered: all but the volumes that are being moved."""
+        return self.info.resources if self.ledger is None else self.ledger.usable
+
+    @property
+    def moves(self) -> tuple[VolumeMove, ...]:
+        """The moves of volumes in which it takes part."""
+        return () if self.ledger is None else self.ledger.moves
+
     def fit_when_empty(self, request: Request, peers: Peers | None = None) -> Fit:
         """Return how many tasks of the request the host could hold if nothing ran there. They are added to `peers`."""
         spec = HostSpec.of(self.agent_id, self.info)
@@ -361,7 +372,9 @@ class AgentEntry(msgspec.Struct, eq=False):
 
     def recorded_volumes(self) -> tuple[tuple[str, str], ...] | None:
         """The value of AgentRecord.volumes: None if the agent has not reported to this leader, or has too many."""
-        volumes = tuple((entry.role, entry.volume_id) for entry in self.total.volumes())
+        incomplete = {(move.role, name) for move in self.moves if move.phase == "receiving" for name in move.volume_ids}
+        keys = ((entry.role, entry.volume_id) for entry in self.total.volumes())
+        volumes = tuple(key for key in keys if key not in incomplete)
         return volumes if self.registered and len(volumes) <= MAX_RECORDED_VOLUMES else None
 
     @property
@@ -400,8 +413,8 @@ class AgentEntry(msgspec.Struct, eq=False):
         return self.cordon is not None and not is_forced and self.quarantine is None and self.healthy
 
     def borrowable_volumes(self, role: str) -> tuple[str, ...]:
-        """Return the ids of the role's volumes here."""
-        return tuple(entry.volume_id for entry in self.total if entry.volume_id and entry.role == role)
+        """Return the ids of the role's volumes here that are not being moved."""
+        return tuple(entry.volume_id for entry in self.usable if entry.volume_id and entry.role == role)
 
     @property
     def all_conditions(self) -> tuple[Condition, ...]:

@@ -39,6 +39,7 @@ from ...isolation.pipeline.template_port import TemplatesPort
 from ...isolation.privacy.secret_files import PrivacyCleanup
 from ...isolation.sandbox import FileSandbox
 from ...isolation.selection import Choice, choose, unenforced
+from ...isolation.transfer.port import TransfersPort
 from ...protocol import environment
 from ...protocol.errors import ConfigError, DiskFull, StorageError
 from ...protocol.ids import ContainerId, address
@@ -176,6 +177,10 @@ class AgentAssembly:
         if has_keys:
             runtime.add_port("keys", KeysPort(self._transport, self._has_master))
         runtime.add_port("volumes", VolumesPort(work_dir))
+        transfers = TransfersPort(
+            work_dir, lambda: self._transport().routes, lambda: self.config.agent_settings().disk_low_bytes
+        )
+        runtime.add_port("transfers", transfers)
         checks = checks_port(work_dir, has_cgroups=choice.name == "cgroups")
         runtime.add_port("checks", checks)
         runtime.add_port("templates", TemplatesPort(work_dir))

@@ -47,12 +47,17 @@ class IdRanges:
         #: User id -> the first id of its range. At most RANGE_COUNT entries.
         self._first_ids: dict[int, int] = {}
 
+    def allocated(self) -> dict[int, int]:
+        """Read the first id of each user's range. Raises OSError."""
+        links = self._directory.iterdir() if self._directory.exists() else ()
+        return {int(link.readlink().name): int(link.name) for link in links}
+
     def first_id_of(self, user_id: int) -> int:
         """The first id of the user's range, which is allocated if needed. Raises InvalidInput, OSError."""
         with self._lock:
             if user_id not in self._first_ids:
                 self._directory.mkdir(mode=0o700, exist_ok=True)
-                self._first_ids = {int(link.readlink().name): int(link.name) for link in self._directory.iterdir()}
+                self._first_ids = self.allocated()
             if user_id in self._first_ids:
                 return self._first_ids[user_id]
 

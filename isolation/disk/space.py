@@ -9,6 +9,7 @@ written.
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -27,6 +28,7 @@ from ...protocol.messages.containers import (
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.senders import Sender, may_send
 from ...runtime.storage.reserve import Reserve, is_full, remedy
+from ..inside import closed_after
 from ..pipeline.paths import sandbox_of
 from .fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
 from .limit import shown_name, shown_size
@@ -35,6 +37,14 @@ from .usage import DiskUsage, Look, LoopSchedule, Round, Schedule, Target
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((MeasureSandboxes, LookAtDisk), Sender.PORT)
+
+
+def sync_file_system(path: Path) -> None:
+    """Call syncfs(2) once instead of waiting for an fsync of thousands of files. Raises OSError."""
+    with closed_after(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)) as descriptor:
+        if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number), str(path))
 
 
 def space_of(path: Path) -> Space:

@@ -22,7 +22,6 @@ An origin can hang for any time, so neither another origin nor a collection ever
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import fcntl
 import hashlib
 import os
@@ -40,6 +39,7 @@ from ...protocol.messages.values import ContainerSpec
 from ...protocol.validation.image_reference import parse_image_reference
 from ...runtime.storage.checksummed import Unusable, seal, unseal
 from ...runtime.store import sync_directory
+from ..disk.space import sync_file_system
 from ..host_paths.rights import AGENTS_RULES, ReadRules
 from ..inside import closed_after, remove_all
 from ..pipeline.paths import directory_name
@@ -308,7 +308,7 @@ class ImageStore:
             folder = staging / diff_id.replace(":", "-")
             record = _LayerRecord(diff_id, number, unpacked)
             (folder / "layer.json").write_bytes(_sealed(record))
-        _sync_file_system(staging)
+        sync_file_system(staging)
         for diff_id in new:
             final = self._layer_path(diff_id)
             if final.exists():  # the layer exists, but its record is unreadable
@@ -417,14 +417,6 @@ class ImageStore:
 
 def _sealed(record: msgspec.Struct) -> bytes:
     return seal(_MAGIC, _VERSION, msgspec.json.encode(record))
-
-
-def _sync_file_system(path: Path) -> None:
-    """Call syncfs(2) once instead of waiting for an fsync of thousands of files. Raises OSError."""
-    with closed_after(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)) as descriptor:
-        if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number), str(path))
 
 
 _TEAMS = "teams"

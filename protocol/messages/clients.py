@@ -14,7 +14,7 @@ from .access import ApplyTeams, ChangeAccess, Invite, PutSecret, RemoveSecret, R
 from .base import Message
 from .bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id
 from .hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
-from .operations import ChangeResources
+from .operations import ChangeResources, MoveVolume
 from .questions import MAX_PAGE as MAX_PAGE
 from .questions import Leader as Leader
 from .questions import Query as Query
@@ -151,6 +151,7 @@ Order = (
     | ChangeMaintenance
     | ChangeAccess
     | ChangeResources
+    | MoveVolume
     | PutSecret
     | RemoveSecret
     | Invite

@@ -1,6 +1,8 @@
 """Messages about resource operations: reservations and persistent volumes. (Mesos: operation feedback)"""
 
-from typing import Literal
+from typing import Annotated, Literal
+
+import msgspec
 
 from ..ids import AgentId, FrameworkId, OperationId, Principal, Term
 from ..resources.bundle import Resources
@@ -26,6 +28,45 @@ class OperationStatus(Value, frozen=True):
     """The random name of the agent's resources after the operation. An update that has it must be acknowledged."""
 
 
+MovePhase = Literal["sending", "sent", "receiving", "received", "arrived"]
+ByteCount = Annotated[int, msgspec.Meta(ge=0)]
+
+
+class VolumeMove(Value, frozen=True):
+    """One agent's record of a move of volumes in which it takes part. actors/reservations/move_rules.py has the rules."""
+
+    move_id: Id[str]
+    role: Id[str]
+    volume_ids: Few[Id[str]]
+    source: Id[AgentId]
+    target: Id[AgentId]
+    phase: MovePhase
+
+    @property
+    def is_source(self) -> bool:
+        """Whether this is the source's record."""
+        return self.phase in ("sending", "sent")
+
+    @property
+    def peer(self) -> AgentId:
+        """The other agent."""
+        return self.target if self.is_source else self.source
+
+    @property
+    def is_locked(self) -> bool:
+        """Whether no task may start on this agent's copy."""
+        return self.phase != "arrived"
+
+    @property
+    def is_copying(self) -> bool:
+        """Whether this agent still needs its link to the other."""
+        return self.phase in ("sending", "receiving")
+
+    def includes(self, role: str, volume_id: str) -> bool:
+        """Whether this volume is among those that move."""
+        return role == self.role and volume_id in self.volume_ids
+
+
 class ResourceState(Value, frozen=True):
     """An agent's resources after its operations."""
 
@@ -36,6 +77,7 @@ class ResourceState(Value, frozen=True):
     """The operations that their frameworks have not acknowledged, and the latest of operators."""
     count: int = 0
     """The number of versions so far. A delayed registration has a lower one than the master has seen."""
+    moves: Few[VolumeMove] = ()
 
 
 class ChangeResources(Message, frozen=True):
@@ -57,6 +99,47 @@ class ApplyOperations(Message, frozen=True):
     operations: Few[ResourceOperation]
     attempt: int = 0
     """That of the agent's registration. The master has dropped an operation that is older than the latest one."""
+    moves: Few[VolumeMove] = ()
+    """All of the agent's moves after the operations, of which there may be none."""
+
+
+class MoveVolume(Message, frozen=True):
+    """Move a volume, with those that belong to it, to another agent. If `target` is `source`, the volume stays, and a
+    move that can still be undone is cancelled. Answer: OperationResult once the move has begun; the query `volumes`
+    shows how it goes on."""
+
+    operation_id: Id[OperationId]
+    role: Id[str]
+    volume_id: Id[str]
+    source: Id[AgentId]
+    target: Id[AgentId]
+
+
+class TransferReport(Message, frozen=True):
+    """How far one side is with copying the files of a move; from the port `transfers` to its agent, and on to the
+    leader."""
+
+    move_id: Id[str]
+    key: Id[str] = ""
+    """The public key that this side has made for the link."""
+    endpoint: Text = ""
+    """Where the source listens."""
+    is_ready: bool = False
+    """The target has reached the source, and has room. The source has no container that uses the volumes."""
+    total_bytes: ByteCount = 0
+    copied_bytes: ByteCount = 0
+    digest: Id[str] = ""
+    """Set at the end: the SHA-256 of what the source has read, or of what the target has on its disk."""
+    note: Text = ""
+    """What the target has left out."""
+    error: Text = ""
+
+
+class PollTransfer(Message, frozen=True):
+    """Leader to agent: go on with copying, given the other side's last report. Answer: TransferReport."""
+
+    term: Term
+    peer: TransferReport
 
 
 class OperationUpdate(Message, frozen=True):
@@ -132,6 +215,24 @@ class VolumeTended(Message, frozen=True):
     """Why `used_bytes` is only a lower bound; empty if it is exact."""
 
 
+class RunTransfer(Message, frozen=True):
+    """To the port `transfers`: begin or continue one side of a move. Answer: TransferReport, at once."""
+
+    move: VolumeMove
+    directories: tuple[VolumeDirectory, ...]
+    peer: TransferReport
+    is_unused: bool
+    """Whether no container has any of the directories."""
+    users: tuple[str, ...] = ()
+    """The Unix users as which the tasks of the volumes' team run."""
+
+
+class EndTransfer(Message, frozen=True):
+    """To the port `transfers`: stop and forget a transfer, if it exists."""
+
+    move_id: str
+
+
 class ResourcesRecord(Record, frozen=True):
     """An agent's key `resources`: all that operations have made. One record, so that a crash keeps all or nothing."""
 
@@ -145,3 +246,4 @@ class ResourcesRecord(Record, frozen=True):
     to_delete: tuple[VolumeDirectory, ...] = ()
     count: int = 0
     """As in ResourceState."""
+    moves: tuple[VolumeMove, ...] = ()

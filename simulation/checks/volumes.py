@@ -75,7 +75,7 @@ class NoVolumeIsLost(ClusterInvariant):
 
 class VolumesHaveOneOwner(ClusterInvariant):
     """A container gets only volumes of its role or a role above it; an unshared one only if no other holds it;
-    and a service's copy always the same directory, unless that was destroyed or its agent is gone."""
+    and a service's copy always the same directory, unless that was moved or destroyed, or its agent is gone."""
 
     name = "volumes-have-one-owner"
     looks_at = (LaunchContainer,)
@@ -110,7 +110,8 @@ class VolumesHaveOneOwner(ClusterInvariant):
         home, before = self._homes.get(key, (machine, directory))
         self._homes[key] = (machine, directory)
         is_kept = before in home.volumes and not (home.up and before not in home.actor.resources.record.directories)
-        if before != directory and is_kept and not home.host.gone:
+        is_moved = any(arrival.copy == directory.version for arrival in machine.arrivals)
+        if before != directory and is_kept and not is_moved and not home.host.gone:
             self.fail(f"a copy gets a new {directory.volume_id} on {machine.name}, and its data is on {home.name}")
 
 

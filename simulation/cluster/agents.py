@@ -24,7 +24,17 @@ from ...protocol.messages.hosts import StopHost
 from ...protocol.messages.operations import VolumeDirectory
 from ...protocol.messages.records import Location
 from ...protocol.messages.values import Task
-from ..world.agent_ports import FakeDisk, FakeExec, FakeProber, FakeTemplates, FakeVolumes, Probes, passes_by_default
+from ..world.agent_ports import (
+    Arrival,
+    FakeDisk,
+    FakeExec,
+    FakeProber,
+    FakeTemplates,
+    FakeTransfers,
+    FakeVolumes,
+    Probes,
+    passes_by_default,
+)
 from ..world.containers import FakeContainerizer, FakeSandbox, Fate, Run, Survivors
 from ..world.faults import ISOLATION
 from ..world.health import FakeHealth, MachineHealth
@@ -136,6 +146,11 @@ class SimAgent:
         self.volumes: dict[VolumeDirectory, int] = {}
         """The directories of persistent volumes, with the bytes in each."""
         self.host.add_port("volumes", lambda: FakeVolumes(self.volumes))
+        self.arrivals: list[Arrival] = []
+        """The copies of volumes that moves have brought to the machine."""
+        self.host.add_port(
+            "transfers", lambda: FakeTransfers(self.arrivals, lambda: world.now_us, lambda: not self.space().free_bytes)
+        )
         self.rendered: dict[ContainerId, tuple[str, ...]] = {}
         """The latest texts of each container's templates."""
         self.host.add_port("templates", lambda: FakeTemplates(self.rendered))

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 from ...features.pools.spec import read_pool
 from ...protocol.ids import OperationId
 from ...protocol.messages import hosts
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import MarkAgentGone
-from ...protocol.messages.operations import ChangeResources
+from ...protocol.messages.operations import ChangeResources, MoveVolume
 from ...protocol.messages.values import Unavailability
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.operations import reserve
@@ -63,6 +64,8 @@ class Hosts:
                 self._remove_pools()
             case workload.ReserveResources():
                 self._reserve(step)
+            case workload.MoveVolume():
+                self._move(step)
             case workload.SetWeather():
                 self._has_set_weather = True
                 self._sim.cloud.weather = Weather(
@@ -165,6 +168,16 @@ class Hosts:
         if agent is not None and (agent_id := agent.agent_id):
             operation = reserve(Resources.parse(f"cpus:{step.cpus}"), step.role)
             self._sim.clients.ask(lambda operation_id: ChangeResources(operation_id, agent_id, (operation,)))
+
+    def _move(self, step: workload.MoveVolume) -> None:
+        agents = [agent for agent in self._sim.agents if agent.agent_id]
+        for number, agent in enumerate(agents):
+            for role, volume_id in agent.actor.resources.volumes:
+                if volume_id == step.volume_id:
+                    target = agents[(number + step.hops) % len(agents)].agent_id
+                    order = partial(MoveVolume, role=role, volume_id=volume_id, source=agent.agent_id, target=target)
+                    self._sim.clients.ask(order)
+                    return
 
     def _fail_probes(self, step: workload.FailProbes) -> None:
         """Let the probes of one agent fail or hang for a time."""

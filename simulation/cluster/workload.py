@@ -110,6 +110,19 @@ class RemovePool(Step, frozen=True):
     """
 
 
+class MoveVolume(Step, frozen=True):
+    """An operator moves a volume, if a running agent has it.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        volume_id: The volume's id.
+        hops: How many agents further on its new host is. 0 cancels a move.
+    """
+
+    volume_id: str
+    hops: int = 1
+
+
 class ReserveResources(Step, frozen=True):
     """An operator reserves cpus of one agent for a role, if they are free.
 
@@ -413,7 +426,16 @@ class Intrude(Step, frozen=True):
 OfUsers = RunJob | OrderJob | CancelJob | CrashTask | SetLoad
 OfPools = ApplyPool | RemovePool | SetWeather | EndHost
 OfHosts = (
-    AddAgent | DrainAgent | RebootHost | MarkGone | PlanMaintenance | ReserveResources | FailProbes | FallSick | OfPools
+    AddAgent
+    | DrainAgent
+    | RebootHost
+    | MarkGone
+    | PlanMaintenance
+    | ReserveResources
+    | MoveVolume
+    | FailProbes
+    | FallSick
+    | OfPools
 )
 OfOperators = KillTask | Weigh | SetQuota | SetTimeLimit | Transfer | AskStatus
 OfPrograms = DoChores | Reserve | RunCommands | UseActors | UseRegistry | Intrude

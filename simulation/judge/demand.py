@@ -84,7 +84,7 @@ def _is_stopped_in_order(facts: Facts, process: Process) -> bool:
 
 def _has_lost_a_peer(rank: Process, peers: list[Process]) -> bool:
     """Whether another rank had been taken away when this one ended. Its failure then costs no retry."""
-    takers = (EndedBy.PREEMPTION, EndedBy.DRAIN, EndedBy.OPERATOR, EndedBy.SHUTDOWN)
+    takers = (EndedBy.PREEMPTION, EndedBy.DRAIN, EndedBy.OPERATOR, EndedBy.MOVE, EndedBy.SHUTDOWN)
     taken = (peer for peer in peers if peer.ended_by in takers)
     return any(rank.start_s < peer.signalled_s < rank.works_until_s for peer in taken)
 

@@ -87,6 +87,12 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     assert shape is not None
     if process.ended_by is EndedBy.SHUTDOWN:
         return Exemption.HOST_IS_STOPPED
+    if (
+        process.ended_by is EndedBy.MOVE
+        and process.volumes
+        and any(move.sent_s <= time_s for move in facts.record.moves)
+    ):
+        return Exemption.VOLUME_MOVES
 
     warning_s = seconds(shape.warn_before) if isinstance(shape, Group) else NEVER  # a service moves at once
     later = [other for other in facts.attempts[facts.instance_of[process]] if other.start_s > process.start_s]

@@ -34,6 +34,7 @@ class EndedBy(enum.StrEnum):
     PREEMPTION = "a preemption"
     DRAIN = "a drain"
     OPERATOR = "an operator"
+    MOVE = "the move of a volume"
     SHUTDOWN = "the orderly stop of its host"
 
 
@@ -49,6 +50,8 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     amounts: Amounts
     """What it holds of its host, without revocable resources."""
     ports: tuple[int, ...] = ()
+    volumes: Mapping[str, str] = {}
+    """`ROLE/ID` of each of its persistent volumes -> a name that only this directory has in the whole cluster."""
     start_s: float
     ordered_s: float = NEVER
     """When its kill was decided, which may be well before the signal."""
@@ -195,6 +198,21 @@ class Cordon(Order, kw_only=True, eq=False):
         return self.done_s < time_s < self.lifting_s and not self.is_maintenance
 
 
+class MoveOrder(Order, kw_only=True, eq=False):
+    """`volume move`."""
+
+    volume: str
+    """As in `Process.volumes`."""
+
+
+class VolumeCopy(msgspec.Struct, frozen=True):
+    """The directory `copy` has got all that was in `original` at `start_s`."""
+
+    original: str
+    copy: str
+    start_s: float
+
+
 class QuotaOrder(Order, kw_only=True, eq=False):
     """`quota set`."""
 
@@ -290,6 +308,8 @@ class Record(msgspec.Struct, kw_only=True):
     troubles: list[Trouble] = []
     sicknesses: list[Sickness] = []
     cordons: list[Cordon] = []
+    moves: list[MoveOrder] = []
+    volume_copies: list[VolumeCopy] = []
     quotas: list[QuotaOrder] = []
     time_limits: list[TimeLimitOrder] = []
     pools: list[PoolOrder] = []

@@ -6,6 +6,7 @@ from .batches import check_batches
 from .bounds import check_bounds
 from .facts import Facts
 from .kills import check_kills
+from .moves import check_moves
 from .pools import check_pools
 from .promises import Breach
 from .record import Record
@@ -20,6 +21,7 @@ CHECKS = (
     check_services,
     check_kills,
     check_stops,
+    check_moves,
     check_bounds,
     check_waiting,
     check_turns,

@@ -10,7 +10,7 @@ from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.exec_sessions import OpenAttachment, OpenForward, SpawnExec
-from ...protocol.ownership import DRAIN, PREEMPTION
+from ...protocol.ownership import DRAIN, PREEMPTION, VOLUME_MOVE
 from ...protocol.resources.bundle import Resources
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
@@ -18,7 +18,7 @@ from ..judge.record import NEVER, EndedBy, Process
 from ..world.containers import FakeContainer
 from ..world.schedule import START_US
 
-_KILLERS = {"": EndedBy.SCHEDULER, DRAIN: EndedBy.DRAIN, PREEMPTION: EndedBy.PREEMPTION}
+_KILLERS = {"": EndedBy.SCHEDULER, DRAIN: EndedBy.DRAIN, PREEMPTION: EndedBy.PREEMPTION, VOLUME_MOVE: EndedBy.MOVE}
 
 
 class _Kill(NamedTuple):
@@ -75,6 +75,7 @@ class Ledger:
     def _process_of(self, agent: SimAgent, container: FakeContainer) -> Process:
         launch = container.launch
         task_id = launch.env.get(environment.TASK_ID, "")
+        directories = (volume.directory for volume in launch.volumes)
         process = Process(
             job_id=launch.framework_id,
             task_id=task_id,
@@ -83,6 +84,7 @@ class Ledger:
             command=launch.command.argv,
             amounts=(launch.resources - launch.resources.revocable()).scalars(),
             ports=tuple(ports_of(launch.resources)),
+            volumes={f"{directory.role}/{directory.volume_id}": directory.version for directory in directories},
             start_s=seconds_of(container.born_us),
             signalled_s=seconds_of(container.signalled_us),
             has_had_session=launch.container_id in self._entered,

@@ -24,7 +24,7 @@ from ...protocol.messages.clients import Instruct, KillByOperator, MarkAgentGone
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
 from ...protocol.messages.jobs import SubmitJob
-from ...protocol.messages.operations import ChangeResources
+from ...protocol.messages.operations import ChangeResources, MoveVolume
 from ...protocol.messages.questions import OperationResult, Query, QueryResult, Refused
 from ...protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
 from ...protocol.messages.scheduler import Subscribe, Teardown
@@ -40,6 +40,7 @@ from ..judge.record import (
     Host,
     Job,
     JobOrder,
+    MoveOrder,
     Order,
     PoolOrder,
     Problem,
@@ -59,7 +60,7 @@ UNCERTAIN = ("unavailable", "unknown-framework")
 """The reasons of a failed operation after which its sender tries again."""
 ORDERS = (
     *(SubmitJob, Instruct, Teardown, KillByOperator, OnBehalf, CordonAgent, UncordonAgent, ChangeMaintenance),
-    *(MarkAgentGone, UpdateQuotas, UpdateTimeLimit, SetRoleWeight, ApplyPool, RemovePool, ChangeResources),
+    *(MarkAgentGone, UpdateQuotas, UpdateTimeLimit, SetRoleWeight, ApplyPool, RemovePool, MoveVolume, ChangeResources),
     ApplyTeams,
 )
 
@@ -404,5 +405,7 @@ class Orders:
             request.orders.append(record.pools[-1])
         elif isinstance(message, ChangeResources):
             record.reserved_hosts.add(self._hosts.get(message.agent_id, ""))
+        elif isinstance(message, MoveVolume):
+            record.moves.append(MoveOrder(sent_s=now_s, volume=f"{message.role}/{message.volume_id}"))
         elif isinstance(message, SetRoleWeight):
             record.has_weights = True

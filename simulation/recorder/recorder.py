@@ -12,7 +12,7 @@ from ..checks.base import ClusterInvariant
 from ..cluster.agents import SimAgent
 from ..cluster.cloud import Instance
 from ..cluster.cluster import SimCluster
-from ..judge.record import NEVER, Host, Record, Rental, Sickness, Stop
+from ..judge.record import NEVER, Host, Record, Rental, Sickness, Stop, VolumeCopy
 from ..world.schedule import START_US
 from ..world.trace import Event
 from .ledger import Ledger, ports_of, seconds_of
@@ -53,12 +53,14 @@ class Recorder:
         """Return the record up to now."""
         sim = self._sim
         troubles = self.troubles.read()
+        arrivals = (arrival for agent in sim.agents for arrival in agent.arrivals)
         return replace(
             self.orders.read(),
             end_s=sim.now_s,
             processes=self.ledger.read(),
             hosts=[self._host_of(agent) for agent in sim.agents],
             troubles=troubles,
+            volume_copies=[VolumeCopy(made.original, made.copy, seconds_of(made.began_us)) for made in arrivals],
             sicknesses=[sickness for agent in sim.agents for sickness in _sicknesses_of(agent)],
             rentals=[_rental_of(instance) for instance in sim.cloud.instances],
         )

@@ -37,7 +37,14 @@ from ...protocol.messages.exec_sessions import (
     SpawnExec,
     WriteExec,
 )
-from ...protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
+from ...protocol.messages.operations import (
+    EndTransfer,
+    RunTransfer,
+    TendVolume,
+    TransferReport,
+    VolumeDirectory,
+    VolumeTended,
+)
 from ...protocol.messages.values import HTTP, HTTPS
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
@@ -174,6 +181,50 @@ class FakeVolumes(AnsweringPort):
             elif message.action == "delete":
                 self._directories.pop(message.directory, None)
             yield VolumeTended(message, used_bytes=self._directories.get(message.directory, 0))
+
+
+class Arrival(msgspec.Struct, frozen=True):
+    """A complete copy of a volume's directory. Both directories are named by their versions."""
+
+    original: str
+    copy: str
+    began_us: int
+
+
+class FakeTransfers(AnsweringPort):
+    """A copy takes COPY_US, and is then added to `arrivals`. The source's endpoint names its directories."""
+
+    COPY_US = 1_000_000
+
+    def __init__(self, arrivals: list[Arrival], now_us: Callable[[], int], is_full: Callable[[], bool]) -> None:
+        self._arrivals = arrivals
+        self._now_us = now_us
+        self._is_full = is_full
+        self._began_us: dict[str, int] = {}
+
+    def answers(self, message: Message) -> Iterator[Message]:
+        if isinstance(message, EndTransfer):
+            self._began_us.pop(message.move_id, None)
+        elif isinstance(message, RunTransfer) and message.move.is_source:
+            versions = " ".join(directory.version for directory in message.directories)
+            digest = message.move.move_id if message.is_unused else ""
+            yield TransferReport(message.move.move_id, endpoint=versions, is_ready=message.is_unused, digest=digest)
+        elif isinstance(message, RunTransfer):
+            yield self._receive(message)
+
+    def _receive(self, order: RunTransfer) -> TransferReport:
+        move_id = order.move.move_id
+        if self._is_full():
+            return TransferReport(move_id, error="its disk lacks the space")
+        if not order.peer.is_ready:
+            return TransferReport(move_id, is_ready=bool(order.peer.endpoint))
+
+        began_us = self._began_us.setdefault(move_id, self._now_us())
+        if self._now_us() < began_us + self.COPY_US:
+            return TransferReport(move_id, is_ready=True)
+        for original, directory in zip(order.peer.endpoint.split(), order.directories, strict=True):
+            self._arrivals.append(Arrival(original, directory.version, began_us))
+        return TransferReport(move_id, is_ready=True, digest=order.peer.digest)
 
 
 class FakeTemplates(AnsweringPort):

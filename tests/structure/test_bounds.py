@@ -25,8 +25,11 @@ from mesos_actor.protocol.messages.operations import (
     AcknowledgeOperation,
     ApplyOperations,
     ChangeResources,
+    MoveVolume,
     OperationUpdate,
+    PollTransfer,
     ReconcileOperations,
+    TransferReport,
 )
 from mesos_actor.protocol.resources.bundle import Attribute, Resource
 
@@ -35,6 +38,7 @@ FROM_OUTSIDE: list[type[Message]] = [cls for cls in MESSAGES.values() if cls.__m
 FROM_OUTSIDE += [ReadFile, WriteFile, FileData, StartExec, ReadExec, WriteExec, ControlExec, ExecResult]
 FROM_OUTSIDE += [AttachContainer, StartForward, SignalContainer]
 FROM_OUTSIDE += [AcknowledgeOperation, ApplyOperations, ChangeResources, OperationUpdate, ReconcileOperations]
+FROM_OUTSIDE += [MoveVolume, PollTransfer, TransferReport]
 """All but what travels between masters, and between an actor and the ports of its own process."""
 KNOWN = JUDGED.keys() | PASSED_ON
 

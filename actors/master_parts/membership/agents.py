@@ -625,11 +625,11 @@ class Agents(TermPart):
             entry.registered = True
             entry.awaited_by.clear()
             self.cluster.not_reregistered.pop(agent_id, None)
-            self.scheduling.add_agent(agent_id, entry.total, info.attributes, dict(entry.used))
+            self.scheduling.add_agent(agent_id, entry.usable, info.attributes, dict(entry.used))
             if not entry.ready:
                 self.scheduling.set_agent_active(agent_id, active=False)
             return
-        self.scheduling.update_agent(agent_id, entry.total, info.attributes)
+        self.scheduling.update_agent(agent_id, entry.usable, info.attributes)
         if not entry.connected:
             self.scheduling.set_agent_active(agent_id, entry.ready)
 

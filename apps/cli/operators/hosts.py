@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
@@ -12,6 +13,7 @@ from ....protocol.ids import AgentId
 from ....protocol.messages.clients import MarkAgentGone
 from ....protocol.messages.health import FEWER_RESOURCES
 from ....protocol.messages.hosts import (
+    ALL_VOLUMES,
     RESULTS,
     ChangeMaintenance,
     CordonAgent,
@@ -110,10 +112,22 @@ def drain(
     for agent in _cordon(cluster, host, reason, how):
         if mark_gone and agent["state"] == "unreachable":  # it cannot drain
             cluster.order(MarkAgentGone(new_id(), agent["agent_id"], how.lose))
+        _suggest_moves(cluster, agent, how.lose)
         if watch:
             _watch(cluster, agent, mark_gone)
         elif mark_gone:
             _warn_of_volumes(cluster, agent)
+
+
+def _suggest_moves(cluster: Connection, agent: HostRow, lose: Sequence[str]) -> None:
+    if ALL_VOLUMES in lose:
+        return
+    for row in cluster.query("volumes", {"agent_id": agent["agent_id"]}):
+        if "resource" in row and row["volume_id"] not in lose:
+            line = shlex.join(
+                ("mesos-actor", "volume", "move", row["volume_id"], "--role", row["role"], "--to", "HOST")
+            )
+            note(printable(f"mesos-actor: a drain moves no volume; use: {line}"))
 
 
 def _warn_of_volumes(cluster: Connection, agent: HostRow) -> None:

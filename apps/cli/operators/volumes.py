@@ -151,13 +151,17 @@ def _volumes(cluster: Connection, host: str, **match: str) -> list[Row]:
     return [row for row in rows if "resource" in row]
 
 
-def _one_volume(cluster: Connection, name: str, role: str, host: str) -> tuple[Row, Resource]:
-    rows = _volumes(cluster, host, volume_id=name, role=role)
+def _only(rows: Sequence[Row], name: str) -> Row:
     if len(rows) != 1 or not name:
         fail(f"{len(rows)} volumes have the id {name!r}; see `mesos-actor volume list`, and give --role and --host")
-    if users := [user["task_id"] for user in rows[0]["used_by"]]:
+    return rows[0]
+
+
+def _one_volume(cluster: Connection, name: str, role: str, host: str) -> tuple[Row, Resource]:
+    row = _only(_volumes(cluster, host, volume_id=name, role=role), name)
+    if users := [user["task_id"] for user in row["used_by"]]:
         fail(printable(f"volume {name!r} is in use by {', '.join(users[:5])}; end that first"))
-    return rows[0], Resources.from_json([rows[0]["resource"]]).entries[0]
+    return row, Resources.from_json([row["resource"]]).entries[0]
 
 
 @listing
@@ -197,6 +201,27 @@ def resize(name: Name, size: Size, role: OfRole = "", host: OnHost = "", cluster
     _change(cluster, agent, plan, f"{name} has {scalar_text(size_milli)} MB")
 
 
+def move(
+    name: Name,
+    to: Annotated[str, Option("--to", metavar="HOST", help="The new host, or its agent's id.")],
+    role: OfRole = "",
+    host: OnHost = "",
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Move a volume to another host, with the service that uses it.
+
+    The tasks that use the volume are stopped while its files are copied. The other volumes of the same copy go along.
+    The move continues if this command ends. To cancel a move, name the old host with --to.
+    """
+    from .volume_moves import move_volume
+
+    rows = _volumes(cluster, host, volume_id=name, role=role)
+    left_behind = {(row["role"], row.get("moved_from")) for row in rows}
+    rows = [row for row in rows if (row["role"], row["agent_id"]) not in left_behind]
+    target, _ = _unused(cluster, to)
+    move_volume(cluster, _only(rows, name), target)
+
+
 def _confirm(question: str) -> None:
     try:
         typer.confirm(printable(question), abort=True)
@@ -226,4 +251,4 @@ def _size_milli(size: str) -> int:
     return size_milli
 
 
-volume = Group("Persistent volumes: directories that outlive their tasks.", list_volumes, create, resize, destroy)
+volume = Group("Persistent volumes: directories that outlive their tasks.", list_volumes, create, resize, move, destroy)

@@ -1,7 +1,8 @@
 """Finds the hosts of the persistent volumes that a batch mounts. Pure.
 
 The batch launches nothing until it knows them. They are then persisted, and become constraints of its groups. It keeps
-asking, and fails once a volume has gone: a backup that waited for ever would make its cron job skip all later runs.
+asking, follows a volume that moves, and fails once a volume has gone: a backup that waited for ever would make its cron
+job skip all later runs.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.clients import QueryResult
-from ..specs.jobs import BatchSpec
+from ..specs.jobs import BatchSpec, TaskSpec
 
 HOMES = "volume-homes"
 """The record key of `VolumeHomes`."""
@@ -39,10 +40,14 @@ def find_home(result: QueryResult, role: str, volume_id: str, known_home: str) -
     rows = [json.loads(row) for row in result.rows]
     agents = [str(row["agent_id"]) for row in rows if row.get("volume_id") == volume_id]
     silent = [row["agent_id"] for row in rows if row["agent_id"] and "volume_id" not in row]
+    for row in rows:
+        if row.get("volume_id") == volume_id and "moved_from" in row and known_home in ("", row["moved_from"]):
+            return str(row["agent_id"])
     if known_home:
         if result.next or known_home in (*agents, *silent):
             return known_home
-        raise InvalidInput(f"the volume {volume_id} was destroyed, or its host is gone")
+        if not agents:
+            raise InvalidInput(f"the volume {volume_id} was destroyed, or its host is gone")
 
     if len(agents) > 1:
         raise InvalidInput(f"the volume {volume_id} exists on several hosts; destroy those that are not needed")
@@ -59,8 +64,21 @@ def place_at_homes(spec: BatchSpec, homes: VolumeHomes) -> BatchSpec:
     """Return the spec with each group bound to the agent of its volumes. Raises InvalidInput."""
     groups = []
     for group in spec.task:
-        constraints = {f"agent=={homes.agents[mount.volume_id]}" for mount in group.volume_mounts(homes.role)}
+        constraints = _home_constraints(group, homes)
         if len(constraints) > 1:
             raise InvalidInput(f"the volumes of {group.name} are on different hosts; give each host a [[task]]")
         groups.append(replace(group, constraints=tuple(dict.fromkeys((*group.constraints, *constraints)))))
     return replace(spec, role=homes.role, task=tuple(groups))
+
+
+def release_from_homes(spec: BatchSpec, homes: VolumeHomes) -> BatchSpec:
+    """Undo `place_at_homes`."""
+    groups = []
+    for group in spec.task:
+        bound = _home_constraints(group, homes)
+        groups.append(replace(group, constraints=tuple(text for text in group.constraints if text not in bound)))
+    return replace(spec, task=tuple(groups))
+
+
+def _home_constraints(group: TaskSpec, homes: VolumeHomes) -> set[str]:
+    return {f"agent=={homes.agents[mount.volume_id]}" for mount in group.volume_mounts(homes.role)}

@@ -93,6 +93,7 @@ class Batch(Engine):
         self._outdated: list[TaskId] = []
         #: Each mounted volume -> its agent; empty while that is not known.
         self._homes = dict.fromkeys(spec.mounted_volumes(), "")
+        self._homes_last_round: dict[str, str] = {}
 
     def info(self) -> FrameworkInfo:
         info = super().info()
@@ -142,6 +143,7 @@ class Batch(Engine):
         if name == OTHERS:
             self._ask_about_others()
         elif name == VOLUMES:
+            self._follow_moves()
             self._ask_about_volumes()
         elif name == LIMITS:
             self._send_time_limits()
@@ -195,11 +197,34 @@ class Batch(Engine):
             self._homes[volume_id] = mounts.find_home(result, role, volume_id, self._homes[volume_id])
 
         if all(self._homes.values()) and mounts.HOMES not in self.kept:
-            homes = mounts.VolumeHomes(role, self._homes)
-            mounts.place_at_homes(self.spec, homes).check()
-            self.persist(mounts.HOMES, msgspec.json.encode(homes))
-            self.on_start()  # nothing was launched yet, so the state can be made anew with the constraints
-            self.state.framework_id = self.framework_id
+            self._bind_to_homes(self.spec)
+
+    def _follow_moves(self) -> None:
+        """Volumes that move together are answered one by one, so new homes count after two equal rounds of answers."""
+        bound = mounts.read_homes(self.kept)
+        is_settled = self._homes == self._homes_last_round
+        self._homes_last_round = dict(self._homes)
+        if bound is None or bound.agents == self._homes or not is_settled or self.state.outcome:
+            return
+
+        self._persist_changes()
+        try:
+            self._bind_to_homes(mounts.release_from_homes(self.spec, bound))
+        except InvalidInput as error:
+            self.state.abandon(f"failed: {error}")
+        if self.state.running:
+            self.reconcile(dict(self.state.launched()))
+        self._declared = None
+        self._proceed()
+
+    def _bind_to_homes(self, unbound: BatchSpec) -> None:
+        """Make the state anew from its records, as after a restart, with the homes as constraints. Raises InvalidInput."""
+        homes = mounts.VolumeHomes(self.roles[0], self._homes)
+        mounts.place_at_homes(unbound, homes).check()
+        self.persist(mounts.HOMES, msgspec.json.encode(homes))
+        self.spec = unbound
+        self.on_start()
+        self.state.framework_id = self.framework_id
 
     def on_rows(self, result: QueryResult) -> None:
         if result.operation_id.startswith(mounts.QUERY):

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -30,6 +31,7 @@ from .version import Version
 
 ASK_AGAIN_US = 5_000_000
 """Interval of the query while a copy is missing."""
+ASK_WHILE_MOVING_US = 500_000
 MAX_COPIES_PER_OFFER = 100
 MAX_NOTES = 10
 _HOME = "home/"
@@ -66,6 +68,9 @@ class ServiceVolumes:
         self._doubts: dict[int, str] = {}
         #: the ids of the volumes that stay larger than their tables say, because their data would not fit
         self._oversized: set[str] = set()
+        #: the copies whose volumes are being moved
+        self._moving: set[int] = set()
+        self._asked_us = 0
 
     def _set_home(self, index: int, agent_id: AgentId) -> None:
         self.homes[index] = agent_id
@@ -83,6 +88,7 @@ class ServiceVolumes:
         if now_us < self.ask_at_us and idle.items() <= self._idle_generations.items():
             return ""
         self.ask_at_us = now_us + ASK_AGAIN_US
+        self._asked_us = now_us
         self._query_id = f"volumes-{now_us}"
         self._idle_generations = idle
 
@@ -100,6 +106,7 @@ class ServiceVolumes:
 
         before = (self.may_create, dict(self.homes), self._absent)
         rows = [json.loads(row) for row in result.rows]
+        self._follow_moves(rows)
         is_whole = not result.next and any(row["state"] == "visible" for row in rows)
         silent = {row["agent_id"]: row["hostname"] for row in rows if row["agent_id"] and "volume_id" not in row}
         agents_by_volume: dict[str, list[AgentId]] = {}
@@ -124,7 +131,20 @@ class ServiceVolumes:
             if agents or silent or not is_whole:
                 self._doubts[index] = _doubt(agents, [*silent.values()])
         self.may_create = self._idle_generations.keys() - self.homes.keys() - self._doubts.keys()
-        return before != (self.may_create, self.homes, self._absent)
+        return bool(self._moving) or before != (self.may_create, self.homes, self._absent)
+
+    def _follow_moves(self, rows: Sequence[Mapping[str, Any]]) -> None:
+        """Give each copy the home to which its volume has moved, even if the old home is away and cannot confirm that."""
+        moves = {row["volume_id"]: row for row in rows if "move" in row}
+        self._moving = set()
+        for index in self._idle_generations if moves else ():
+            volume_ids = (table.id_of(self._state.spec.name, index) for table in self._tables.values())
+            row = next(filter(None, map(moves.get, volume_ids)), {})
+            if row.get("state") == "moving":
+                self._moving.add(index)
+                self.ask_at_us = self._asked_us + ASK_WHILE_MOVING_US
+            elif "moved_from" in row and self.homes.get(index) in (None, row["moved_from"]):
+                self._set_home(index, AgentId(row["agent_id"]))
 
     def apply_result(self, result: OperationResult) -> None:
         """Remember the outcome of the first operation for a volume."""
@@ -138,6 +158,8 @@ class ServiceVolumes:
         """Why a copy without a task is not placed like any other; empty if it is."""
         if not _is_idle(copy):
             return ""
+        if copy.index in self._moving:
+            return "its volume is being moved"
         if copy.index in self._refusals:
             return f"its volume was refused: {self._refusals[copy.index]}"
         if copy.failures:

@@ -8,7 +8,7 @@ from typing import Any
 from mesos_actor import OperationResult
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.testing import SimCluster
+from mesos_actor.testing import SECOND_US, SimCluster, workload
 from tests.simulation.judge.scenes import hosts, runs_of, service
 
 VOLUME = "db.data.0"
@@ -31,3 +31,10 @@ def order(sim: SimCluster, make: Callable[[OperationId], Message]) -> OperationR
     answer = sim.clients.answer(operation_id)
     assert isinstance(answer, OperationResult)
     return answer
+
+
+def slow_database_moves() -> SimCluster:
+    """The database writes for five more seconds after it was told to stop."""
+    sim = database(shutdown_delay="5s")
+    sim.play([workload.MoveVolume(10 * SECOND_US, VOLUME)])
+    return sim

@@ -40,6 +40,7 @@ NOT_IN_A_CALM_RUN = {
     **dict.fromkeys(("Vacate", "Vacated"), "lost in the tests of results"),
     "TakeOverJob": "repeated in the tests of members",
     "ChangeResources": "its answer is lost in the tests of volumes",
+    "MoveVolume": "repeated in the tests of moves",
     "AcceptGang": "lost only in random runs, which draw gangs",
     "OnBehalf": "the gateway repeats it like any order, and answers 503 after a timeout",
     **dict.fromkeys(("Invite", "RevokeKeys", "UpdateKeys"), "lost in the tests of invitations"),

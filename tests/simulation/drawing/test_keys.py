@@ -60,6 +60,7 @@ ORDERS: dict[str, type[AnyStep] | None] = {
     "UncordonAgent": workload.DrainAgent,
     "ChangeMaintenance": workload.PlanMaintenance,
     "ChangeResources": workload.ReserveResources,
+    "MoveVolume": workload.MoveVolume,
     "ApplyPool": workload.ApplyPool,
     "RemovePool": workload.RemovePool,
     # These decide who may do what. The invariants of access check them.

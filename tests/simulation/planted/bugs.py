@@ -445,6 +445,22 @@ SIGHTED = (
         new="        for framework_id, _ in ():\n",
     ),
     Bug(
+        "volume-copied-while-in-use",
+        "jobs",
+        "A volume is copied while its database still shuts down, so the last rows stay behind.",
+        "actors.agent_parts.agent_resources",
+        old="RunTransfer(move, directories, message.peer, is_unused, users)",
+        new="RunTransfer(move, directories, message.peer, message.peer.is_ready, users)",
+    ),
+    Bug(
+        "move-commits-before-the-copy",
+        "recovery",
+        "A move switches to the new host before the files are there, and deletes the only copy.",
+        "actors.reservations.moves",
+        old="elif not (sent.digest and received.digest):",
+        new="elif not received.is_ready:",
+    ),
+    Bug(
         "priority-kills-a-colleague",
         "preemption",
         "Any member's priority ends a colleague's running training.",

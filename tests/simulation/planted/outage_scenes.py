@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from mesos_actor.testing import InvariantViolation, SimCluster, workload
+from tests.actors.reservations.scenes import slow_database_moves
 from tests.simulation.judge.scenes import batch, hosts, service
 from tests.simulation.planted.team_scenes import TEAM_SCENES
 
@@ -39,6 +40,8 @@ SCENES = {
     "returned-copy-not-taken-back": only_host_is_cut_off,
     "outage-not-suspected": idle_host_returns_first,
     "dead-host-awaited-by-new-leader": host_dies_with_the_leader,
+    "volume-copied-while-in-use": slow_database_moves,
+    "move-commits-before-the-copy": slow_database_moves,
     **TEAM_SCENES,
 }
 

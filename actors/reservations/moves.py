@@ -1,0 +1,321 @@
+"""The leader's part in moving volumes: checks the order, stops the users, and takes both agents through the phases of
+move_rules.py. The files go from agent to agent (isolation/transfer); the leader only passes each side's report on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId
+from ...protocol.messages.agents import ShutdownExecutor
+from ...protocol.messages.operations import MovePhase, MoveVolume, PollTransfer, TransferReport, VolumeMove
+from ...protocol.messages.scheduler import OperationResult
+from ...protocol.ownership import VOLUME_MOVE
+from ...protocol.resources.bundle import Resource, total
+from ...protocol.resources.details import NO_DETAILS
+from ...protocol.senders import Sender
+from ...protocol.task_state import TaskState
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from ..master_parts.kills import Kills
+from ..master_parts.resource_operations import ResourceOperations, order_error
+from ..tables.entries import AgentEntry, TaskEntry, users_of
+from ..tables.term_tables import TermPart, TermTables
+from . import plans
+from .ledger import MAX_MOVES, Ledger
+from .move_rules import End, Peer, is_held, next_step, peer_of
+
+TIMER = "volume-moves"
+PASS_US = 100_000
+AWAY_US = 20 * SECOND_US
+"""A move is cancelled if its target has not reported for so long, because the service may be down meanwhile."""
+START_US = 60 * SECOND_US
+"""The old copy is deleted when a stopped user runs on the new one, or after this time."""
+MAX_MOVED_VOLUMES = 32
+
+
+class _Watch(msgspec.Struct):
+    """What this leader has seen of one agent's side of a move."""
+
+    heard_us: int
+    """When the other side last reported, or this side changed its phase."""
+    has_stopped_users: bool = False
+
+
+class VolumeMoves(TermPart):
+    """A periodic pass compares the records of the agents. It runs only while an agent has one."""
+
+    def __init__(self, tables: TermTables, operations: ResourceOperations, kills: Kills) -> None:
+        super().__init__(tables)
+        self.operations = operations
+        self.kills = kills
+        #: each agent that takes part in moves -> their ids
+        self._watches: dict[AgentEntry, dict[str, _Watch]] = {}
+        operations.on_moves = self._wake
+
+    def _wake(self, ctx: Context, agent: AgentEntry) -> None:
+        self._watches.setdefault(agent, {})
+        self.timers.reset(ctx, TIMER, 0)
+
+    # -- the order
+
+    @handles(MoveVolume, sender=Sender.OWNER)
+    def on_move_volume(self, ctx: Context, sender: Address, message: MoveVolume) -> None:
+        access = self.cluster.access
+        if not access.has(ctx.principal, "roles"):
+            problem = order_error(access, ctx.principal, ()) or access.roles_error(ctx.principal, (message.role,))
+            if problem:
+                self.replies.refuse(ctx, sender, message, "unauthorized", problem, fatal=True)
+                return
+
+        self.cluster.flush()
+        try:
+            self._obey(ctx, sender, message)
+        except InvalidInput as error:
+            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="conflict", text=str(error)))
+
+    def _obey(self, ctx: Context, sender: Address, message: MoveVolume) -> None:
+        """Begin, join or cancel a move. Raises InvalidInput, before any change."""
+        source = self._connected(message.source)
+        if self.operations.answer_repeat(ctx, sender, source, message.operation_id):
+            return
+        found = [
+            entry
+            for entry in source.total.volumes()
+            if (entry.role, entry.volume_id) == (message.role, message.volume_id)
+        ]
+        if not found:
+            raise InvalidInput(f"{source.info.hostname} has no volume '{message.volume_id}' of that role")
+
+        move = _ledger(source).move_of(found[0])
+        stays = message.target == message.source
+        if move is None and not stays:
+            moves = [*source.moves, self._prepare_target(ctx, source, self._connected(message.target), found[0])]
+        elif (
+            move is not None and stays and (move.phase == "sending" or is_held(move.phase, peer_of(self.cluster, move)))
+        ):
+            _set_note(source, move, f"the move was cancelled by '{ctx.principal}'")
+            moves = _without(source, move)
+        elif move is None or move.target == message.target:
+            moves = list(source.moves)  # the agent remembers the order, so a late duplicate cannot cancel a later move
+        else:
+            raise InvalidInput(f"The last move of '{message.volume_id}' is not over; see `mesos-actor volume list`")
+        self.operations.set_moves(ctx, source, moves, (), message.operation_id).asker = sender
+
+    def _connected(self, agent_id: AgentId) -> AgentEntry:
+        agent = self.cluster.agents.get(agent_id)
+        if agent is None or not (agent.registered and agent.connected):
+            known = self.cluster.any_agent(agent_id)
+            raise InvalidInput(f"{known.info.hostname if known else agent_id} is away; try again when it is back")
+        if agent.ledger is not None and len(agent.ledger.pending) > 2 * MAX_MOVES:
+            raise InvalidInput(f"{agent.info.hostname} has not confirmed its last changes; try again later")
+        return agent
+
+    def _prepare_target(self, ctx: Context, source: AgentEntry, target: AgentEntry, volume: Resource) -> VolumeMove:
+        """Create the locked volumes on the target, and return the source's record. Raises InvalidInput."""
+        volumes = _companions(source, volume)
+        if len(volumes) > MAX_MOVED_VOLUMES:
+            raise InvalidInput(f"{len(volumes)} volumes belong together, and at most {MAX_MOVED_VOLUMES} can move")
+        if any(map(_ledger(source).move_of, volumes)) or MAX_MOVES in (len(source.moves), len(target.moves)):
+            raise InvalidInput("Other moves are in the way; try again when `mesos-actor volume list` shows them done")
+        access = self.cluster.access
+        for framework_id, _ in _users(source, volumes):
+            framework = self.cluster.frameworks.get(FrameworkId(framework_id))
+            if framework is not None and not access.may(ctx.principal, "kill", framework.info):
+                raise InvalidInput(f"A job must stop: {access.refusal_text(ctx.principal, framework.info, 'kill')}")
+
+        volume_ids = tuple(entry.volume_id for entry in volumes)
+        move_id = f"{ctx.rng.getrandbits(64):016x}"
+        move = VolumeMove(move_id, volume.role, volume_ids, source.agent_id, target.agent_id, "receiving")
+        try:
+            plan = self._plan_creation(source, target, volumes)
+            self.operations.set_moves(ctx, target, [*target.moves, move], plan)
+        except InvalidInput as error:
+            raise InvalidInput(f"{target.info.hostname} cannot take '{volume.volume_id}': {error}") from None
+        _set_note(source, move, "")
+        return replace(move, phase="sending")
+
+    def _plan_creation(self, source: AgentEntry, target: AgentEntry, volumes: Sequence[Resource]) -> plans.Plan:
+        """Raises InvalidInput unless the target has room for the volumes, and for the tasks that will follow them."""
+        if target.info.ephemeral or not target.ready:
+            raise InvalidInput("it is ephemeral, cordoned or unhealthy; see `mesos-actor hosts`")
+
+        role = volumes[0].role
+        free = target.total.without(self.cluster.in_use(target)).for_role(role)
+        plan: plans.Plan = []
+        for volume in volumes:
+            if target.total.reserved(role).volumes(volume.volume_id):
+                raise InvalidInput(f"it has a volume '{volume.volume_id}', or is still deleting that of a failed move")
+            details = volume.details or NO_DETAILS
+            steps = plans.creation(
+                free,
+                role,
+                volume.volume_id,
+                volume.scalar,
+                details.volume.path,
+                root=details.root,
+                shared=volume.is_shared,
+            )
+            free = plans.after(steps, free)
+            plan += steps
+
+        room = (free - free.volumes()).scalars()
+        needed = total(task.resources - task.resources.volumes() for task in _tasks_using(source, volumes))
+        for name, amount in needed.scalars().items():
+            if amount > room.get(name, 0):
+                raise InvalidInput(f"it lacks the free {name} for the tasks that use the volume; make room there first")
+        return plan
+
+    # -- the phases
+
+    @handles(TransferReport, sender=Sender.AGENT)
+    def on_report(self, ctx: Context, agent: AgentEntry, message: TransferReport) -> None:
+        move = next((move for move in agent.moves if move.move_id == message.move_id), None)
+        if move is None:
+            return
+        _ledger(agent).transfers[move.move_id] = message
+        peer = self.cluster.agents.get(move.peer)
+        if peer is not None and move.move_id in self._watches.get(peer, ()):
+            self._watches[peer][move.move_id].heard_us = ctx.now_us
+
+    @timer(TIMER)
+    def run_pass(self, ctx: Context, _rest: str) -> None:
+        self.cluster.flush()
+        for agent, known in list(self._watches.items()):
+            watches = {move.move_id: known.get(move.move_id, _Watch(ctx.now_us)) for move in agent.moves}
+            self._watches[agent] = watches
+            ledger = _ledger(agent)
+            ledger.transfers = {move_id: report for move_id, report in ledger.transfers.items() if move_id in watches}
+            if not watches or self.cluster.agents.get(agent.agent_id) is not agent:
+                del self._watches[agent]
+                continue
+
+            for move in agent.moves:
+                if agent.registered and agent.connected and not ledger.pending:
+                    self._advance(ctx, agent, move, watches[move.move_id])
+        if self._watches:
+            self.timers.arm(ctx, TIMER, PASS_US)
+
+    def _advance(self, ctx: Context, agent: AgentEntry, move: VolumeMove, watch: _Watch) -> None:
+        peer = self.cluster.agents.get(move.peer)
+        peer_state = peer_of(self.cluster, move)
+        if peer is not None and peer.ledger is not None and peer.ledger.pending:
+            peer_state = Peer.AWAY  # a write counts only when it is on the disk
+
+        step = next_step(move.phase, peer_state)
+        silent_us = ctx.now_us - watch.heard_us
+        if step is not None:
+            awaits_start = move.phase == "sent" and watch.has_stopped_users and silent_us < START_US
+            if not (awaits_start and peer is not None and not _is_in_use(peer, move)):
+                watch.heard_us = ctx.now_us
+                self._take_step(ctx, agent, move, step)
+        elif move.phase == "sending" and silent_us > AWAY_US:
+            self._cancel(ctx, agent, move, f"the new host has not answered for {AWAY_US // SECOND_US} s")
+        elif peer is not None and (move.phase, peer_state) == ("sending", "receiving"):
+            self._copy(ctx, agent, peer, move, watch)
+
+    def _copy(self, ctx: Context, source: AgentEntry, target: AgentEntry, move: VolumeMove, watch: _Watch) -> None:
+        sent = _ledger(source).transfers.get(move.move_id, TransferReport(move.move_id))
+        received = _ledger(target).transfers.get(move.move_id, TransferReport(move.move_id))
+        if sent.error:
+            self._cancel(ctx, source, move, f"{source.info.hostname}: {sent.error}")
+        elif received.error:
+            self._cancel(ctx, source, move, f"{target.info.hostname}: {received.error}")
+        elif not target.ready:
+            self._cancel(ctx, source, move, f"{target.info.hostname} takes no tasks any more")
+        elif not (sent.digest and received.digest):
+            if received.is_ready:
+                watch.has_stopped_users |= self._stop_users(ctx, source, move)
+            ctx.send(source.address, PollTransfer(self.term.number, received))
+            ctx.send(target.address, PollTransfer(self.term.number, sent))
+        elif sent.digest == received.digest:
+            _set_note(target, move, received.note)
+            self._take_step(ctx, target, move, "received")
+        else:
+            self._cancel(ctx, source, move, f"the copy on {target.info.hostname} differs from the original")
+
+    def _stop_users(self, ctx: Context, source: AgentEntry, move: VolumeMove) -> bool:
+        """Returns whether there is any."""
+        volumes = _ledger(source).volumes_of(move).entries
+        for task in _tasks_using(source, volumes):
+            if not source.is_ending(task):
+                task.killed_by = VOLUME_MOVE
+                self.kills.kill(ctx, task, -1)
+
+        users = _users(source, volumes)
+        for framework_id, name in users:
+            if name in source.executors.get(FrameworkId(framework_id), ()):
+                ctx.send(
+                    source.address, ShutdownExecutor(self.term.number, FrameworkId(framework_id), ExecutorId(name))
+                )
+        return bool(users)
+
+    def _cancel(self, ctx: Context, source: AgentEntry, move: VolumeMove, why: str) -> None:
+        ctx.warn("volume_move_failed", role=move.role, volumes=" ".join(move.volume_ids), text=why)
+        _set_note(source, move, why)
+        self._take_step(ctx, source, move, End.KEEP)
+
+    def _take_step(self, ctx: Context, agent: AgentEntry, move: VolumeMove, step: MovePhase | End) -> None:
+        moves = _without(agent, move)
+        plan: plans.Plan = []
+        if step is End.DELETE:
+            plan = [operation for volume in _ledger(agent).volumes_of(move) for operation in plans.destruction(volume)]
+        elif step is not End.KEEP:
+            moves.append(replace(move, phase=step))
+
+        try:
+            self.operations.set_moves(ctx, agent, moves, plan)
+        except InvalidInput as error:  # the agent has reported resources that no operation could have made
+            ctx.warn("volume_not_deleted", agent=agent.agent_id, text=str(error))
+
+
+def _ledger(agent: AgentEntry) -> Ledger:
+    """The ledger of an agent that has a volume or a move."""
+    return agent.ledger or Ledger(agent.total)
+
+
+def _without(agent: AgentEntry, move: VolumeMove) -> list[VolumeMove]:
+    return [other for other in agent.moves if other.move_id != move.move_id]
+
+
+def _set_note(agent: AgentEntry, move: VolumeMove, note: str) -> None:
+    """Also forgets the notes of the volumes that have gone."""
+    ledger = _ledger(agent)
+    keys = ((entry.role, entry.volume_id) for entry in ledger.total.volumes())
+    ledger.move_notes = {key: note if move.includes(*key) else ledger.move_notes.get(key, "") for key in keys}
+
+
+def _users(agent: AgentEntry, volumes: Sequence[Resource]) -> dict[tuple[str, str], None]:
+    return dict.fromkeys(user for volume in volumes for user in users_of(agent, volume))
+
+
+def _tasks_using(agent: AgentEntry, volumes: Sequence[Resource]) -> list[TaskEntry]:
+    users = _users(agent, volumes)
+    return [task for task in agent.tasks if (task.framework_id, task.task_id) in users]
+
+
+def _is_in_use(agent: AgentEntry, move: VolumeMove) -> bool:
+    tasks = _tasks_using(agent, _ledger(agent).volumes_of(move).entries)
+    return any(task.state is TaskState.RUNNING for task in tasks)
+
+
+def _companions(agent: AgentEntry, volume: Resource) -> list[Resource]:
+    """Return the volumes that must stay on one host with `volume`, including itself: those of the same copy of a
+    service, which are called `SERVICE.NAME.INDEX`, and those that a task uses together with any of them."""
+    own = [entry for entry in agent.total.volumes() if entry.role == volume.role]
+    ties = {entry: {_copy_of(entry.volume_id), *users_of(agent, entry)} for entry in own}
+    found = [volume]
+    for known in found:  # the list grows meanwhile
+        found += [entry for entry in own if ties[entry] & ties[known] and entry not in found]
+    return found
+
+
+def _copy_of(volume_id: str) -> tuple[str, str]:
+    parts = volume_id.split(".")
+    if len(parts) >= 3 and parts[-1].isdecimal():
+        return parts[0], parts[-1]
+    return volume_id, ""

@@ -1,0 +1,120 @@
+"""`volume move`: checks what only a service's definition can tell, gives the order, and shows the progress."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ....actors.constraints import Operator, Site, parse_constraint
+from ....protocol.errors import InvalidInput, Unavailable
+from ....protocol.messages.operations import MoveVolume
+from ....protocol.resources.bundle import MIB
+from ....protocol.rows.hosts import HostRow
+from ....runtime.connection import Connection, new_id
+from ....runtime.progress import Activity, activity
+from ..events import poll
+from ..output import Row, note, printable
+from ..submission import jobs
+
+
+def move_volume(cluster: Connection, volume: Row, target: HostRow) -> None:
+    """Return when the volume is on `target`. Raises InvalidInput if the move is refused, Unavailable if it fails."""
+    name = volume["volume_id"]
+    if volume["agent_id"] != target["agent_id"]:
+        _check_constraints(cluster, volume, target)
+    cluster.order(MoveVolume(new_id(), volume["role"], name, volume["agent_id"], target["agent_id"]))
+
+    with activity(f"moving {name}") as waiting:
+        progress = _Progress(volume, target, waiting)
+        poll(cluster, "volumes", {"role": volume["role"], "prefix": name}, progress.show)
+
+
+def _site_of(host: HostRow) -> Site:
+    return host["attributes"] | {
+        "hostname": host["hostname"],
+        "agent": host["agent_id"],
+        "isolation": host["isolation"],
+    }
+
+
+def _check_constraints(cluster: Connection, volume: Row, target: HostRow) -> None:
+    """Raises InvalidInput if a service that uses the volume may not run on the target."""
+    site = _site_of(target)
+    sites = {host["agent_id"]: _site_of(host) for host in cluster.query("agents")}
+    task_ids = {user["task_id"] for user in volume["used_by"]}
+    for framework_id in {user["framework_id"] for user in volume["used_by"]}:
+        rows = cluster.query("frameworks", {"framework_id": framework_id})
+        if not rows or rows[0].get("job", {}).get("kind") != "service":
+            continue
+
+        service = jobs.instruct(cluster, framework_id, {"do": "show"})
+        staying = (copy for copy in service["copies"] if copy["task_id"] not in task_ids)
+        peers = [sites.get(copy["agent_id"] or copy["volume_agent_id"], {}) for copy in staying]
+        for constraint in map(parse_constraint, service["spec"].get("constraints", ())):
+            neighbours = sum(peer.get(constraint.name) == site.get(constraint.name) for peer in peers)
+            is_distance = constraint.operator in (Operator.UNIQUE, Operator.MAX_PER)
+            if not constraint.holds_at(site) or (is_distance and neighbours >= int(constraint.value or 1)):
+                text = f"{rows[0]['name']} may not run on {target['hostname']}, because of its constraint {constraint}"
+                raise InvalidInput(printable(f"{text}; choose another host, or change the service first"))
+
+
+class _Progress:
+    """Prints a line for each step of a move, and keeps the progress line up to date."""
+
+    def __init__(self, volume: Row, target: HostRow, waiting: Activity) -> None:
+        self._before = volume
+        self._name: str = volume["volume_id"]
+        self._target = target
+        self._waiting = waiting
+        self._step = ""
+
+    def show(self, rows: Sequence[Row]) -> str | None:
+        """Take an answer to the query `volumes`. Returns None at the end, as `poll` expects."""
+        own = {row["agent_id"]: row for row in rows if row.get("volume_id", self._name) == self._name}
+        new = own.get(self._target["agent_id"], {})
+        old = own.get(self._before["agent_id"], {})
+        if "held" in (old.get("state"), new.get("state")) or not (old or new):
+            raise Unavailable(f"a host was removed during the move of {self._name}; see: mesos-actor status")
+        if "resource" in new:
+            return self._show_arrival(new)
+
+        if "resource" not in old:
+            self._tell(f"waiting for {self._before['hostname']}")
+        elif "move" in old:
+            self._show_copy(old)
+        else:
+            why = old.get("move_note", "the move was interrupted")
+            raise Unavailable(printable(f"{self._name} stays on {old['hostname']}, and can be moved again: {why}"))
+        return ""
+
+    def _show_copy(self, row: Row) -> None:
+        move = row["move"]
+        host = self._target["hostname"]
+        if move["is_peer_away"]:
+            self._tell(f"waiting for {host}")
+        elif move["copied_bytes"] or not row["used_by"]:
+            self._tell(f"copying {', '.join(move['volume_ids'])} to {host}")
+            self._waiting.text = f"copied {move['copied_bytes'] // MIB:,} of about {move['total_bytes'] // MIB:,} MB"
+            self._waiting.fraction = move["copied_bytes"] / max(1, move["total_bytes"])
+        else:
+            self._tell(f"checking {host}, and then stopping {', '.join(user['task_id'] for user in row['used_by'])}")
+
+    def _show_arrival(self, row: Row) -> str | None:
+        if "move" in row and not row["move"]["is_peer_away"]:
+            self._tell(f"the digests are equal; switching to {row['hostname']}")
+            return ""
+
+        self._tell(f"on {row['hostname']}")
+        if "move" in row:
+            note("mesos-actor: the old copy is deleted when its host is back")
+        elif self._before["used_by"] and not row["used_by"]:
+            note("mesos-actor: no task uses the volume now; see: mesos-actor status")
+        if "move_note" in row:
+            note(printable(f"mesos-actor: {row['move_note']}"))
+        return None
+
+    def _tell(self, step: str) -> None:
+        if step != self._step:
+            self._step = step
+            self._waiting.text = step
+            self._waiting.fraction = None
+            print(printable(f"{self._name}: {step}"), flush=True)

@@ -1,0 +1,247 @@
+"""The two sides of a transfer. Each runs on a thread with a loop of its own, and so may wait for its disk.
+
+Each side makes a key pair, and learns the other's public key through the leader. The target connects to the source,
+directly or through a master, and asks for numbered frames. Frame 0 is the survey. The link may lose a frame, so the
+source keeps the last WINDOW of them, and the target asks again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import time
+from collections.abc import Callable, Generator, Sequence
+from contextlib import closing
+from itertools import count
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from msgspec import msgpack
+from msgspec.structs import replace
+
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.operations import RunTransfer, TransferReport
+from ...protocol.resources.bundle import MIB
+from ...transport.lane import LaneDialer, LaneListener
+from ...transport.routing.routes import Routes
+from ..confinement.id_ranges import IdRanges
+from ..disk.fullness import lacking
+from ..disk.space import space_of, sync_file_system
+from .owners import Owners, describe_accounts
+from .reading import read_volume, survey_volumes
+from .records import CHUNK_BYTES, Data, Record, Survey, digested_parts
+from .writing import VolumeWriter
+
+WINDOW = 16
+MAX_FRAME_BYTES = 4 * CHUNK_BYTES
+MAX_FRAME_RECORDS = 1_000
+NUMBER_BYTES = 8
+POLL_S = 0.02
+FIRST_REPEAT_S = 2.5
+SILENCE_S = 60.0
+"""The target gives up when no frame has come for so long."""
+_SOURCE = "source"
+
+
+class Surroundings(NamedTuple):
+    """What a transfer needs of its agent."""
+
+    host: str
+    routes: Routes
+    ranges: IdRanges
+    low_bytes: int
+    """The free space below which the agent starts no tasks."""
+
+
+class Side:
+    """The port's thread replaces `order` and sets `is_ended`; the side's own thread replaces `report`."""
+
+    def __init__(self, order: RunTransfer, volumes: Sequence[Path], surroundings: Surroundings) -> None:
+        self.order = order
+        self.volumes = volumes
+        self.surroundings = surroundings
+        self.is_ended = False
+        self.report = TransferReport(order.move.move_id)
+        self.alive_s = time.monotonic()
+        """When its thread last showed that no disk holds it up."""
+
+    def update(self, **fields: Any) -> None:
+        self.report = replace(self.report, **fields)
+
+    def check_wanted(self) -> None:
+        """Raises InvalidInput once the move is over."""
+        self.alive_s = time.monotonic()
+        if self.is_ended:
+            raise InvalidInput("the move is over")
+
+    async def wait_until(self, is_reached: Callable[[], object]) -> None:
+        while not is_reached():
+            self.check_wanted()
+            await asyncio.sleep(POLL_S)
+
+
+def _take_newest(inbox: asyncio.Queue[bytes]) -> Callable[[bytes], None]:
+    def put(frame: bytes) -> None:
+        if inbox.full():
+            inbox.get_nowait()
+        inbox.put_nowait(frame)
+
+    return put
+
+
+async def _next_frame(side: Side, inbox: asyncio.Queue[bytes]) -> bytes | None:
+    """None if nothing comes for a moment."""
+    side.check_wanted()
+    try:
+        async with asyncio.timeout(POLL_S):
+            return await inbox.get()
+    except TimeoutError:
+        return None
+
+
+# -- the source
+
+
+async def send(side: Side) -> None:
+    """Answer the target until the move is over."""
+    survey = survey_volumes(side.volumes, side.check_wanted)
+    survey.accounts = list(describe_accounts(side.order.users, side.surroundings.ranges))
+    await side.wait_until(lambda: side.order.peer.key)
+
+    requests: asyncio.Queue[bytes] = asyncio.Queue(2 * WINDOW)
+    listener = LaneListener(side.surroundings.host, (0,), side.order.peer.key, NUMBER_BYTES, _take_newest(requests))
+    with closing(listener), closing(_batches(side)) as batches:
+        side.update(key=listener.key, endpoint=listener.endpoint, total_bytes=sum(survey.used_bytes))
+        frames = {0: bytes(NUMBER_BYTES) + msgpack.encode(survey)}
+        newest = 0
+        while True:
+            side.update(is_ready=side.order.is_unused)
+            request = await _next_frame(side, requests)
+            if request is None:
+                continue
+
+            number = int.from_bytes(request)
+            while side.order.is_unused and newest < number <= newest + WINDOW:
+                newest += 1
+                frames[newest] = newest.to_bytes(NUMBER_BYTES) + msgpack.encode(next(batches, []))
+                frames.pop(newest - WINDOW, None)
+            if number in frames:
+                listener.send(frames[number])
+
+
+def _batches(side: Side) -> Generator[list[Record], None, None]:
+    """Yield the volumes' records in lists that fit a frame, and then report their digest."""
+    digest = hashlib.sha256()
+    batch: list[Record] = []
+    batch_bytes = 0
+    copied_bytes = 0
+    for volume in side.volumes:
+        for record in read_volume(volume):
+            if batch_bytes >= CHUNK_BYTES or len(batch) >= MAX_FRAME_RECORDS:
+                side.update(copied_bytes=copied_bytes)
+                yield batch
+                batch = []
+                batch_bytes = 0
+
+            batch.append(record)
+            for part in digested_parts(record):
+                digest.update(part)
+                batch_bytes += len(part)
+            if isinstance(record, Data):
+                copied_bytes += len(record.content)
+    side.update(copied_bytes=copied_bytes, digest=digest.hexdigest())
+    yield batch
+
+
+# -- the target
+
+
+class _Download:
+    """Fetches the source's frames in order."""
+
+    def __init__(self, side: Side, dialer: LaneDialer) -> None:
+        self._side = side
+        self._dialer = dialer
+        self._inbox: asyncio.Queue[bytes] = asyncio.Queue(2 * WINDOW)
+        self._early: dict[int, bytes] = {}
+        self._unasked = 0
+        self._endpoint = side.order.peer.endpoint
+        problem = dialer.dial(_SOURCE, self._endpoint, side.order.peer.key, _take_newest(self._inbox))
+        if problem:
+            raise InvalidInput(f"cannot connect to the old host: {problem}")
+
+    async def fetch(self, number: int, ahead: int) -> memoryview:
+        """Return the next frame, and ask for `ahead` frames from it on."""
+        wanted = range(number, number + ahead)
+        self._ask(range(self._unasked, wanted.stop))
+        self._unasked = wanted.stop
+
+        began_s = time.monotonic()
+        repeat_s = FIRST_REPEAT_S
+        while number not in self._early:
+            frame = await _next_frame(self._side, self._inbox)
+            waited_s = time.monotonic() - began_s
+            if frame is not None and int.from_bytes(frame[:NUMBER_BYTES]) in wanted:
+                self._early[int.from_bytes(frame[:NUMBER_BYTES])] = frame
+            if number in self._early:
+                break
+            if waited_s > SILENCE_S:
+                raise InvalidInput(
+                    f"{self._endpoint} has sent nothing for {SILENCE_S:.0f} s, directly or through a master"
+                )
+            if waited_s > repeat_s:
+                repeat_s *= 2
+                self._ask(wanted)
+        return memoryview(self._early.pop(number))[NUMBER_BYTES:]
+
+    def _ask(self, numbers: range) -> None:
+        for number in numbers:
+            if number not in self._early:
+                self._dialer.send(_SOURCE, number.to_bytes(NUMBER_BYTES))
+
+
+async def receive(side: Side) -> None:
+    """Check that the volumes can be taken, wait until their users have stopped, and copy them to the disk."""
+    with closing(LaneDialer(MAX_FRAME_BYTES, routes=side.surroundings.routes)) as dialer:
+        side.update(key=dialer.key)
+        await side.wait_until(lambda: side.order.peer.endpoint)
+        download = _Download(side, dialer)
+        survey = msgpack.decode(await download.fetch(0, 1), type=Survey)
+        _check_room(side, survey)
+        owners = Owners(survey, side.order.users, side.surroundings.ranges)
+        side.update(is_ready=True)
+        await side.wait_until(lambda: side.order.peer.is_ready)
+
+        decoder = msgpack.Decoder(list[Record])
+        with closing(VolumeWriter(side.volumes, owners)) as writer:
+            for number in count(1):
+                records = decoder.decode(await download.fetch(number, WINDOW))
+                if not records:
+                    break
+                if any(lacking(space_of(volume), side.surroundings.low_bytes)[0] for volume in side.volumes):
+                    raise InvalidInput("its disk has become full; make room there")
+                for record in records:
+                    writer.write(record)
+            digest = writer.digest()
+
+    for volume in side.volumes:
+        sync_file_system(volume)
+    left_out = ", ".join(f"{what} ({times:,})" for what, times in writer.left_out.items())
+    side.update(digest=digest, note=left_out and f"the move has left out: {left_out}")
+
+
+def _check_room(side: Side, survey: Survey) -> None:
+    """Raises InvalidInput if the files would fill a disk so far that the agent starts no tasks."""
+    spaces = {volume.stat().st_dev: space_of(volume) for volume in side.volumes}
+    for volume, used_bytes, file_count in zip(side.volumes, survey.used_bytes, survey.file_counts, strict=True):
+        device = volume.stat().st_dev
+        space = spaces[device]
+        spaces[device] = space._replace(
+            free_bytes=space.free_bytes - used_bytes, free_inodes=space.free_inodes - file_count
+        )
+        what, _ = lacking(spaces[device], side.surroundings.low_bytes)
+        if what:
+            raise InvalidInput(
+                f"its disk lacks the {what} for {used_bytes // MIB:,} MB in {file_count:,} files, with"
+                f" {space.free_bytes // MIB:,} MB free; make room there, or choose another host"
+            )

@@ -1,0 +1,85 @@
+"""The port `transfers`: runs an agent's sides of the moves of volumes, and says how far they are."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from ...protocol.ids import Address, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.operations import EndTransfer, RunTransfer, TransferReport
+from ...protocol.ports import Outlet
+from ...protocol.senders import Sender, may_send
+from ...transport.routing.routes import Routes, split
+from ..pipeline.volumes import directory_of
+
+if TYPE_CHECKING:
+    from .link import Side
+
+ACCEPTS: Mapping[type[Message], Sender] = {RunTransfer: Sender.PORT, EndTransfer: Sender.PORT}
+HUNG_S = 600
+"""A transfer fails if one call to its disk takes so long. The last call flushes all that was written."""
+MAX_ERROR_CHARS = 500
+
+
+class TransfersPort:
+    """`routes()` and `low_bytes()` are the agent's, as in `Surroundings`."""
+
+    def __init__(self, work_dir: Path, routes: Callable[[], Routes], low_bytes: Callable[[], int]) -> None:
+        self._work_dir = work_dir.absolute()
+        self._routes = routes
+        self._low_bytes = low_bytes
+        self._sides: dict[str, Side] = {}
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def close(self) -> None:
+        """Let all threads end."""
+        while self._sides:
+            _, side = self._sides.popitem()
+            side.is_ended = True
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if not may_send(ACCEPTS, principal, message):
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+        elif isinstance(message, RunTransfer):
+            self._outlet.send(sender, self._continue(message))
+        elif isinstance(message, EndTransfer) and message.move_id in self._sides:
+            self._sides.pop(message.move_id).is_ended = True
+
+    def _continue(self, order: RunTransfer) -> TransferReport:
+        move_id = order.move.move_id
+        if move_id not in self._sides:
+            self._sides[move_id] = self._begin(order)
+        side = self._sides[move_id]
+        side.order = order
+
+        report = side.report
+        if not (report.digest or report.error) and time.monotonic() - side.alive_s > HUNG_S:
+            return TransferReport(move_id, error=f"its disk has not answered for {HUNG_S} s")
+        return report
+
+    def _begin(self, order: RunTransfer) -> Side:
+        # Most agents never move a volume.
+        from ..confinement.id_ranges import IdRanges
+        from .link import Side, Surroundings, receive, send
+
+        host, _ = split(self._outlet.node)
+        ranges = IdRanges(self._work_dir / "id_ranges")
+        volumes = [directory_of(self._work_dir, directory) for directory in order.directories]
+        side = Side(order, volumes, Surroundings(host.strip("[]"), self._routes(), ranges, self._low_bytes()))
+
+        def run() -> None:
+            try:
+                asyncio.run(send(side) if order.move.is_source else receive(side))
+            except Exception as error:  # noqa: BLE001 - whatever the other host or a disk causes, the user must hear it
+                text = str(error).encode(errors="replace").decode() or type(error).__name__
+                side.update(error=text[:MAX_ERROR_CHARS])
+
+        threading.Thread(target=run, name="transfer", daemon=True).start()
+        return side

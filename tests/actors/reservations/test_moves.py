@@ -1,0 +1,170 @@
+"""`volume move` in the simulator. The promise `moves-keep-data` checks the data of every run."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from mesos_actor import OperationResult
+from mesos_actor.actors.reservations import plans
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.access import ChangeAccess
+from mesos_actor.protocol.messages.clients import MarkAgentGone
+from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
+from mesos_actor.protocol.messages.operations import ChangeResources, MoveVolume
+from mesos_actor.testing import SimCluster
+from tests.actors.reservations.scenes import VOLUME, database, order
+from tests.protocol.access_rules import rule
+from tests.simulation.cluster.team_scene import ID, ask, rows
+from tests.simulation.judge.scenes import batch, problems, runs_of, service
+
+HERE = (1, [VOLUME])
+EMPTY: tuple[int, list[str]] = (0, [])
+PHASES = ("sending", "received", "sent", "arrived")
+
+
+def move_order(sim: SimCluster, source: int, target: int, operation_id: OperationId = ID) -> MoveVolume:
+    return MoveVolume(operation_id, "db", VOLUME, sim.agents[source].agent_id, sim.agents[target].agent_id)
+
+
+def move(sim: SimCluster, source: int = 0, target: int = 1) -> OperationResult:
+    return order(sim, partial(move_order, sim, source, target))
+
+
+def phases(sim: SimCluster) -> list[str]:
+    return [move.phase for agent in sim.agents if agent.up for move in agent.actor.resources.record.moves]
+
+
+def move_until(sim: SimCluster, phase: str) -> None:
+    assert move(sim).ok
+    sim.until(lambda: phase in phases(sim))
+
+
+def layout(sim: SimCluster, after_s: float) -> list[tuple[int, list[str]]]:
+    """For each host, after this time: how many containers run, and the ids of its directories."""
+    sim.run(after_s)
+    assert not sim.breaches()
+    return [(len(agent.running()), sorted(volume.volume_id for volume in agent.volumes)) for agent in sim.agents]
+
+
+def test_all_volumes_of_a_copy_leave_a_draining_host_and_give_its_disk_back() -> None:
+    sim = database(volume=[{"name": "data", "size": 100}, {"name": "log", "size": 50}])
+    old = sim.agents[0]
+    order(sim, lambda name: CordonAgent(name, old.agent_id, "", Drain()))
+
+    assert move(sim).ok
+
+    assert layout(sim, 10) == [EMPTY, (1, [VOLUME, "db.log.0"])]
+    assert old.actor.resources.total == old.settings.resources
+
+
+def test_the_old_copy_is_deleted_only_after_the_start() -> None:
+    sim = database()
+    move(sim)
+    sim.until(lambda: not sim.agents[0].volumes, 5)
+
+    assert sim.agents[1].running()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("down_s", [1, 100])
+@pytest.mark.parametrize("victim", ["source", "target", "leader", "all"])
+@pytest.mark.parametrize("phase", PHASES)
+def test_one_copy_is_in_use_after_any_power_cut_and_the_order_can_be_repeated(
+    phase: str, victim: str, down_s: int
+) -> None:
+    sim = database()
+    move_until(sim, phase)
+    for name, host in {"source": sim.agents[0].host, "target": sim.agents[1].host, "leader": sim.master.host}.items():
+        if victim in (name, "all"):
+            host.crash(machine=True)
+    sim.run(down_s)
+    sim.calm()
+
+    found = layout(sim, 70)
+    assert sorted(found) == [EMPTY, HERE]
+    assert move(sim, found.index(HERE)).ok
+    assert layout(sim, 10) == [EMPTY, HERE]
+    assert not phases(sim)
+
+
+@pytest.mark.parametrize(("phase", "dead", "survivor"), [("sending", 1, 0), ("arrived", 0, 1)])
+def test_the_service_does_not_wait_for_a_host_that_it_does_not_need(phase: str, dead: int, survivor: int) -> None:
+    sim = database()
+    move_until(sim, phase)
+    sim.until(lambda: not sim.agents[0].running())
+    sim.agents[dead].crash(machine=True)
+
+    assert layout(sim, 30)[survivor] == HERE
+
+
+@pytest.mark.parametrize(("phase", "dead", "survivor"), [("received", 0, 1), ("sent", 1, 0)])
+def test_a_copy_that_may_be_out_of_date_waits_for_its_owner(phase: str, dead: int, survivor: int) -> None:
+    sim = database()
+    move_until(sim, phase)
+    agent_id = sim.agents[dead].agent_id
+    sim.agents[dead].crash(machine=True)
+    sim.agents[dead].host.gone = True
+    assert order(sim, lambda name: MarkAgentGone(name, agent_id)).ok
+
+    assert layout(sim, 15)[survivor] == (0, [VOLUME])
+    assert f"volume move {VOLUME}" in problems(sim)
+    assert move(sim, survivor, survivor).ok
+    assert layout(sim, 10)[survivor] == HERE
+
+
+@pytest.mark.parametrize(("host", "text"), [("cpus:4;disk:99", "99 MB of disk"), ("cpus:0.5;disk:999", "free cpus")])
+def test_a_target_without_room_is_refused(host: str, text: str) -> None:
+    sim = database(host)
+
+    assert text in move(sim).text
+    assert layout(sim, 5) == [HERE, EMPTY]
+
+
+def test_a_full_disk_stops_no_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = database()
+    full = sim.agents[1].space()._replace(free_bytes=0)
+    monkeypatch.setattr(sim.agents[1], "space", lambda: full)
+    move(sim)
+
+    assert layout(sim, 5) == [HERE, EMPTY]
+    assert len(runs_of(sim, "db")) == 1
+    assert "lacks the space" in rows(sim, "cluster", "volumes")[0]["move_note"]
+
+
+def test_a_move_protects_its_volumes_and_a_late_duplicate_does_not_undo_its_cancellation() -> None:
+    sim = database()
+    assert ask(sim, "cluster", move_order(sim, 0, 1)).ok
+    sim.until(lambda: not sim.agents[0].running())
+    for agent in sim.agents:
+        plan = plans.destruction(agent.actor.resources.volumes["db", VOLUME])
+        assert "being moved" in ask(sim, "cluster", ChangeResources(OperationId("x"), agent.agent_id, tuple(plan))).text
+
+    assert ask(sim, "cluster", move_order(sim, 0, 0, OperationId("cancel"))).ok
+    assert layout(sim, 5) == [HERE, EMPTY]
+    assert ask(sim, "cluster", move_order(sim, 0, 1)).ok
+    assert layout(sim, 5) == [HERE, EMPTY]
+
+
+def test_a_member_moves_only_her_teams_volumes_and_stops_only_what_she_may_kill() -> None:
+    sim = database()
+    teams = (rule("@db", members="ann bob", users=":own", roles="db"), rule("eve", users=":own", roles="ads"))
+    order(sim, lambda name: ChangeAccess(name, teams))
+
+    assert "may not use the role" in ask(sim, "eve", move_order(sim, 0, 1)).text
+    assert "right 'kill'" in ask(sim, "bob", move_order(sim, 0, 1)).text
+    assert ask(sim, "ann", move_order(sim, 0, 1)).ok
+    assert layout(sim, 10) == [EMPTY, HERE]
+
+
+@pytest.mark.slow
+def test_a_backup_and_a_service_that_mount_the_volume_follow_it() -> None:
+    sim = database()
+    mounts = [f"{VOLUME}:data"]
+    sim.play([batch(8, "backup", 20, role="db", mounts=mounts), service(8, "web", role="db", mounts=mounts)])
+    sim.until(lambda: len(sim.agents[0].running()) == 3)
+    move(sim)
+
+    assert layout(sim, 60) == [EMPTY, (2, [VOLUME])]
+    assert [(run.host, run.exit_status) for run in runs_of(sim, "t.")][1:] == [(sim.agents[1].name, 0)]

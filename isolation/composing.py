@@ -30,6 +30,7 @@ from ..protocol.messages.containers import (
     WriteFile,
 )
 from ..protocol.ports import Outlet
+from ..protocol.validation.container import LINUX
 from .containerizer import Containerizer, ContainerizerConfig
 from .pipeline.exit_reports import NOT_KNOWN, ExitReporter
 
@@ -39,11 +40,14 @@ Make = Callable[[ContainerizerConfig], Containerizer]
 
 
 def _process(config: ContainerizerConfig) -> Containerizer:
+    from .linux import container_isolators
     from .pipeline.pipeline import ProcessContainerizer
 
     return ProcessContainerizer(
         config.work_dir,
         config.executor_environment,
+        isolators=container_isolators(config, has_cgroups=False) if config.launches else (),
+        isolates_all=False,
         sources=config.sources,
         settings=config.settings,
         find_shortcut=config.find_shortcut,
@@ -107,8 +111,8 @@ def find(name: str) -> Make:
     return cast("Make", made)
 
 
-NO_CONTAINERS = "process"
-"""The kind that runs commands on the host only."""
+WITHOUT_LIMITS = "process"
+"""The kind that enforces no limits, so that any other is preferred for a container."""
 
 
 MAX_MEASUREMENTS = 8
@@ -157,7 +161,7 @@ class ComposingContainerizer:
         assert by_kind, "at least one"
         self._by_kind = dict(by_kind)
         self._first = next(iter(self._by_kind))
-        self._first_for_containers = next((kind for kind in self._by_kind if kind != NO_CONTAINERS), self._first)
+        self._first_for_containers = next((kind for kind in self._by_kind if kind != WITHOUT_LIMITS), self._first)
         #: The containerizer of each container, until it is forgotten. Bounded by their own limits.
         self._owner: dict[ContainerId, str] = {}
         self._recovery: _PendingRequest | None = None
@@ -191,10 +195,17 @@ class ComposingContainerizer:
 
     # -- requests: each route returns the kinds that get the message, or answers it ---------------------------------
 
+    def _kind_of(self, launch: LaunchContainer) -> str:
+        """Without cgroups, `process` makes the containers of the type `linux`."""
+        kind = kind_of(launch)
+        if kind == LINUX and kind not in self._by_kind and WITHOUT_LIMITS in self._by_kind:
+            return WITHOUT_LIMITS
+        return kind
+
     def _route_launch(self, message: LaunchContainer) -> Iterable[str]:
         container_id = message.container_id
         default = self._first if message.command.container is None else self._first_for_containers
-        kind = self._owner.get(container_id) or kind_of(message) or default
+        kind = self._owner.get(container_id) or self._kind_of(message) or default
         if failed := self._reporter.failed(container_id):
             self._reporter.send(failed)
         elif kind not in self._by_kind:
@@ -215,7 +226,7 @@ class ComposingContainerizer:
         return ()
 
     def _route_lookup(self, message: FindDigest) -> Iterable[str]:
-        return self._by_kind.keys() & {kind_of(message.launch) or self._first_for_containers}
+        return self._by_kind.keys() & {self._kind_of(message.launch) or self._first_for_containers}
 
     def _route_recover(self, message: RecoverContainers) -> Iterable[str]:
         self._recovery = _PendingRequest(self._by_kind)

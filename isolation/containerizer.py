@@ -89,3 +89,5 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Returns a cheaper way to run a command with these variables. A containerizer is free to ignore it."""
     rank_wrapper: tuple[str, ...] = ()
     """Starts the ranks of a gang that are offered PMI; see `Program.wrapper`."""
+    launches: bool = True
+    """False if the containerizer only ends the containers of a stopped agent, whose settings are unknown."""

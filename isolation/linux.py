@@ -82,7 +82,6 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
         TeamWeightsIsolator(tree),
         ProcessorsIsolator(tree, work_dir / "processors"),
     ]
-    network = None
     if os.geteuid() == 0:
         isolators.append(
             DevicesIsolator(
@@ -93,6 +92,16 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
             )
         )
         isolators.append(PortsIsolator(lambda container_id: tree.of(container_id).directory))
+    return [*isolators, *container_isolators(config, has_cgroups=True)]
+
+
+def container_isolators(config: ContainerizerConfig, *, has_cgroups: bool) -> list[BaseIsolator]:
+    """The isolators that need no cgroup: those of the bridge, of images and namespaces, and of disk space."""
+    settings = config.settings
+    work_dir = config.work_dir.absolute()
+    isolators: list[BaseIsolator] = []
+    network = None
+    if os.geteuid() == 0:
         network = NetworkIsolator(work_dir, network_key(work_dir), config.container_subnet)
         isolators += (
             network,
@@ -103,6 +112,7 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
         config.work_dir,
         config.volume_roots,
         confine_all=config.confine_all,
+        has_cgroups=has_cgroups,
         images_max_bytes=settings.images_max_bytes,
         registries=RegistryOptions(insecure=config.insecure_registries, ca_file=config.registry_ca),
         auth_file=config.registry_auth,
@@ -111,4 +121,5 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
         hidden=config.sources.hidden,
         container_subnet=config.container_subnet,
     )
-    return [*isolators, root, DiskIsolator(work_dir, settings.disk_watch_interval_ms / 1_000)]
+    disk = DiskIsolator(work_dir, settings.disk_watch_interval_ms / 1_000, only_images=not has_cgroups)
+    return [*isolators, root, disk]

@@ -203,9 +203,7 @@ class AgentAssembly:
                 visible_gpus=gpus.names,
                 assigns_gpus=gpus.are_assigned,
                 findings=health.findings(),
-                image_types=tuple(
-                    name for name in self._containerizer_names(choice.name) if name in ("linux", "docker")
-                ),
+                image_types=("linux", "docker") if "docker" in config.containerizers else ("linux",),
                 has_keys=has_keys,
             )
             if self._has_master:
@@ -230,9 +228,6 @@ class AgentAssembly:
             self._log.event("warning", "isolation", {"text": choice.warning})
         if self.config.allowed_devices and (choice.name == "process" or os.geteuid() != 0):
             text = "--allowed-devices needs root and cgroups: this agent denies no device, and gives none to images"
-            self._log.event("warning", "isolation", {"text": text})
-        if choice.name == "process" and (self.config.registry_ca or self.config.insecure_registries):
-            text = "--registry-ca and --insecure-registries apply to pulls only with cgroups; Docker Engine has its own"
             self._log.event("warning", "isolation", {"text": text})
         return choice
 

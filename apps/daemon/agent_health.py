@@ -32,7 +32,7 @@ class Gpus(NamedTuple):
 
 
 def _controls_host(isolation: str) -> bool:
-    """Whether the agent filters devices and has a bridge; see `isolators_of` in isolation/linux.py."""
+    """Whether the agent filters devices; see `isolators_of` in isolation/linux.py."""
     return isolation == "cgroups" and os.geteuid() == 0
 
 
@@ -54,7 +54,7 @@ def built_in_checks(config: StartConfig, work_dir: Path, isolation: str) -> list
     """Return the checks that apply to an agent with this isolation."""
     checks: list[Check] = [partial(check_noexec, work_dir.absolute())]
     host = NetworkHost()
-    if _controls_host(isolation) and not host.missing():
+    if os.geteuid() == 0 and not host.missing():
         from ...isolation.linux import network_key
 
         plan = Plan(network_key(work_dir), config.container_subnet, host.has_ipv6())

@@ -201,7 +201,7 @@ async def _end_containers(kind: str, directory: Path, known: Mapping[ContainerId
     """`known` has the name and the grace period in ms of each container. The containerizer kills all others itself."""
     runtime = Runtime(log=Log(level="error"))
     agent = _Agent()
-    config = ContainerizerConfig(work_dir=directory, executor_environment=lambda _: {})
+    config = ContainerizerConfig(work_dir=directory, launches=False, executor_environment=lambda _: {})
     runtime.add_port("containerizer", find(kind)(config))
     runtime.add_port("agent", agent)
     limit_s = PATIENCE_S + max((grace_ms for _, grace_ms in known.values()), default=0) / 1_000

@@ -140,7 +140,8 @@ class _Tracked(msgspec.Struct):
 
 
 class DiskIsolator(BaseIsolator):
-    """Enforces disk limits; see the module docstring. `schedule` and `open_quotas` are for tests."""
+    """Enforces disk limits; see the module docstring. `only_images` leaves commands without an image unlimited.
+    `schedule` and `open_quotas` are for tests."""
 
     name = "disk"
 
@@ -149,11 +150,13 @@ class DiskIsolator(BaseIsolator):
         work_dir: Path,
         interval_s: float = INTERVAL_S,
         *,
+        only_images: bool = False,
         schedule: Callable[[], Schedule] = LoopSchedule,
         open_quotas: Callable[[str], ProjectQuotas] = ProjectQuotas,
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._interval_s = interval_s
+        self._only_images = only_images
         self._new_schedule = schedule
         self._open_quotas = open_quotas
         self._records = ContainerRecords(self._work_dir / "disk", DiskRecord)
@@ -193,7 +196,7 @@ class DiskIsolator(BaseIsolator):
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         wanted = launch.resources.disk_bytes() or None
-        if wanted is None and not launch.executor:
+        if (wanted is None and not launch.executor) or self._is_exempt(launch):
             return Contribution()
         try:
             with self._lock:
@@ -207,6 +210,9 @@ class DiskIsolator(BaseIsolator):
             raise IsolatorError(reason, f"disk: the limit cannot be set: {error}") from None
         return Contribution()
 
+    def _is_exempt(self, launch: LaunchContainer) -> bool:
+        return self._only_images and not launch.command.image
+
     def started(self, container_id: ContainerId, pid: int) -> None:
         kept = self._tracked.get(container_id)
         if kept is not None:
@@ -219,7 +225,7 @@ class DiskIsolator(BaseIsolator):
         wanted = launch.resources.disk_bytes() or None
         with self._lock:
             kept = self._tracked.get(container_id)
-            if kept is None and wanted is not None:
+            if kept is None and wanted is not None and not self._is_exempt(launch):
                 kept = self._track_running(container_id, launch)
             if kept is None or kept.record.wanted_bytes == wanted:
                 return

@@ -68,8 +68,13 @@ class Targets:
     def engine_name(self, launch: LaunchContainer) -> str:
         """Return the container's name in Docker Engine; empty if it does not run there."""
         container = launch.command.container
-        # Without cgroups, only the engine can run an image.
-        if container is None or not (container.type == DOCKER or (container.image and not self._has_cgroups)):
+        if container is None:
+            return ""
+
+        # Without cgroups, an agent prefers the engine if it has one. Only the agent's own containers have a context.
+        may_prefer_engine = bool(container.image) and not container.type and not self._has_cgroups
+        is_preferred = may_prefer_engine and not ExecContexts(self._work_dir).has(launch.container_id)
+        if container.type != DOCKER and not is_preferred:
             return ""
         return spec.engine_name(spec.agent_key(str(self._work_dir)), launch.container_id)
 

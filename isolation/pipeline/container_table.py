@@ -46,7 +46,7 @@ class Cleaner:
 
     def add(self, container_id: ContainerId) -> None:
         """Queue a cleanup. Those queued in the same turn run as one batch."""
-        if not self._isolation:
+        if not self._isolation.concerns(container_id):
             return
         if not self._unclean:
             self._outlet.call_later(0, self._clean)

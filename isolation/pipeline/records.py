@@ -80,6 +80,10 @@ class ExecContexts:
         except (Unusable, msgspec.DecodeError) as error:
             raise StorageError(f"{path}: is damaged: {error}; launch the task again") from None
 
+    def has(self, container_id: ContainerId) -> bool:
+        """Whether a context is stored."""
+        return Path(self._path(container_id)).exists()
+
     def remove(self, container_id: ContainerId) -> None:
         """Remove the context, if one is stored."""
         with contextlib.suppress(InvalidInput, FileNotFoundError):  # an invalid id has no file

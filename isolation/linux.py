@@ -102,7 +102,9 @@ def container_isolators(config: ContainerizerConfig, *, has_cgroups: bool) -> li
     isolators: list[BaseIsolator] = []
     network = None
     if os.geteuid() == 0:
-        network = NetworkIsolator(work_dir, network_key(work_dir), config.container_subnet)
+        network = NetworkIsolator(
+            work_dir, network_key(work_dir), config.container_subnet, find_address=config.find_address
+        )
         isolators += (
             network,
             PeriodicIsolator(network.restore_rules, "network_not_restored"),

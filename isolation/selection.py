@@ -37,7 +37,7 @@ def unenforced(
     return tuple(name for name, is_lacking in lacking.items() if is_lacking)
 
 
-NOT_APART = "tasks are not kept apart: no limits or containers without cgroup v2; see: mesos-actor start --check"
+NOT_APART = "tasks are not kept apart: no limits or filters without cgroup v2; see: mesos-actor start --check"
 
 Isolation = Literal["cgroups", "process"]
 NAMES: tuple[Isolation, ...] = ("cgroups", "process")
@@ -54,7 +54,7 @@ class Choice(msgspec.Struct, frozen=True):
         """Raise ConfigError unless this isolation can confine tasks."""
         if self.name == "process":
             raise ConfigError(
-                "confine_all: the isolation 'process' confines no task; use --isolation cgroups, or omit --confine-all"
+                "confine_all: the isolation 'process' filters no device; use --isolation cgroups, or omit --confine-all"
             )
 
 

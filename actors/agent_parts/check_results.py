@@ -49,7 +49,7 @@ def is_healthy(task: Task, state: CheckState, uses_mesos_api: bool) -> bool | No
     """Return `Status.healthy` of a running task. Mesos' frameworks expect no value before the first result."""
     if task.health_check is not None and (state.health_failures or not state.has_passed):
         return None if uses_mesos_api and not state.health_failures else False
-    if task.readiness_check is not None:
+    if task.readiness_check is not None or state.image_check is not None:
         return state.is_ready
     return None if task.health_check is None else True
 

@@ -24,6 +24,8 @@ from .workload import TaskRun, Workload
 
 REPORT_TIMER = "check:"
 """Timer prefix, followed by the container id: retries an update for which the task's stream had no room."""
+START_INTERVAL_MS = 2_000
+"""The pause between an image's probes until one passes. Its own interval, often 30 s, would delay every update."""
 
 
 class Checks:
@@ -46,6 +48,11 @@ class Checks:
             is_for_clients = purpose == READINESS and check.port == main_port(run.task)
             ctx.send(CHECKS, StartCheck(launch, run.pid, purpose, replace(check, delay_ms=delay_ms), is_for_clients))
 
+        state = run.stream.checks
+        if state is not None and state.image_check is not None:
+            interval_ms = 0 if state.is_ready else min(START_INTERVAL_MS, state.image_check.interval_ms)
+            ctx.send(CHECKS, StartCheck(launch, run.pid, READINESS, state.image_check, start_interval_ms=interval_ms))
+
         port = unchecked_port(run.task, self._workload.frameworks[run.framework_id].info)
         if port:
             ctx.send(CHECKS, StartCheck(launch, run.pid, LISTENERS, Check(TCP, port=port)))
@@ -60,7 +67,7 @@ class Checks:
             self._reports.send_state(ctx, run, TaskState.RUNNING, result.text)
             return
 
-        check = run.task.checks()[result.purpose]
+        check = run.stream.checks.image_check or run.task.checks()[result.purpose]
         state, text = after_probe(run.stream.checks, check, result, _running_ms(ctx, run))
         run.stream.checks = replace(state, unreported=(result.purpose, text)) if text else state
         if text:

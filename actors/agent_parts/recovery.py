@@ -188,7 +188,7 @@ class Recovery:
                 self._reports.end(ctx, entry, absent_outcome(_has_started(entry.stream)))
                 self._tasks.kills.kill_group(ctx, entry.framework_id, entry.task.group)
             elif recovered.running:
-                self._recover_running(ctx, entry)
+                self._recover_running(ctx, entry, recovered)
             else:
                 self._tasks.on_exited(ctx, CONTAINERIZER, _exited(recovered))
         for run in list(self._workload.runs()):
@@ -198,12 +198,12 @@ class Recovery:
         ctx.log("recovered", containers=len(found), tasks=self._workload.run_count)
         return True
 
-    def _recover_running(self, ctx: Context, run: TaskRun) -> None:
+    def _recover_running(self, ctx: Context, run: TaskRun, recovered: RecoveredContainer) -> None:
         """Recover a running task. No update is needed, unless RUNNING was never reported or a kill was in progress."""
         if run.stream.state is TaskState.KILLING:
             grace_ms = run.stream.kill_grace_ms
             self._tasks.kills.kill(ctx, run, max(0, run.task.kill_grace_ms) if grace_ms is None else grace_ms)
-        self._tasks.report_running(ctx, run)
+        self._tasks.report_running(ctx, run, recovered.image)
         self._tasks.configuration.resume(ctx, run)
         if run.stream.running_since_us:
             self._tasks.start_time_limit(ctx, run)

@@ -14,16 +14,19 @@ from msgspec.structs import replace
 from ...protocol.arrays import indexes_in, queued_ids, task_ids
 from ...protocol.environment import is_offered_pmi
 from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error, run_id
+from ...protocol.image_volumes import describe_unmounted
 from ...protocol.messages.agents import RunTasks, Vacate
 from ...protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
     ContainerStarted,
     ForgetContainer,
+    ImageFacts,
     KillContainer,
     LaunchContainer,
 )
 from ...protocol.messages.executors import KillExecutorTask
+from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import SetTimeLimits
 from ...protocol.messages.values import NO_LIMITS, Command, Task
@@ -407,16 +410,14 @@ class Tasks:
             self._workload.counters.task_fetches_succeeded += 1
         self._workload.set_pid(run, message.pid)
         if isinstance(run, TaskRun):
-            self.report_running(ctx, run)
+            self.report_running(ctx, run, message.image)
         elif run.info.command.image and not run.registered:
             self._executors.await_registration(ctx, run, self._settings.executor_registration_timeout_ms)
 
-    def report_running(self, ctx: Context, run: TaskRun) -> None:
+    def report_running(self, ctx: Context, run: TaskRun, image: ImageFacts | None) -> None:
         """Report RUNNING, unless it was already reported or the task is being killed."""
         if run.stream.state is TaskState.STAGING and run.kill_grace_ms is None:
-            if run.task.has_checks or unchecked_port(run.task, self._workload.frameworks[run.framework_id].info):
-                run.stream.checks = CheckState()
-            self._reports.report_start(ctx, run)
+            self._report_start(ctx, run, image)
             self.start_time_limit(ctx, run)
 
         if run.task.idle_limit_ms:
@@ -424,6 +425,23 @@ class Tasks:
         if run.stream.checks is not None and run.stream.state is TaskState.RUNNING:
             for listener in self.check_listeners:
                 listener(ctx, run)
+
+    def _report_start(self, ctx: Context, run: TaskRun, image: ImageFacts | None) -> None:
+        task = run.task
+        framework = self._workload.frameworks[run.framework_id].info
+        image_check = None
+        warning = ""
+        if image is not None and not task.init and claimed_properties(framework.labels).has_copies:
+            warning = describe_unmounted(image.unmounted_paths)
+            if not (task.has_checks or task.sidecar):
+                image_check = image.check
+
+        if task.has_checks or image_check or unchecked_port(task, framework):
+            run.stream.checks = CheckState(image_check=image_check)
+        if warning:
+            self._reports.send_state(ctx, run, TaskState.RUNNING, warning)
+        else:
+            self._reports.report_start(ctx, run)
 
     def start_time_limit(self, ctx: Context, run: TaskRun) -> None:
         """Start the task's `max_completion_ms` timer, or resume it after a restart."""

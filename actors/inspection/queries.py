@@ -603,6 +603,7 @@ def status_row(view: View, problems: list[JsonObject], problem_count: int) -> St
         "now_us": view.now_us,
         "problems": problems,
         "problem_count": problem_count,
+        "agents_without_cgroups": sum("cgroups" in agent.info.unenforced for agent in here),
     }
 
 

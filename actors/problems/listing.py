@@ -32,6 +32,7 @@ from ..wall_clock import MIN_STEP_US
 from .addresses import of_addresses
 from .drivers import of_drivers
 from .idle_tasks import of_idle_tasks
+from .image_volumes import of_image_volumes
 from .members import of_expired_users, of_lost_role, of_root_users
 from .memory_share import memory_share_rows
 from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, limit_obstacle, start_agent_command
@@ -714,6 +715,7 @@ def problems(view: View) -> list[Problem]:
             found += of_framework(view, finder, framework, names[framework.info.name] == 1)
         if framework.job is not None and framework.job.properties.has_copies:
             found += _of_loopback(framework)
+            found += of_image_volumes(framework)
     found.sort(key=lambda problem: problem.severity != "critical")
     return [_with_role(view, problem) for problem in found]
 

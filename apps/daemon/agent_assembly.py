@@ -33,6 +33,7 @@ from ...isolation.host_paths.rights import Hidden
 from ...isolation.host_resources import detect, measure
 from ...isolation.launcher.container import running_in
 from ...isolation.launcher.process_tree import boot_id
+from ...isolation.network.host_address import ClusterAddress
 from ...isolation.output.watch import BoundedOutput, OutputWatch
 from ...isolation.pipeline.fetch import Downloads, Sources
 from ...isolation.pipeline.template_port import TemplatesPort
@@ -41,7 +42,7 @@ from ...isolation.sandbox import FileSandbox
 from ...isolation.selection import Choice, choose, unenforced
 from ...protocol import environment
 from ...protocol.errors import ConfigError, DiskFull, StorageError
-from ...protocol.ids import ContainerId, address
+from ...protocol.ids import ContainerId, address, host_of
 from ...protocol.messages.values import OutputLimit
 from ...protocol.resources.bundle import Resources
 from ...runtime.config_values import master_addresses
@@ -179,7 +180,7 @@ class AgentAssembly:
         checks = checks_port(work_dir, has_cgroups=choice.name == "cgroups")
         runtime.add_port("checks", checks)
         runtime.add_port("templates", TemplatesPort(work_dir))
-        health = health_port(config, work_dir, choice.name, gpus.selection)
+        health = health_port(config, work_dir, gpus.selection)
         runtime.add_port("health", health)
 
         lacking = unenforced(work_dir, detected.resources, choice.name, config.containerizers)
@@ -260,6 +261,7 @@ class AgentAssembly:
                 download_workdir=self._workdirs.download,
             ),
             find_shortcut=_load_shortcuts(settings.hostname),
+            find_address=ClusterAddress(self._cluster_hosts).get,
             rank_wrapper=(sys.executable, "-E", "-P", with_pmi.__file__),
         )
         names = self._containerizer_names(isolation)
@@ -277,6 +279,12 @@ class AgentAssembly:
         inner = made[names[0]] if len(made) == 1 else ComposingContainerizer(made)
         self._output = OutputWatch(work_dir, OutputLimit(settings.output_file_bytes, settings.output_files))
         return PrivacyCleanup(BoundedOutput(inner, self._output), work_dir.absolute(), self.config.trust_clients)
+
+    def _cluster_hosts(self) -> tuple[str, ...]:
+        """The name or address that this agent announces now, followed by those of the masters."""
+        own = address(self._transport().node, "agent")
+        masters = () if self._has_master else master_addresses(self.config.masters)
+        return tuple(map(host_of, (own, *masters)))
 
     def _hidden(self, resources: Resources) -> tuple[Hidden, ...]:
         """The directories that private tasks must not see: keys, state and volumes."""

@@ -50,8 +50,8 @@ def gpus_of(config: StartConfig, isolation: str) -> Gpus:
     return Gpus(GpuSelection(count, names), names, are_assigned)
 
 
-def built_in_checks(config: StartConfig, work_dir: Path, isolation: str) -> list[Check]:
-    """Return the checks that apply to an agent with this isolation."""
+def built_in_checks(config: StartConfig, work_dir: Path) -> list[Check]:
+    """Return the checks that apply to this agent."""
     checks: list[Check] = [partial(check_noexec, work_dir.absolute())]
     host = NetworkHost()
     if os.geteuid() == 0 and not host.missing():
@@ -62,7 +62,7 @@ def built_in_checks(config: StartConfig, work_dir: Path, isolation: str) -> list
     return checks
 
 
-def health_port(config: StartConfig, work_dir: Path, isolation: str, gpus: GpuSelection) -> HealthPort:
+def health_port(config: StartConfig, work_dir: Path, gpus: GpuSelection) -> HealthPort:
     """Return the port `health`, after a first run of the built-in checks."""
     health_check = None
     if config.health_check is not None:
@@ -75,4 +75,4 @@ def health_port(config: StartConfig, work_dir: Path, isolation: str, gpus: GpuSe
     meters = [Meter(measure_host, BUILT_IN_INTERVAL_US)]
     if count_gpus is not None:
         meters.append(Meter(lambda: gpus.measure(assignments.peek()), GPU_INTERVAL_US))
-    return HealthPort(on_daemon_thread, health_check, built_in_checks(config, work_dir, isolation), count_gpus, meters)
+    return HealthPort(on_daemon_thread, health_check, built_in_checks(config, work_dir), count_gpus, meters)

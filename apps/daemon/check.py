@@ -183,7 +183,7 @@ def _gpus(config: StartConfig, part: ProcessRole) -> Said:
 def _health(config: StartConfig, part: ProcessRole) -> Said:
     from .agent_health import built_in_checks
 
-    for run_check in built_in_checks(config, config.directory(part.role), _isolation_name(config, part)):
+    for run_check in built_in_checks(config, config.directory(part.role)):
         condition = run_check()
         # The agent mounts a disk image itself, and without noexec.
         if condition.text and condition.blocks_launches and not config.disk_image:

@@ -107,6 +107,7 @@ class ChecksPort:
         container_id = order.launch.container_id
         last_code = None
         last_problem = ""
+        interval_ms = order.start_interval_ms or check.interval_ms
         yield from _pause(check.delay_ms)
         with closing(self._make_prober(order)) as prober:
             while True:
@@ -121,7 +122,9 @@ class ChecksPort:
                         self._outlet.send(agent, ProbeResult(container_id, order.purpose, code, text))
                     last_code = code
                     last_problem = ""
-                yield from _pause(check.interval_ms)
+                    if check.passes(code):
+                        interval_ms = check.interval_ms
+                yield from _pause(interval_ms)
 
     def _await_listener(self, agent: Address, order: StartCheck) -> Generator[int, None, None]:
         """Probe until something listens, and report that only if clients cannot reach it."""

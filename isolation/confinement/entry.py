@@ -21,6 +21,7 @@ Fields, all optional, built by plan.fields_of:
     shm_bytes        the size of /dev/shm in a minimal /dev
     devices          [[path, "c" or "b", major, minor, mode]...]: extra nodes for a minimal /dev, not for the host's
     volumes          [{source, within, target, read_only, opened_as}...], mounted in this order. opened_as is like user
+                     One volume may have an id_mapping, with which it is mounted
     driver_mounts    like volumes, and mounted before them
     hooks            with a root: {bundle: an empty directory, programs: [{path, args, env, timeout_s}...]} (hooks.py)
     warning          a line for the command's standard error
@@ -33,6 +34,7 @@ Fields, all optional, built by plan.fields_of:
     landlock         "required" or "optional": enter a Landlock domain
     cwd              working directory in the container; never created
     stop_signal      with a pid namespace: the signal that the command gets when the waiter gets SIGTERM
+    no_init          with a pid namespace: the command is process 1
     output_pipes     with a pid namespace: standard output and error are pipes, which the waiter copies to the files
     rlimits          name -> [soft, hard]; -1: unlimited
     user             [uid, gid, [group...]] on the host; with uid_map, in the container
@@ -73,7 +75,7 @@ KNOWN = frozenset(
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
         *("hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"),
         *("masked", "read_only_paths", "cwd", "directories", "stop_signal"),
-        *("id_mapping", "shm_bytes", "output_pipes"),
+        *("id_mapping", "shm_bytes", "output_pipes", "no_init"),
         *("mount_points", "hidden_temporary", "retained"),
     )
 )
@@ -106,15 +108,18 @@ def enter(
         terminal.start_relay(forwards_sigterm="stop_signal" in fields)
     kinds = fields.get("namespaces", ())
     team_namespace = user_namespace.create(fields["id_mapping"]) if "id_mapping" in fields else None
+    volume_namespace = mounts.create_volume_namespace(fields)
     maps = {"uid": fields.get("uid_map", []), "gid": fields.get("gid_map", [])}
     namespaces.enter(kinds, fields.get("joined", {}), maps)
 
     if "pid" in kinds:
         pid_namespace = pid_namespace or namespaces.PidNamespace(fields.get("stop_signal", 0))
         pid_namespace.become_init(launcher, pipes_output=bool(fields.get("output_pipes")))
-    _set_up_namespaces(fields, team_namespace)
+    _set_up_namespaces(fields, team_namespace, volume_namespace)
     when_mounted()
-    if pid_namespace is not None:
+    if pid_namespace is not None and fields.get("no_init"):
+        pid_namespace.announce_command()
+    elif pid_namespace is not None:
         pid_namespace.become_command(lambda: privileges.reduce_init(fields))
     if fields.get("terminal"):
         terminal.take_control()
@@ -122,6 +127,8 @@ def enter(
     cwd = fields.get("cwd", "")
     is_entered = not cwd or _enter_with_our_rights(cwd, fields)
     privileges.reduce(fields, team_namespace)
+    if fields.get("no_init"):
+        namespaces.die_with_waiter()  # the change of user has cleared that
     if not is_entered:
         change_directory_inside(cwd)
     return pid_namespace.redirect if pid_namespace else os.dup2
@@ -142,7 +149,7 @@ def _enter_with_our_rights(cwd: str, fields: dict[str, Any]) -> bool:
     return True
 
 
-def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None) -> None:
+def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None, volume_namespace: int | None) -> None:
     if fields.get("hostname"):
         namespaces.set_hostname(fields["hostname"])
     if fields.get("loopback"):
@@ -151,7 +158,7 @@ def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None) -> No
         namespaces.allow_low_ports()
 
     if "mount" in fields.get("namespaces", ()):
-        mounts.mount_all(fields, team_namespace)
+        mounts.mount_all(fields, team_namespace, volume_namespace)
     if "hidden" in fields:
         hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""), fields.get("mount_points", ()))
     if "hidden_temporary" in fields:

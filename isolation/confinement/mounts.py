@@ -23,7 +23,7 @@ from ..spawn_errors import SpawnError
 from . import syscalls as linux_calls
 from .hooks import make_bundle, run_hook
 from .syscalls import MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY
-from .user_namespace import map_layers
+from .user_namespace import create, map_layers
 
 _NO_SUID_DEV = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV
 _DATA = _NO_SUID_DEV | MOUNT_ATTR_NOEXEC
@@ -123,10 +123,11 @@ def _step(what: str) -> Iterator[None]:
         raise SpawnError("spawn", f"cannot {what}: {error.strerror}{advice}") from None
 
 
-def mount_all(fields: dict[str, Any], user_namespace: int | None = None) -> None:
+def mount_all(fields: dict[str, Any], user_namespace: int | None = None, volume_namespace: int | None = None) -> None:
     """Build the container's file system and make it the root. The caller must be in its own mount namespace.
 
     `fields` are described in entry.py. `user_namespace` is a descriptor of the one that `id_mapping` describes.
+    `volume_namespace` is from `create_volume_namespace`.
     """
     namespaces = fields.get("namespaces", ())
     # The root and the volumes are detached from the host's paths before any of those is covered.
@@ -136,7 +137,7 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None) -> None
     elif fields.get("root"):
         root = _taken_root(fields["root"])
     wanted = (*fields.get("driver_mounts", ()), *fields.get("volumes", ()))
-    volumes = [take_volume(volume) for volume in wanted]
+    volumes = [take_volume(volume, volume_namespace) for volume in wanted]
     mask = os.umask(0)
     with _step("detach the mounts of the container from the host's"):
         linux_calls.set_propagation(linux_calls.MS_SLAVE if root is None else linux_calls.MS_PRIVATE)
@@ -243,11 +244,22 @@ def _overlay(overlay: Sequence[Any], user_namespace: int | None) -> int:
     return mount
 
 
-def take_volume(volume: dict[str, Any]) -> tuple[int, int]:
+def create_volume_namespace(fields: dict[str, Any]) -> int | None:
+    """A descriptor of the user namespace for the one volume that has an `id_mapping`; None if there is none. Forks, so
+    call it outside the container's pid namespace."""
+    for volume in fields.get("volumes", ()):
+        if "id_mapping" in volume:
+            return create(volume["id_mapping"])
+    return None
+
+
+def take_volume(volume: dict[str, Any], volume_namespace: int | None = None) -> tuple[int, int]:
     """The volume's detached mount and a descriptor of its source."""
     source = _source(volume)
     with _step(f"take the volume {volume['source']!r}"):
         mount = linux_calls.clone_mount(source)
+        if volume_namespace is not None and "id_mapping" in volume:
+            linux_calls.map_mount_ids(mount, volume_namespace)
         read_only = MOUNT_ATTR_RDONLY if volume.get("read_only") else 0
         linux_calls.change_mount(mount, _NO_SUID_DEV | read_only, recursive=True)
         return mount, source

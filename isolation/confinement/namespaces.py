@@ -11,7 +11,7 @@ The command is not process 1, because the kernel drops signals for which process
 ignore SIGTERM. The waiter does not forward signals from the launcher, which already signals the whole process tree. The
 waiter and init keep only CAP_KILL and cannot be traced. If the waiter dies, the kernel kills init and thus the whole
 container. If the container has a stop signal, the launcher sends SIGTERM only to the waiter, which translates it.
-The loops of both are in wait_loops.py.
+The loops of both are in wait_loops.py. With `no_init`, process 1 forks no command, and calls exec itself.
 
 Standard library only. Raises SpawnError. Kernel documents: namespaces(7), pid_namespaces(7), user_namespaces(7).
 """
@@ -165,7 +165,7 @@ class PidNamespace:
             os.close(pipe.redirections)
 
         self._waiters_end.close()
-        linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, signal.SIGKILL)
+        die_with_waiter()
         poll = select.poll()
         poll.register(self._inits_end, 0)
         if poll.poll(0):
@@ -179,6 +179,10 @@ class PidNamespace:
             command = os.fork()
         if command:
             self._reap(command, confine_init)
+        self.announce_command()
+
+    def announce_command(self) -> None:
+        """Make this process the command: the waiter forwards signals to it, and it leads a session of its own."""
         self._inits_end.send(_HERE)  # carries our pid, as seen from the waiter's namespace
         self._inits_end.close()
         os.setsid()
@@ -213,6 +217,11 @@ class PidNamespace:
                     with contextlib.suppress(OSError):
                         return pidfd_open(_CREDENTIALS.unpack(data)[0])
         return -1
+
+
+def die_with_waiter() -> None:
+    """In process 1: have the kernel kill this process, and so its namespace, when the waiter dies."""
+    linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
 def _drop_privileges(name: str, kept: Sequence[int]) -> None:

@@ -18,6 +18,7 @@ from ...protocol.validation import capabilities
 from ...protocol.validation.container import hostname_error
 from . import seccomp
 from .id_mapping import IdMapping, User
+from .id_ranges import FIRST_ID, RANGE_SIZE
 
 MAX_VOLUMES: Final = 256
 MAX_GROUPS: Final = 1_000
@@ -91,6 +92,10 @@ class Confinement(msgspec.Struct, frozen=True, kw_only=True):
     sandbox: str = ""
     sandbox_target: str = ""
     """The sandbox's path in the container. Also the working directory, unless `cwd` is set."""
+    sandbox_mapping: IdMapping | None = None
+    """Without `id_mapping`: the users of the container have these ids on the sandbox's disk."""
+    has_init: bool = True
+    """False: the command is process 1."""
     cwd: str = ""
     directories: tuple[str, ...] = ()
     """Directories to create in the root."""
@@ -120,6 +125,7 @@ def fields_of(confinement: Confinement, machine: str = "") -> dict[str, Any]:
         "stop_signal": plan.stop_signal or None,
         "cwd": cwd and _path("cwd", cwd),
         "output_pipes": plan.pipes_output or None,
+        "no_init": not plan.has_init or None,
         "shm_bytes": plan.shm_bytes,
         **_files(plan),
         **_privileges(plan, machine or platform.machine()),
@@ -217,8 +223,17 @@ def _volumes(plan: Confinement, *, own_dev: bool) -> list[dict[str, Any]]:
         }
         if volume.opened_as is not None:
             found[target]["opened_as"] = _user(volume.opened_as)
+    if plan.sandbox_mapping is not None:
+        found[plan.sandbox_target]["id_mapping"] = _mount_mapping(plan.sandbox_mapping)
     # Mount parents first, or they would hide the mounts below them.
     return sorted(found.values(), key=lambda entry: entry["target"].count("/"))
+
+
+def _mount_mapping(mapping: IdMapping) -> dict[str, Any]:
+    """The maps of an idmapped mount, from the ids on the disk to those shown. Groups and high ids stay the same."""
+    users = [[extent.outside, extent.inside, extent.size] for extent in mapping.user_extents()]
+    high_users = [RANGE_SIZE, RANGE_SIZE, FIRST_ID - RANGE_SIZE]
+    return {"owner": 0, "uid_map": [*users, high_users], "gid_map": [[0, 0, MAX_ID + 1]]}
 
 
 def _source(field: str, volume: Volume) -> str:

@@ -132,6 +132,11 @@ def _checked(result: int) -> int:
     return result
 
 
+def sync_file_system(descriptor: int) -> None:
+    """Write all changes of this descriptor's file system to its disk."""
+    _checked(_libc.syncfs(descriptor))
+
+
 # -- namespaces ---------------------------------------------------------------
 
 

@@ -8,7 +8,7 @@ In both modes the limit is checked periodically, and at the container's exit if 
 below current usage takes effect only after usage drops, so shrinking never kills a container.
 
 A task can take its files out of the project, as their owner, so every WALK_EVERY-th check of a project also scans the
-sandbox. Writes outside the sandbox are not counted.
+sandbox. What a container has written to its image is always scanned, and added. Other writes are not counted.
 
 Source: Mesos src/slave/containerizer/mesos/isolators/posix/disk.cpp, xfs/disk.cpp.
 """
@@ -34,11 +34,11 @@ from ..images.directory import Parts, Tree
 from ..images.errors import FULL_ERRNOS
 from ..inside import closed_after, open_inside
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError, Limitation
-from ..pipeline.paths import sandbox_of, sandboxes_of
+from ..pipeline.paths import sandbox_of, sandboxes_of, writable_layer_of
 from ..pipeline.records import ContainerRecords
 from .limit import HEADROOM_BYTES, ProjectIds, disk_limitation
 from .quota import ProjectQuotas
-from .usage import DiskUsage, LoopSchedule, Round, Schedule, Target
+from .usage import DiskUsage, LoopSchedule, Round, Schedule, Target, measured
 
 MAX_TRIES = 64
 """Maximum ids tried to find one with no remaining usage."""
@@ -127,6 +127,8 @@ class DiskRecord(msgspec.Struct, frozen=True):
     """The project id; 0 if the sandbox is scanned instead."""
     limitation: str = ""
     """Why the container was killed; empty if it was not."""
+    layer_start_bytes: int | None = None
+    """The size of its image's writable layer at the launch, which may be a whole copy. None: it is not counted."""
 
 
 class _Tracked(msgspec.Struct):
@@ -137,6 +139,8 @@ class _Tracked(msgspec.Struct):
     used_bytes: int = 0
     """Usage at the last check."""
     looks: int = 0
+    layer: DiskUsage = DiskUsage(0, 0)
+    """The growth of its writable layer at the last check."""
 
 
 class DiskIsolator(BaseIsolator):
@@ -199,8 +203,12 @@ class DiskIsolator(BaseIsolator):
         if (wanted is None and not launch.executor) or self._is_exempt(launch):
             return Contribution()
         try:
+            layer = launch.command.image and writable_layer_of(self._work_dir, launch.container_id)
+            layer_bytes = measured(layer).used_bytes if layer else None
             with self._lock:
-                record = DiskRecord(launch.container_id, os.fsencode(sandbox), wanted, wanted)
+                record = DiskRecord(
+                    launch.container_id, os.fsencode(sandbox), wanted, wanted, layer_start_bytes=layer_bytes
+                )
                 kept = self._tracked[launch.container_id] = _Tracked(record)
                 if self._projects is not None:
                     kept.record = replace(record, project=self._projects.add(sandbox, wanted))
@@ -272,9 +280,28 @@ class DiskIsolator(BaseIsolator):
 
     def _start_round(self) -> None:
         self._timer = None
+        self._began_s = self._schedule.now_s()
+        with self._lock:
+            records = [kept.record for kept in self._tracked.values() if self._is_watched(kept)]
+        with_images = [record.container_id for record in records if record.layer_start_bytes is not None]
+        if not with_images:
+            self._check_sandboxes()
+            return
+
+        self._round = Round(Target(name, writable_layer_of(self._work_dir, name), 0) for name in with_images)
+        self._round.run(self._schedule, lambda look: self._record_layer(*look), self._check_sandboxes)
+
+    def _record_layer(self, container_id: ContainerId, usage: DiskUsage) -> None:
+        with self._lock:
+            kept = self._tracked.get(container_id)
+            if kept is not None:
+                grown_bytes = max(0, usage.used_bytes - (kept.record.layer_start_bytes or 0))
+                biggest_bytes = usage.biggest_bytes if usage.biggest_bytes <= grown_bytes else 0  # or the image's own
+                kept.layer = DiskUsage(grown_bytes, usage.entries, usage.incomplete, f"/{usage.biggest}", biggest_bytes)
+
+    def _check_sandboxes(self) -> None:
         with self._lock:
             targets = [self._target(kept) for kept in self._tracked.values() if self._is_watched(kept)]
-        self._began_s = self._schedule.now_s()
         self._round = Round(targets)
         self._round.run(self._schedule, lambda look: self._check(*look), self._end_round)
 
@@ -298,6 +325,7 @@ class DiskIsolator(BaseIsolator):
             kept = self._tracked.get(container_id)
             if kept is None or not self._is_watched(kept):
                 return
+            usage += kept.layer
             kept.used_bytes = usage.used_bytes
             self._lower(kept, usage)
             limit = kept.record.limit_bytes
@@ -341,7 +369,7 @@ class DiskIsolator(BaseIsolator):
         if self._projects is None or not kept.record.project:
             return None
         try:
-            return self._projects.quotas.used_bytes(kept.record.project)
+            return self._projects.quotas.used_bytes(kept.record.project) + kept.layer.used_bytes
         except OSError:
             return None
 

@@ -51,6 +51,15 @@ class DiskUsage(msgspec.Struct, frozen=True):
     """Relative path of the directory whose direct files use the most space; empty for the top, or without files."""
     biggest_bytes: int = 0
 
+    def __add__(self, other: DiskUsage) -> DiskUsage:
+        with_biggest = max(self, other, key=lambda usage: usage.biggest_bytes)
+        return msgspec.structs.replace(
+            with_biggest,
+            used_bytes=self.used_bytes + other.used_bytes,
+            entries=self.entries + other.entries,
+            incomplete=self.incomplete or other.incomplete,
+        )
+
 
 class _Directory(msgspec.Struct, eq=False):
     """A directory being scanned."""

@@ -23,7 +23,16 @@ from ...protocol import environment
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import ContainerExited, LaunchContainer
-from ...protocol.messages.values import NO_LIMITS, UNLIMITED, Command, ContainerSpec, RLimit, TaskLimits, Volume
+from ...protocol.messages.values import (
+    NO_LIMITS,
+    UNLIMITED,
+    Command,
+    ContainerSpec,
+    PortMapping,
+    RLimit,
+    TaskLimits,
+    Volume,
+)
 from ...protocol.resources.bundle import Resources
 from ...protocol.validation import capabilities
 from ...protocol.validation.container import container_error
@@ -33,6 +42,7 @@ from ...protocol.validation.network import BRIDGE, ports_text, published_error
 from ...protocol.validation.rlimits import rlimits_error
 from ...protocol.validation.team_limits import default_pids
 from ..cgroups.limits import MEM_MIN_BYTES, QUOTA_MIN_US
+from ..network.host_address import find_cluster_address
 from ..pipeline.command import CommandError, directory_of, launch_environment
 from ..pipeline.paths import SANDBOX_INSIDE
 from ..pipeline.volumes import hand_over, sandbox_owner
@@ -137,7 +147,7 @@ ENGINE_FIELDS = frozenset(
         *("argv", "shell", "env", "user", "container", "rlimits", "cwd", "stop_signal"),
         # The agent carries these out, around the engine's container.
         *("uris", "output", "mounts", "secrets", "secret_uses", "ports", "expands", "templates", "given_endpoints"),
-        *("credential", "fresh_container", "results"),
+        *("credential", "fresh_container", "results", "fixed_ports"),
         # These have errors of their own: the first two at the launch, and `input` at the first write.
         *("terminal", "group_volumes", "input"),
         # The output stays in the sandbox, and the missing receipt tells the submitter to fetch it.
@@ -273,20 +283,18 @@ def create_parameters(
         "Tty": False,
     }
     if spec.ports:
-        inside = [f"{mapping.container_port}/{mapping.protocol}" for mapping in spec.ports]
-        body["ExposedPorts"] = {port: {} for port in inside}
-        bindings: dict[str, list[dict[str, str]]] = {port: [] for port in inside}
-        for port, mapping in zip(inside, spec.ports, strict=True):
-            bindings[port].append({"HostIp": "", "HostPort": str(mapping.host_port)})
-        host["PortBindings"] = bindings
+        host["PortBindings"] = _port_bindings(launch, spec)
+        body["ExposedPorts"] = {port: {} for port in host["PortBindings"]}
     if command.stop_signal:
         body["StopSignal"] = f"SIG{command.stop_signal}"
     if spec.hostname:
         body["Hostname"] = spec.hostname
     if command.cwd:
         body["WorkingDir"] = directory_of(command, SANDBOX_INSIDE)
-    if command.user:
-        body["User"] = command.user
+    if user := _user_of(launch, spec):
+        body["User"] = user
+    if spec.init is not None:
+        host["Init"] = spec.init
     if command.shell:
         body["Entrypoint"] = ["/bin/sh", "-c"]
         body["Cmd"] = list(command.argv)
@@ -295,6 +303,31 @@ def create_parameters(
     if spec.entrypoint is not None:
         body["Entrypoint"] = list(spec.entrypoint) or [""]  # [""] clears the image's entrypoint
     return body
+
+
+def _user_of(launch: LaunchContainer, spec: ContainerSpec) -> str:
+    if spec.user and launch.command.user and launch.is_of_a_team:  # the engine's users are the host's
+        raise CommandError("container.user: Docker Engine runs a team's image as its Unix user; use the type 'linux'")
+    return spec.user or launch.command.user
+
+
+def _port_bindings(launch: LaunchContainer, spec: ContainerSpec) -> dict[str, list[dict[str, str]]]:
+    bindings: dict[str, list[dict[str, str]]] = {}
+    for mapping in spec.ports:
+        of_port = bindings.setdefault(f"{mapping.container_port}/{mapping.protocol}", [])
+        of_port += ({"HostIp": ip, "HostPort": str(mapping.host_port)} for ip in _host_ips(launch, mapping))
+    return bindings
+
+
+def _host_ips(launch: LaunchContainer, mapping: PortMapping) -> list[str]:
+    """The addresses at which a published port answers; an empty one means all. May block on a name server."""
+    if mapping.host_ip or mapping.host_port in launch.command.fixed_ports:
+        return [mapping.host_ip]
+
+    advertised = launch.default_env.get(environment.HOST_IP, "localhost")
+    masters = [master.rpartition(":")[0] for master in launch.default_env.get(environment.MASTERS, "").split(",")]
+    address = find_cluster_address([advertised, *masters])
+    return ["127.0.0.1", address] if address else ["127.0.0.1"]
 
 
 def persistent_mounts(launch: LaunchContainer, sandbox: str) -> list[dict[str, Any]]:

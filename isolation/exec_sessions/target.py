@@ -100,7 +100,10 @@ class Targets:
         if launch.command.container is not None and not context.confine:
             raise CommandError("the task's container was made by a plug-in")
         # Above the command are a terminal's relay, and the waiter and init of a pid namespace.
-        for _ in range(launch.command.terminal + 2 * ("pid" in context.confine.get("namespaces", ()))):
+        helpers = int(launch.command.terminal)
+        if "pid" in context.confine.get("namespaces", ()):
+            helpers += 1 if context.confine.get("no_init") else 2
+        for _ in range(helpers):
             if not (children := children_of(pid)):
                 raise CommandError(ENDED)
             pid = children[0]

@@ -24,7 +24,9 @@ from typing import TypeVar
 
 import msgspec
 
-from ...protocol.messages.values import Command
+from ...protocol.image_volumes import MAX_PATH_CHARS, MAX_PATHS
+from ...protocol.messages.values import COMMAND, Check, Command
+from ...protocol.validation.checks import MAX_CHECK_MS, MIN_INTERVAL_MS, check_error
 from ..pipeline.command import CommandError
 from .blob import checked_digest
 from .errors import ImageError
@@ -85,6 +87,15 @@ class Manifest(msgspec.Struct, frozen=True):
     layers: tuple[Descriptor, ...]
 
 
+class Healthcheck(msgspec.Struct, frozen=True, rename="pascal"):
+    """An image's HEALTHCHECK. Zero and None mean Docker's default."""
+
+    test: tuple[str, ...] | None = None
+    interval_ns: int | None = msgspec.field(default=None, name="Interval")
+    timeout_ns: int | None = msgspec.field(default=None, name="Timeout")
+    retries: int | None = None
+
+
 class ImageConfig(msgspec.Struct, frozen=True):
     """An image's runtime defaults. None and empty are equivalent, as in Docker."""
 
@@ -98,6 +109,13 @@ class ImageConfig(msgspec.Struct, frozen=True):
     """Digests of the layers' plain archives, lowest first."""
     architecture: str = ""
     volumes: tuple[str, ...] = ()
+    healthcheck: Healthcheck | None = None
+    shell: tuple[str, ...] = ()
+
+    @property
+    def data_paths(self) -> tuple[str, ...]:
+        """The first of its `volumes`, absolute, and short enough for a message."""
+        return tuple(_absolute(path)[:MAX_PATH_CHARS] for path in self.volumes[:MAX_PATHS])
 
 
 class _Settings(msgspec.Struct, frozen=True, rename="pascal"):
@@ -108,6 +126,8 @@ class _Settings(msgspec.Struct, frozen=True, rename="pascal"):
     user: str | None = None
     stop_signal: str | None = None
     volumes: dict[str, object] | None = None
+    healthcheck: Healthcheck | None = None
+    shell: list[str] | None = None
 
 
 class _RootFs(msgspec.Struct, frozen=True):
@@ -190,6 +210,8 @@ def parse_config(data: bytes, what: str) -> ImageConfig:
         tuple(checked_digest(diff_id, what) for diff_id in diff_ids),
         config.architecture,
         tuple(volumes),
+        settings.healthcheck,
+        tuple(settings.shell or ()),
     )
 
 
@@ -316,6 +338,43 @@ def run_in_image(command: Command, image: ImageConfig) -> ImageRun:
     volumes = tuple(map(_absolute, image.volumes))
     stop_signal = 0 if command.shell else _stop_signal(image.stop_signal)  # a shell would not pass it on
     return ImageRun(argv, env, _absolute(image.working_dir), command.user or image.user, volumes, stop_signal)
+
+
+DOCKER_CHECK_MS = 30_000
+"""Docker's default for a HEALTHCHECK's interval and timeout."""
+DOCKER_RETRIES = 3
+FIRST_PROBE_MS = 1_000
+
+
+def check_of(image: ImageConfig) -> Check | None:
+    """Return the image's HEALTHCHECK; None if it has none. Raises CommandError if it cannot be run."""
+    healthcheck = image.healthcheck
+    if healthcheck is None or not healthcheck.test or healthcheck.test[0] == "NONE":
+        return None
+
+    form, *words = healthcheck.test
+    if form == "CMD-SHELL":
+        words = [*(image.shell or ("/bin/sh", "-c")), *words]
+    check = Check(
+        COMMAND,
+        tuple(words),
+        delay_ms=FIRST_PROBE_MS,
+        interval_ms=_check_time_ms(healthcheck.interval_ns),
+        timeout_ms=_check_time_ms(healthcheck.timeout_ns),
+        grace_ms=0,
+        consecutive_failures=healthcheck.retries or DOCKER_RETRIES,
+    )
+
+    problem = check_error(check, None) if form in ("CMD", "CMD-SHELL") else f"it begins with {form!r:.40}"
+    if problem:
+        raise CommandError(f"image: its HEALTHCHECK cannot be used ({problem}); set container.healthcheck = false")
+    return check
+
+
+def _check_time_ms(time_ns: int | None) -> int:
+    if not time_ns:
+        return DOCKER_CHECK_MS
+    return min(max(MIN_INTERVAL_MS, time_ns // 1_000_000), MAX_CHECK_MS)
 
 
 def _absolute(path: str) -> str:

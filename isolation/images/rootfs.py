@@ -102,6 +102,32 @@ def is_in(plan: RootfsPlan, path: str) -> bool:
     return _found(plan, _leads_to(plan, path)) is not None
 
 
+def real_path_in(plan: RootfsPlan, path: str) -> str:
+    """The absolute path to which `path` leads in the image."""
+    return "/" + "/".join(_leads_to(plan, path))
+
+
+def subtree(plan: RootfsPlan, path: str) -> RootfsPlan:
+    """The layers of the directory `path` alone; none if the image lacks it. `plan` must be fit for an overlay."""
+    parts = _leads_to(plan, path)
+    top = "/".join(parts)
+
+    def rebase(paths: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(below[len(top) + 1 :] for below in paths if f"{below}/".startswith(f"{top}/"))
+
+    layers: list[StoredLayer] = []
+    for count, layer in enumerate(plan.layers, 1):
+        found = _found(RootfsPlan(plan.store, plan.layers[:count]), parts)
+        is_directory = found is not None and stat.S_ISDIR(found[1].st_mode)
+        whole = layer.unpacked
+        if not is_directory or any("/".join(parts[:depth]) in whole.opaque for depth in range(len(parts))):
+            layers.clear()
+        if is_directory and _found(RootfsPlan(plan.store, (layer,)), parts) is not None:
+            part = Unpacked(0, 0, rebase(whole.opaque), rebase(whole.implied), only_hiding=rebase(whole.only_hiding))
+            layers.append(StoredLayer(f"{layer.name}/{top}", part))
+    return RootfsPlan(plan.store, tuple(layers))
+
+
 def text_of(plan: RootfsPlan, path: str, max_bytes: int) -> str:
     """Read up to `max_bytes` of a regular file; empty if there is none. Symlinks resolve within the image."""
     parts = _leads_to(plan, path)

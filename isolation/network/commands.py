@@ -6,11 +6,13 @@ lacks nftables maps, dnat and fib. Calls block; use them only from a thread.
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import re
 import shutil
 import socket
+import struct
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -28,6 +30,10 @@ SEARCHED_TOO = "/usr/sbin:/sbin"
 PATIENCE_S = 60.0
 """Timeout of one command. Commands take milliseconds, except when the kernel must first load modules."""
 MAX_OUTPUT = 1 << 20
+DEFAULT_MTU = 1_500
+MAX_MTU = 65_535
+_SIOCGIFMTU = 0x8921
+_MTU_REQUEST = struct.Struct("16si20x")
 MAX_SAID = 500
 """Maximum characters of error output to report."""
 NAMESPACES = "run/netns"
@@ -177,12 +183,30 @@ class NetworkHost:
         self._do(["ip", "netns", "add", name], "", "make a network namespace")
         bridged = plan.cable_lines(number), plan.inside_lines(number)
         outside, inside = plan.routed_lines(number) if is_routed else bridged
+        mtu = self._uplink_mtu(plan)
+        if mtu != DEFAULT_MTU:  # the bridge follows its links
+            outside.append(f"link set dev {name} mtu {mtu}")
+            inside.append(f"link set dev {INSIDE} mtu {mtu}")
         self._batch(outside, "", "connect the container with the bridge")
         self._batch(inside, name, "give the container its address")
         if is_routed:
             self._route_loopback(name)
             if plan.ipv6:  # any user can send to a multicast group from a forged address, even without one of its own
                 self._set(f"proc/sys/net/ipv6/conf/{name}/disable_ipv6", "1")
+
+    def _uplink_mtu(self, plan: Plan) -> int:
+        """The lowest MTU of the links that have the host's default route or its address in the cluster."""
+        links = {link for destination, link in self._routes() if destination in ("default", plan.cluster_address)}
+        return min(map(self.mtu_of, links - {"", "lo"}), default=DEFAULT_MTU)
+
+    def mtu_of(self, link: str) -> int:
+        """Queries the kernel, because /sys may belong to another network namespace. Raises NetworkError."""
+        with socket.socket(type=socket.SOCK_DGRAM) as control:
+            try:
+                answer = fcntl.ioctl(control, _SIOCGIFMTU, _MTU_REQUEST.pack(link.encode(), 0))
+            except OSError as error:
+                raise NetworkError(f"cannot read the MTU of {link}: {error.strerror}") from None
+        return min(int(_MTU_REQUEST.unpack(answer)[1]), MAX_MTU)
 
     def shape(self, plan: Plan, number: int, kilobits: int) -> None:
         """Limit both directions of a link from `attach`. Raises NetworkError."""

@@ -52,6 +52,7 @@ from ..pipeline.paths import RESOLVER
 from ..pipeline.records import ContainerRecords
 from ..pipeline.threads import Threads
 from .commands import Connection, NetworkError, NetworkHost
+from .host_address import has_address
 from .plan import BANDWIDTH, EXECUTOR_PORTS, FIRST, GATEWAY, Endpoint, Plan, described, free_number, resolver
 from .rules import no_rules, port_owners, rules
 
@@ -76,18 +77,26 @@ class Joined(msgspec.Struct, frozen=True):
 
 class NetworkIsolator(BaseIsolator):
     """Manages the bridge. `key` (8 hex digits) identifies the agent on its host. Raises InvalidInput for a bad
-    subnet."""
+    subnet. `find_address` returns `Plan.cluster_address`, and may block."""
 
     name = "network"
     makes_networks = True
 
-    def __init__(self, work_dir: Path, key: str, subnet: str = DEFAULT_SUBNET, host: NetworkHost | None = None) -> None:
+    def __init__(
+        self,
+        work_dir: Path,
+        key: str,
+        subnet: str = DEFAULT_SUBNET,
+        host: NetworkHost | None = None,
+        find_address: Callable[[], str] = str,
+    ) -> None:
         try:
             written = str(parse_subnet(subnet))
         except ValueError as problem:
             raise InvalidInput(f"container_subnet: {subnet!r} {problem}") from None
         self._host = NetworkHost() if host is None else host
         self._plan = Plan(key, written, self._host.has_ipv6())
+        self._find_address = find_address
         self._records = _records_in(work_dir)
         #: Serializes changes, because all containers share the bridge and the table.
         self._lock = threading.Lock()
@@ -174,7 +183,13 @@ class NetworkIsolator(BaseIsolator):
                 f"network: an executor on its team's network cannot reach this agent at {host_of(agent)}; let the "
                 "agent listen on another address of its host",
             )
+        for mapping in spec.ports:
+            if mapping.host_ip and not has_address(mapping.host_ip):
+                text = f"publish: this host has no address {mapping.host_ip}"
+                raise IsolatorError("spawn", f"{text}; choose its host with `constraints`, or leave the address out")
+
         try:
+            self._follow_address()
             with self._lock:
                 endpoint = self._allocate(launch)
                 self._make(endpoint)
@@ -228,6 +243,7 @@ class NetworkIsolator(BaseIsolator):
             port_ranges=launch.resources.ranges("ports") if launch.replaces_host_network else (),
             made_ns=self._later_ns(),
             segment=launch.segment,
+            public_ports=ranges.canonical((port, port) for port in launch.command.fixed_ports),
         )
         self._records.write(endpoint.container_id, endpoint)
         self._endpoints[launch.container_id] = endpoint
@@ -397,6 +413,7 @@ class NetworkIsolator(BaseIsolator):
 
     def _restore(self) -> None:
         """Restore host state lost while the agent was down. Restarting nftables.service, for one, clears all tables."""
+        self._plan = msgspec.structs.replace(self._plan, cluster_address=self._find_address())
         plan = self._plan_of(next(iter(self._endpoints.values())))
         try:
             with self._lock:
@@ -409,7 +426,11 @@ class NetworkIsolator(BaseIsolator):
     def restore_rules(self) -> Warnings:
         """Write the table again if it has lost its rules, for example in a firewall's reload. Returns the log line
         for that. Blocks. Raises NetworkError."""
-        if not self._has_rules or self._host.has_rules(self._plan):
+        if not self._has_rules:
+            return []
+
+        self._follow_address()
+        if self._host.has_rules(self._plan):
             return []
         with self._lock:
             endpoints = self.endpoints()
@@ -417,6 +438,17 @@ class NetworkIsolator(BaseIsolator):
                 return []
             self._apply(self._plan_of(endpoints[0]))
         return [("network_restored", "another program deleted the agent's rules")]
+
+    def _follow_address(self) -> None:
+        """Move the private ports if the host's address has changed. Blocks. Raises NetworkError."""
+        address = self._find_address()
+        if address == self._plan.cluster_address:
+            return
+        with self._lock:
+            endpoints = self.endpoints()
+            if endpoints:
+                self._apply(msgspec.structs.replace(self._plan_of(endpoints[0]), cluster_address=address))
+            self._plan = msgspec.structs.replace(self._plan, cluster_address=address)
 
     def _plan_of(self, endpoint: Endpoint) -> Plan:
         """The plan at the time of the container's launch; the agent's subnet may have changed since."""

@@ -26,7 +26,7 @@ import msgspec
 from ...protocol.ids import ContainerId
 from ...protocol.messages.values import PortMapping
 from ...protocol.resources.ranges import Ranges
-from ...protocol.validation.network import is_loopback
+from ...protocol.validation.network import MAX_PORT, is_loopback
 
 GATEWAY = 1
 """The bridge's host number in the subnet."""
@@ -65,6 +65,8 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     """Ports of the host that lead to the same ports of the container, for TCP and UDP."""
     segment: int = 0
     """`LaunchContainer.segment`; applies only if it is routed."""
+    public_ports: Ranges = ((1, MAX_PORT),)
+    """The ports that answer at every address, unless their mapping names one. In a record of 0.3.0, these are all."""
 
     @property
     def is_routed(self) -> bool:
@@ -82,6 +84,8 @@ class Plan(msgspec.Struct, frozen=True):
     subnet: str
     ipv6: bool = True
     """Whether the kernel supports IPv6. If so, it is disabled on the links, because the rules do not cover it."""
+    cluster_address: str = ""
+    """The host's address at which private ports answer, besides loopback and the containers' gateway."""
 
     @property
     def prefix(self) -> str:

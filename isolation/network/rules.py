@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterable, Iterator
 
 from ...protocol.messages.values import PortMapping
 from ...protocol.resources import ranges
-from ...protocol.validation.network import MARKS, MAX_PORT
-from .plan import Endpoint, Plan
+from ...protocol.validation.network import EVERY_ADDRESS, MARKS, MAX_PORT, PROTOCOLS
+from .plan import GATEWAY, Endpoint, Plan
 
 SOURCE_PORTS = (32_768, 60_999)
 """The ports that teams' connections get when they leave the host: Linux's default ephemeral range. No service may have
@@ -33,7 +33,7 @@ def no_rules(plan: Plan) -> str:
 def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     """The nftables script that replaces the whole table.
 
-    A published port is forwarded (DNAT) from every host address, for external clients, the host and containers. The
+    A published port is forwarded (DNAT) from its `_addresses`, for external clients, the host and containers. The
     container sees the real source address, except for the subnet and 127.0.0.1, which are masqueraded because replies
     would bypass the host. Other ports of a container are open only to the host and to the containers of its team; if it
     is routed, only to root on the host. Traffic from a container is dropped if its source address is wrong or its
@@ -52,7 +52,9 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     published, port_ranges = _forwarded(owned := list(_owned_ports(endpoints)))
     addresses = {f'"{plan.link(endpoint.number)}"': endpoint.address for endpoint in endpoints if endpoint.is_routed}
     sets, within = _team_lines(endpoints)
+    private_sets, limits = _addresses(plan, owned)
     lead = (
+        f"{limits}\n    "
         "fib daddr type local dnat ip to meta l4proto . th dport map @published\n"
         "    meta l4proto { tcp, udp } fib daddr type local dnat ip to th dport map @ranges"
     )
@@ -68,7 +70,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   }}
   set addresses {{
     type ifname . ipv4_addr{_elements(f"{link} . {address}" for link, address in addresses.items())}
-  }}{_address_set("sources", addresses.values())}{sets}{_owners(owned)}{_segments(endpoints)}
+  }}{_address_set("sources", addresses.values())}{private_sets}{sets}{_owners(owned)}{_segments(endpoints)}
   chain guard {{
     type filter hook prerouting priority -300; policy accept;
     iifname {ours} ip daddr 127.0.0.0/8 drop
@@ -76,6 +78,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
   }}
   chain prerouting {{
     type nat hook prerouting priority -100; policy accept;
+    iifname != {ours} ip daddr {{ 127.0.0.0/8, {plan.address(GATEWAY)} }} return
     {lead}
   }}
   chain output {{
@@ -121,6 +124,32 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
 """
 
 
+def _addresses(plan: Plan, owned: Iterable[_OwnedPorts]) -> tuple[str, str]:
+    """The sets and the rules that keep a port from being forwarded at an address where it must not answer."""
+    private: dict[str, list[ranges.Range]] = {protocol: [] for protocol in PROTOCOLS}
+    lines = []
+    for endpoint, mappings, port_ranges in owned:
+        for mapping in mappings:
+            if not mapping.host_ip:
+                private[mapping.protocol] += ranges.subtract(tuple(_host_ports([mapping])), endpoint.public_ports)
+            elif mapping.host_ip != EVERY_ADDRESS:
+                lines.append(f"{mapping.protocol} dport {mapping.host_port} ip daddr != {mapping.host_ip} return")
+        for ports in private.values():
+            ports.extend(ranges.subtract(ranges.canonical(port_ranges), endpoint.public_ports))
+
+    own = ", ".join(filter(None, ("127.0.0.0/8", plan.address(GATEWAY), plan.cluster_address)))
+    sets = ""
+    for protocol, ports in private.items():
+        sets += _port_set(f"private_{protocol}", ports)
+        lines.append(f"{protocol} dport @private_{protocol} ip daddr != {{ {own} }} return")
+    return sets, "\n    ".join(lines)
+
+
+def _port_set(name: str, ports: Iterable[ranges.Range]) -> str:
+    elements = _elements(map(_range_text, ranges.canonical(ports)))
+    return f"\n  set {name} {{\n    type inet_service; flags interval{elements}\n  }}"
+
+
 def _team_lines(endpoints: Iterable[Endpoint]) -> tuple[str, str]:
     """For all teams with routed containers: their sets, and their rules in the chain forward."""
     teams: dict[int, dict[str, None]] = {}
@@ -143,8 +172,7 @@ def _owners(owned: Iterable[_OwnedPorts]) -> str:
             ports.setdefault(endpoint.team_number, []).extend((*_host_ports(mappings), *port_ranges))
     sets = owners = ""
     for number, own in sorted(ports.items()):
-        elements = _elements(map(_range_text, ranges.canonical(own)))
-        sets += f"\n  set ports{number} {{\n    type inet_service; flags interval{elements}\n  }}"
+        sets += _port_set(f"ports{number}", own)
         owners += (
             f"\n    ip daddr @team{number} meta l4proto {{ tcp, udp }} ct original proto-dst != @ports{number} drop"
         )

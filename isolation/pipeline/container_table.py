@@ -11,12 +11,14 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from ...protocol.errors import MesosActorError
 from ...protocol.ids import ContainerId, OperationId
 from ...protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ContainerStarted,
     FileData,
+    ImageFacts,
     LaunchContainer,
     RecoverContainers,
 )
@@ -26,6 +28,7 @@ from ..output.files import is_empty
 from .exit_reports import NOT_KNOWN, RECORD_LOST, ExitReporter, exit_of, recovered_of, with_cause
 from .isolator import Isolation, Limitation
 from .paths import LONG_NAME, directory_name, sandbox_of
+from .records import ExecContexts
 from .threads import Threads
 
 MAX_STUCK = 10_000
@@ -157,6 +160,20 @@ class ContainerTable:
         self._cleaner.add(container_id)
         self._reporter.report_failure(container_id, reason, text)
 
+    def report_start(self, container_id: ContainerId, pid: int) -> None:
+        """Tell the agent that the command of a known container runs."""
+        self._reporter.send(ContainerStarted(container_id, pid, self._image_of(container_id)))
+
+    def _image_of(self, container_id: ContainerId) -> ImageFacts | None:
+        launch = self.containers[container_id].launch  # unknown after the agent's restart
+        if launch is not None and launch.framework_id and not launch.command.image:
+            return None
+        try:
+            return ExecContexts(self._work_dir).read(container_id).image
+        except (MesosActorError, OSError) as error:
+            self._outlet.log("image_facts_lost", level="warning", container=container_id, text=str(error))
+            return None
+
     # -- events from the launcher -----------------------------------------------------------------------------------
 
     def _on_event(self, event: dict[str, Any]) -> None:
@@ -170,7 +187,7 @@ class ContainerTable:
             elif not container.orphan:
                 container.pid = event["pid"]
                 self._isolation.started(container_id, container.pid)
-                self._reporter.send(ContainerStarted(container_id, container.pid))
+                self.report_start(container_id, container.pid)
         elif kind == "failed":
             if container is not None and container.orphan:
                 del self.containers[container_id]
@@ -250,7 +267,7 @@ class ContainerTable:
         elif container is None:
             container = self.containers[container_id] = Container(None)
         elif not container.pid and container.exit is None and entry["pid"] and container.launch is not None:
-            self._reporter.send(ContainerStarted(container_id, entry["pid"]))
+            self.report_start(container_id, entry["pid"])
         container.pid = entry["pid"]
         if container.pid and not entry["ended"] and not container.orphan:
             self._isolation.started(container_id, container.pid)
@@ -282,7 +299,8 @@ class ContainerTable:
         for container_id in message.container_ids:
             known = self.containers.get(container_id)
             if known is not None and (known.pid or known.exit is not None):
-                found.append(recovered_of(container_id, known.pid, known.exit))
+                recovered = recovered_of(container_id, known.pid, known.exit)
+                found.append(replace(recovered, image=self._image_of(container_id)))
             elif known is None and self.client.damage:
                 # The container may have run or still be running. Kill it, because it can no longer be supervised.
                 self.client.kill(container_id, 0)

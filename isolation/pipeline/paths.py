@@ -50,6 +50,18 @@ def sandboxes_of(work_dir: Path) -> Path:
     return work_dir / "sandboxes"
 
 
+def roots_of(work_dir: Path) -> Path:
+    """Has a directory for each container with an image."""
+    return work_dir / "roots"
+
+
+def writable_layer_of(work_dir: Path, container_id: ContainerId) -> str:
+    """The directory that takes a container's writes to its image: that of a reused container (reuse/task_mounts.py),
+    an overlay's upper one, or a copy of the image. Empty if there is none."""
+    own = roots_of(work_dir) / directory_name("container_id", container_id)
+    return next((str(own / name) for name in ("reused/upper", "upper", "root") if (own / name).is_dir()), "")
+
+
 def make_sandboxes(work_dir: Path) -> None:
     """Create the directory of all sandboxes, and mark it as a top directory (`chattr +T`). Raises OSError.
 

@@ -23,6 +23,7 @@ import msgspec
 
 from ...protocol.errors import InvalidInput, StorageError
 from ...protocol.ids import ContainerId
+from ...protocol.messages.containers import ImageFacts
 from ...runtime.file_names import naming
 from ...runtime.storage.checksummed import Unusable, seal, unseal
 from .paths import directory_name
@@ -39,6 +40,7 @@ class ExecContext(msgspec.Struct, frozen=True):
     sandbox: str = ""
     confine: Mapping[str, Any] = {}
     limits: Mapping[str, Any] = {}
+    image: ImageFacts | None = None
 
 
 _EMPTY = ExecContext()

@@ -141,8 +141,11 @@ class ImageMounts(TaskMounts):
         if program.cgroup:
             attributes = MOUNT_ATTR_RDONLY | MOUNT_ATTR_NODEV | linux_calls.MOUNT_ATTR_NOSUID
             taken["/sys/fs/cgroup"] = _clone(program.cgroup_directory, attributes | linux_calls.MOUNT_ATTR_NOEXEC)
+        namespace = mounts.create_volume_namespace(program.confine)
         for volume in program.confine["volumes"]:
-            taken[volume["target"]] = mounts.take_volume(volume)[0]
+            taken[volume["target"]] = mounts.take_volume(volume, namespace)[0]
+        if namespace is not None:
+            os.close(namespace)
 
         linux_calls.setns(self._container, CLONE_NEWNS)
         for target, mount in taken.items():

@@ -165,11 +165,21 @@ class ImageLookedUp(Message, frozen=True):
     error: Text = ""
 
 
+class ImageFacts(Value, frozen=True):
+    """What the agent must know about a container's image."""
+
+    check: Check | None = None
+    """The image's HEALTHCHECK, unless the task has turned it off."""
+    unmounted_paths: Few[Text] = ()
+    """The image's VOLUME directories that are in the container's own layer."""
+
+
 class ContainerStarted(Message, frozen=True):
     """The command runs as this process."""
 
     container_id: ContainerId
     pid: int
+    image: ImageFacts | None = None
 
 
 class SlowContainer(Value, frozen=True):
@@ -226,6 +236,7 @@ class RecoveredContainer(Value, frozen=True):
     text: str = ""
     limitation: str = ""
     statistics: Statistics | None = None
+    image: ImageFacts | None = None
 
 
 class ContainersRecovered(Message, frozen=True):
@@ -546,6 +557,8 @@ class StartCheck(Message, frozen=True):
     """A probe passes only at the address where clients arrive, not on loopback."""
     sample: SampleTask | None = None
     """If given, there is a single probe, which answers this order."""
+    start_interval_ms: int = 0
+    """The pause between probes until one has passed; 0: the check's interval."""
 
 
 class StopChecks(Message, frozen=True):

@@ -9,6 +9,7 @@ from .base import Record, Value
 from .history import LaunchOrigin
 from .values import (
     ArrayName,
+    Check,
     ExecutorInfo,
     FrameworkInfo,
     InstanceEnd,
@@ -171,6 +172,8 @@ class CheckState(Value, frozen=True):
     """The purpose and the message of the newest result that still needs a status update."""
     is_on_loopback: bool = False
     """The last reported failure of the readiness check was that the task listens only on loopback."""
+    image_check: Check | None = None
+    """The image's HEALTHCHECK, if that is the task's readiness check."""
 
 
 class StreamRecord(Record, frozen=True):

@@ -43,6 +43,8 @@ class StatusRow(TypedDict):
     """The warnings of masters and hosts."""
     problems: list[JsonObject]
     """The most severe problems, each with its `kind`, `severity`, `title`, `text`, `remedy` and `command`."""
+    agents_without_cgroups: int
+    """Hosts that enforce no limits, and filter no devices or ports."""
     problem_count: int
     """The number of all problems."""
 

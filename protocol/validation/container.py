@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 
 from ..errors import InvalidInput
+from ..image_volumes import MAX_PATH_CHARS
+from ..messages.bounds import MAX_FEW
 from ..messages.values import ContainerSpec, Volume
 from ..resources.text import shown
 from .capabilities import remaining
@@ -40,6 +42,7 @@ def container_error(spec: ContainerSpec) -> str | None:
             return f"'{field}' must be one of {', '.join(map(repr, allowed))}, not {shown(value)}"
     return (
         _image_error(spec)
+        or _image_settings_error(spec)
         or hostname_error(spec.hostname)
         or _capabilities_error(spec)
         or _volumes_error(spec)
@@ -67,6 +70,27 @@ def _image_error(spec: ContainerSpec) -> str | None:
         return f"'pull_secret': {problem}"
     if spec.entrypoint and (not spec.entrypoint[0] or "\0" in "".join(spec.entrypoint)):
         return f"'entrypoint' {shown(str(list(spec.entrypoint)))} is no program and its arguments, or has a NUL"
+    return None
+
+
+def _image_settings_error(spec: ContainerSpec) -> str | None:
+    is_set = {
+        "user": bool(spec.user),
+        "init": spec.init is not None,
+        "healthcheck": not spec.healthcheck,
+        "ephemeral": bool(spec.ephemeral),
+    }
+    for field in filter(is_set.get, is_set):
+        if not spec.image:
+            return f"'{field}' is for an image, but 'image' is empty: leave it out, or name an image"
+
+    if spec.user and not re.fullmatch(r"[\w.$-]{1,64}(:[\w.$-]{1,64})?", spec.user, re.ASCII):
+        return f"'user' {shown(spec.user)} is no user; write USER or USER:GROUP, as names in the image or as numbers"
+    if len(spec.ephemeral) > MAX_FEW:
+        return f"'ephemeral' has {len(spec.ephemeral)} paths; at most {MAX_FEW} are accepted"
+    for path in spec.ephemeral:
+        if not path.startswith("/") or "\0" in path or len(path) > MAX_PATH_CHARS:
+            return f"'ephemeral' needs absolute paths of at most {MAX_PATH_CHARS} characters, not {shown(path)}"
     return None
 
 

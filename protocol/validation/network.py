@@ -28,6 +28,7 @@ PROTOCOLS = ("tcp", "udp")
 MAX_PORTS = 100
 """Published ports per container; also the maximum for a task of the built-in frameworks."""
 MAX_PORT = 65_535
+EVERY_ADDRESS = "0.0.0.0"
 
 _PRIVATE = tuple(map(ipaddress.IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
 """(RFC 1918)"""
@@ -62,6 +63,8 @@ def ports_error(spec: ContainerSpec) -> str | None:
                 return f"port: '{field}' must be from 1 to {MAX_PORT}, not {number}"
         if mapping.protocol not in PROTOCOLS:
             return f"port: 'protocol' must be one of 'tcp', 'udp', not {mapping.protocol!r}"
+        if mapping.host_ip and not _is_ipv4(mapping.host_ip):
+            return f"port: {mapping.host_ip!r} is no IPv4 address; write one of the host's, or {EVERY_ADDRESS} for all"
         where = mapping.host_port, mapping.protocol
         if where in seen:
             return (
@@ -69,6 +72,14 @@ def ports_error(spec: ContainerSpec) -> str | None:
             )
         seen.add(where)
     return None
+
+
+def _is_ipv4(text: str) -> bool:
+    try:
+        ipaddress.IPv4Address(text)
+    except ValueError:
+        return False
+    return True
 
 
 def port_taken_text(port: int) -> str:

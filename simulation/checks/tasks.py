@@ -19,7 +19,7 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.messages.executors import LaunchTasks
 from ...protocol.messages.scheduler import Accept, ExecutorLost, Update
-from ...protocol.messages.values import GENERAL, HEALTH, Check, Status
+from ...protocol.messages.values import GENERAL, HEALTH, READINESS, Check, Status
 from ...protocol.task_state import TERMINAL, Source, TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
@@ -49,6 +49,8 @@ class HealthFollowsProbes(ClusterInvariant):
         if isinstance(message, StartCheck):
             if isinstance(run := agent.actor.workload.containers.get(message.launch.container_id), TaskRun):
                 self._checks[run.container_id] = run.task.checks()
+                if run.stream.checks is not None and run.stream.checks.image_check is not None:
+                    self._checks[run.container_id][READINESS] = run.stream.checks.image_check
         elif isinstance(message, ProbeResult):
             check = self._checks.get(message.container_id, {}).get(message.purpose)
             if check is not None:

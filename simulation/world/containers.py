@@ -22,6 +22,7 @@ from ...protocol.messages.containers import (
     ContainerFailed,
     ContainersRecovered,
     ContainerStarted,
+    ImageFacts,
     ContainerUsage,
     DirectoryEntry,
     FileData,
@@ -88,6 +89,8 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     """The CPU time that it uses, in thousandths of the time that passes."""
     rss_bytes: int = 1 << 20
     """The memory that it uses."""
+    image: ImageFacts | None = None
+    """Its image's HEALTHCHECK, and the image's VOLUME paths that have no volume."""
     written_bytes: int = 0
     """Bytes that the command writes to its sandbox when it starts."""
     written_files: int = 0
@@ -295,7 +298,7 @@ class FakeContainerizer:
         if failed := self._ends.failed(container_id):
             self._ends.send(failed)
         elif known is not None:
-            self._ends.send(ContainerStarted(container_id, known.pid))
+            self._ends.send(ContainerStarted(container_id, known.pid, known.run.image))
             if known.ended:
                 self._ends.send(known.exited)
         else:
@@ -359,7 +362,7 @@ class FakeContainerizer:
                 self._survivors.written_files[container_id] = container.run.written_files
                 self._survivors.written_bytes[container_id] = container.run.written_bytes
                 self._survivors.when_written()
-            self._ends.send(ContainerStarted(container_id, container.pid))
+            self._ends.send(ContainerStarted(container_id, container.pid, container.run.image))
             self._watch(container_id)
             if container.launch.executor and self._processes is not None and not container.ended:
                 self._processes.begin(container.launch)
@@ -497,7 +500,8 @@ class FakeContainerizer:
                 del self._survivors.containers[container_id]
             else:
                 exited = container.exited if container.ended else None
-                found.append(recovered_of(container_id, container.pid, exited))
+                recovered = recovered_of(container_id, container.pid, exited)
+                found.append(msgspec.structs.replace(recovered, image=container.run.image))
         self._ends.send(ContainersRecovered(tuple(found)))
         self._ends.repeat_later()
 

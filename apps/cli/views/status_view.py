@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from ....actors.problems.problem import counted
 from ....runtime.connection import Connection
 from ...terminal.cells import age, printable, usage
 from ...terminal.listing import watchable
@@ -43,6 +44,9 @@ def lines_of_problem(problem: JsonObject, style: Style) -> Iterator[str]:
         yield f"  $ {style.paint(printable(problem['command']), BOLD)}"
 
 
+WITHOUT_CGROUPS = (
+    "no limit on cpus, memory, processes or volumes, a disk limit only for images, and no filter of devices or ports"
+)
 BAR_LENGTH = 20
 MAX_MISSING = 5
 """Maximum disconnected schedulers that `status` lists."""
@@ -103,6 +107,8 @@ def summary_lines(status: StatusRow, style: Style, warnings: Sequence[str] = ())
         fraction = used.get(name, 0) / total[name]
         bar = f"{style.bar(fraction, BAR_LENGTH)} " if style.width >= 3 * BAR_LENGTH else ""
         yield f"{printable(name):<{indent}}{bar}{usage(name, used.get(name, 0), total[name])} used ({fraction:.0%})"
+    if count := status["agents_without_cgroups"]:
+        yield wrapped("limits", f"{counted(count, 'host has', 'hosts have')} no cgroups, and so {WITHOUT_CGROUPS}")
     yield from (wrapped("warning", text) for text in warnings)
 
 

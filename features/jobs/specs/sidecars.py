@@ -103,7 +103,7 @@ class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         if self.image:
             container = container or ContainerTable()
             is_same_registry = container.image.partition("/")[0] == self.image.partition("/")[0]
-            container = replace(container, image=self.image)
+            container = replace(container, image=self.image, user="", init=None)
             if not is_same_registry:  # a login must not be sent to another registry
                 container = replace(container, pull_secret="")
 

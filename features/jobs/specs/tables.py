@@ -191,7 +191,9 @@ class HealthCheckTable(CheckTable, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 _IS_READ_ONLY = {"ro": True, "rw": False}
-_PUBLISHED = re.compile(r"(PORT)?([0-9]{1,5}):([0-9]{1,5})(?:/(tcp|udp))?", re.ASCII).fullmatch
+_PUBLISHED = re.compile(
+    r"(?:(?P<ip>[0-9.]{7,15}):)?(?P<chosen>PORT)?(?P<host>[0-9]{1,5}):(?P<inside>[0-9]{1,5})(?:/(?P<protocol>tcp|udp))?"
+).fullmatch
 
 
 class _PublishedPort(NamedTuple):
@@ -201,6 +203,7 @@ class _PublishedPort(NamedTuple):
     number: int
     container_port: int
     protocol: str
+    host_ip: str
 
 
 class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -226,11 +229,21 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     """Replaces the image's entrypoint, and is followed by `command`. `[]` runs `command` itself."""
     publish: tuple[str, ...] = ()
     """With network `bridge`, `HOST:CONTAINER` forwards a port of the host; append `/udp` for UDP. HOST is a number, or
-    `PORT0`, `PORT1`, … for one of `ports`."""
+    `PORT0`, `PORT1`, … for one of `ports`. A port that the cluster chooses answers at the host's advertised address and
+    on loopback, and a fixed one at every address. `ADDRESS:HOST:CONTAINER` names the address; `0.0.0.0` means all."""
     hostname: str = ""
     """The host name inside the container."""
     dropped_capabilities: tuple[str, ...] = ()
     """Capabilities to remove from Docker's default set, named as in capabilities(7), or `ALL`."""
+    user: str = ""
+    """`USER` or `USER:GROUP` in the image, by name or number. Default: the image's `USER`."""
+    init: bool | None = None
+    """`false` makes the command process 1, for an image with an init of its own. By default a small init is process 1,
+    except in Docker Engine."""
+    healthcheck: bool = True
+    """Use the image's `HEALTHCHECK` as the readiness check of a service that has no check of its own."""
+    ephemeral: tuple[str, ...] = ()
+    """Paths that the image declares with `VOLUME`, and that need no volume because their data may be lost."""
 
     def to_spec(self, where: str) -> ContainerSpec:
         """Raises InvalidInput naming the field, the value and the fix."""
@@ -246,6 +259,10 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
             entrypoint=self.entrypoint,
             hostname=self.hostname,
             dropped_capabilities=self.dropped_capabilities,
+            user=self.user,
+            init=self.init,
+            healthcheck=self.healthcheck,
+            ephemeral=self.ephemeral,
             ports=tuple(self._mapping(text, f"{where}.publish", stand_ins) for text in self.publish),
         )
         problem = container_error(spec)
@@ -275,9 +292,9 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
         InvalidInput for a port that is published twice."""
         seen: set[tuple[bool, int, str]] = set()
         for text in self.publish:
-            is_fixed, number, _, protocol = _parse_published(text, f"{where}.publish")
+            is_fixed, number, _, protocol, _ = _parse_published(text, f"{where}.publish")
             if (is_fixed, number, protocol) in seen:
-                port = shown(text.partition(":")[0])
+                port = shown(text.split(":")[-2])
                 raise InvalidInput(f"{where}.publish: {port} is there twice for {protocol}: let each lead to one place")
             seen.add((is_fixed, number, protocol))
         named = {number for is_fixed, number, _ in seen if is_fixed}
@@ -285,12 +302,12 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
 
     @staticmethod
     def _mapping(text: str, where: str, held: Sequence[int]) -> PortMapping:
-        is_fixed, number, inside, protocol = _parse_published(text, where)
+        is_fixed, number, inside, protocol, host_ip = _parse_published(text, where)
         if not is_fixed:
             if number >= len(held):
                 raise InvalidInput(f"{where}: {shown(text)} needs {number + 1} ports, and the task has {len(held)}")
             number = held[number]
-        return PortMapping(number, inside, protocol)
+        return PortMapping(number, inside, protocol, host_ip)
 
 
 def _parse_published(text: str, where: str) -> _PublishedPort:
@@ -298,16 +315,16 @@ def _parse_published(text: str, where: str) -> _PublishedPort:
     if match is None:
         raise InvalidInput(
             f"{where}: {shown(text)} is no published port; write HOST:CONTAINER or HOST:CONTAINER/udp, with numbers, "
-            "or PORT0, PORT1, ... for HOST"
+            "or PORT0, PORT1, ... for HOST; an IPv4 address and a colon may come first"
         )
 
-    is_fixed = match[1] is None
-    number = int(match[2])
+    is_fixed = match["chosen"] is None
+    number = int(match["host"])
     if not is_fixed and number >= MAX_PORTS:
         raise InvalidInput(
             f"{where}: {shown(text)}: a task has at most {MAX_PORTS} ports, PORT0 to PORT{MAX_PORTS - 1}"
         )
-    return _PublishedPort(is_fixed, number, container_port=int(match[3]), protocol=match[4] or "tcp")
+    return _PublishedPort(is_fixed, number, int(match["inside"]), match["protocol"] or "tcp", match["ip"] or "")
 
 
 def parse_volume(text: str, where: str) -> Volume:

@@ -155,6 +155,8 @@ class Command(Value, frozen=True):
     binds_cpus: bool = False
     """Its processes and sessions run on only as many processors as it has cpus. Unlike with `pinned_cpus`, other tasks
     may use those processors too, and no cgroups are needed. Not in Docker Engine. (Slurm: task/affinity)"""
+    fixed_ports: Few[int] = ()
+    """The host's ports that the user has named by number. Only these lead into a container from every address."""
 
     @property
     def image(self) -> str:

@@ -54,6 +54,9 @@ class PortMapping(Value, frozen=True):
     """Where the container listens, on its own address."""
     protocol: str = "tcp"
     """`tcp` or `udp`."""
+    host_ip: Id[str] = ""
+    """The only IPv4 address of the host at which the port answers; `0.0.0.0`: all. Empty: all for one of
+    `Command.fixed_ports`, and otherwise the host's advertised address and loopback."""
 
 
 class ContainerSpec(Value, frozen=True):
@@ -85,6 +88,14 @@ class ContainerSpec(Value, frozen=True):
     pull_secret: Id[str] = ""
     """The secret of the task's role that holds the login for the image's registry: `USER:PASSWORD`, or Docker's
     `config.json`. The task does not get it. Empty: the agent's login, if it has one."""
+    user: Id[str] = ""
+    """`USER[:GROUP]` in the image, by name or number, in place of the image's own USER."""
+    init: bool | None = None
+    """Whether a small init is process 1, instead of the command. None: yes, except in Docker Engine."""
+    healthcheck: bool = True
+    """Whether the image's HEALTHCHECK is the readiness check of a service's copy that has no check of its own."""
+    ephemeral: Few[Text] = ()
+    """Paths that the image declares with VOLUME, and whose data may be lost without a warning."""
 
 
 UNLIMITED = -1

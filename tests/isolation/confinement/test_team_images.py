@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.confinement import image_identity, isolator
 from mesos_actor.isolation.confinement.id_ranges import FIRST_ID
-from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.host_paths.accounts import Owner
 from mesos_actor.isolation.images.unpack import unpack_here
 from mesos_actor.isolation.pipeline.command import owner_of
@@ -29,15 +28,12 @@ from mesos_actor.protocol.messages.containers import ContainerExited, LaunchCont
 from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, GroupVolume, OutputFile, SecretUse, Volume
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.cluster.command_line.hiding import can_hide
 from tests.isolation.benches import FRAMEWORK, RealBench, launch
+from tests.isolation.confinement.needs import BUSYBOX, NEEDS_IMAGES
 from tests.isolation.exec_sessions.port_bench import DESCRIBE, RunningTask
 from tests.isolation.images.image_files import archive, link, member, write_layout
 
-BUSYBOX = Path("/usr/bin/busybox")
-pytestmark = pytest.mark.skipif(
-    os.geteuid() != 0 or not BUSYBOX.exists() or not can_hide(), reason="needs root, namespaces and a static busybox"
-)
+pytestmark = NEEDS_IMAGES
 TEAM = pwd.getpwnam("nobody").pw_uid
 SECRETS = (SecretValue("db", b"swordfish\n"),)
 VOLUME = BoundVolume(VolumeDirectory("ads", "data", "1"), "/var/lib/data")
@@ -170,10 +166,7 @@ def test_a_user_owns_its_data_whether_the_image_names_it_or_drops_to_it(
 
 
 @pytest.mark.parametrize("starts_as", ["root", "app"])
-def test_a_session_is_confined_like_its_task_also_after_a_restart(
-    team: TeamBench, starts_as: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(Targets, "engine_name", lambda *_: "")  # without cgroups, only Docker Engine has images
+def test_a_session_is_confined_like_its_task_also_after_a_restart(team: TeamBench, starts_as: str) -> None:
     command = team.command(f"{DESCRIBE}; exec sleep 1000", starts_as)
     command = replace(command, secret_uses=(SecretUse("db", variable="PASSWORD"),))
     task = RunningTask(team, command, "described", private=True, secrets=SECRETS)

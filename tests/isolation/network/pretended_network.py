@@ -36,6 +36,9 @@ class PretendedNetwork(NetworkHost):
     def has_link(self, name: str) -> bool:
         return (self.links / name).exists()
 
+    def mtu_of(self, link: str) -> int:
+        return 1_500
+
     def left(self) -> list[str]:
         """The names of everything there is."""
         found = sorted(path.name for place in (self.links, self.spaces) for path in place.iterdir())

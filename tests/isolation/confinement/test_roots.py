@@ -1,4 +1,4 @@
-"""Containers with roots, volumes and namespaces of their own, by the whole linux containerizer on a real kernel."""
+"""Containers with roots, volumes and namespaces of their own, as an agent without cgroups makes them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ import pytest
 
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.images.unpack import unpack_here
-from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
+from mesos_actor.isolation.linux import container_isolators
+from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
@@ -27,10 +28,11 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri, Volume
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import RealBench
+from tests.isolation.confinement.needs import NEEDS_IMAGES
 from tests.isolation.exec_sessions.port_bench import DESCRIBE, RunningTask
 from tests.isolation.images.image_files import archive, link, member, tar_of, write_layout
 
-pytestmark = pytest.mark.cgroup
+pytestmark = [NEEDS_IMAGES, pytest.mark.slow]
 BUSYBOX = "/usr/bin/busybox"
 TOOLS = ("sh", "id", "ls", "cat", "mount", "sleep", "env", "touch", "hostname", "ps", "mknod", "chroot")
 
@@ -97,11 +99,14 @@ class RootBench(RealBench):
         )
         self.across = f"oci:{layout}"
 
-        def make(path: Path) -> LinuxContainerizer:
+        def make(path: Path) -> ProcessContainerizer:
             config = ContainerizerConfig(
                 work_dir=path, executor_environment=lambda _: {}, volume_roots=(str(self.files),)
             )
-            return LinuxContainerizer(config, launcher_idle_s=5, exit_repeat_us=400_000)
+            isolators = container_isolators(config, has_cgroups=False)
+            return ProcessContainerizer(
+                path, launcher_idle_s=5, exit_repeat_us=400_000, isolators=isolators, isolates_all=False
+            )
 
         super().__init__(work_dir, make)
 
@@ -131,24 +136,20 @@ class RootBench(RealBench):
 
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RootBench]:
-    # A helper process for each layer would take seconds here. test_unpack.py shows that both unpack the same.
+    # A helper process for each layer would be slow. test_unpack.py shows that both unpack the same.
     with patch("mesos_actor.isolation.confinement.isolator.unpack_in_helper", unpack_here):
         made = RootBench(tmp_path_factory.mktemp("roots") / "agent")
         yield made
     made.send(RecoverContainers(()))
     made.until(lambda: made.roots() == [], f"nothing is left: {made.roots()}")
-    tree = Path("/sys/fs/cgroup") / tree_name(made.work_dir)
-    made.until(lambda: not any(path.is_dir() for path in tree.iterdir()), "no cgroup is left")
     made.close()
-    tree.rmdir()
 
 
 @pytest.fixture
-def bench(_only_in_the_machine: None, request: pytest.FixtureRequest) -> Iterator[RootBench]:
-    made: RootBench = request.getfixturevalue("machine")
-    yield made
-    print("launcher:", (made.work_dir / "launcher" / "launcher.log").read_text())
-    shutil.rmtree(made.work_dir / "sandboxes", ignore_errors=True)
+def bench(machine: RootBench) -> Iterator[RootBench]:
+    yield machine
+    print("launcher:", (machine.work_dir / "launcher" / "launcher.log").read_text())
+    shutil.rmtree(machine.work_dir / "sandboxes", ignore_errors=True)
 
 
 def test_image_says_what_runs_where_and_as_whom(bench: RootBench) -> None:
@@ -297,7 +298,7 @@ def test_exec_shares_the_image_user_namespaces_and_privileges_of_its_task(bench:
     script = "".join(f'{tool}() {{ busybox {tool} "$@"; }}; ' for tool in ("sort", "grep", "readlink")) + DESCRIBE
     spec = ContainerSpec(image=bench.image, network="own")
     command = Command((f"{script}; sleep 1000",), shell=True, user="ann", container=spec)
-    task = RunningTask(bench, command, "described", has_cgroups=True)
+    task = RunningTask(bench, command, "described")
 
     assert task.run(script) == (task.output, 0)
 

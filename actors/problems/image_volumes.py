@@ -1,0 +1,29 @@
+"""Warns of a service that keeps its data where the next restart deletes it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from ...protocol.image_volumes import NO_VOLUME, REMEDY
+from ...protocol.task_state import TaskState
+from ..tables.entries import FrameworkEntry
+from .problem import MAX_NAMED, Problem, quoted, sentence
+
+
+def of_image_volumes(service: FrameworkEntry) -> Iterator[Problem]:
+    """Yield a problem if an image's VOLUME has no volume. A service's copies are alike, so a few stand for all."""
+    for task in islice(service.tasks.values(), MAX_NAMED):
+        for time_us, _, _, message in task.history:
+            if message.startswith(NO_VOLUME) and task.state is TaskState.RUNNING:
+                yield Problem(
+                    kind="service-no-volume",
+                    severity="warning",
+                    title=f"{service.info.name} loses data whenever a copy restarts",
+                    text=sentence(quoted(message)),
+                    remedy=sentence(REMEDY),
+                    since_us=time_us,
+                    framework_id=service.framework_id,
+                    task_id=task.task_id,
+                )
+                return

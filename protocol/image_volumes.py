@@ -1,0 +1,34 @@
+"""Finds the directories that an image declares with VOLUME, and for which a task has no volume. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from pathlib import PurePosixPath
+
+from .messages.values import Command
+
+NO_VOLUME = "no volume is mounted where the image keeps its data"
+REMEDY = "add a `volume` with that `path`; if the data may be lost, list the path in `container.ephemeral`"
+MAX_PATHS = 16
+"""Of an image's paths, so many are considered."""
+MAX_PATH_CHARS = 200
+
+
+def unmounted_paths(declared: Iterable[str], command: Command, resolve: Callable[[str], str] = str) -> tuple[str, ...]:
+    """Return those of the `declared` paths that the command writes to its container's own layer, unless it calls them
+    ephemeral. `resolve` follows the image's links in a path."""
+    container = command.container
+    if container is None or container.read_only_root:
+        return ()
+
+    mounted = [mount.path for mount in command.mounts]
+    mounted += [volume.path for volume in command.group_volumes]
+    mounted += [volume.container_path for volume in container.volumes]
+    covered = [resolve(path) for path in (*mounted, *container.ephemeral) if path.startswith("/")]
+    return tuple(path for path in declared if not any(map(PurePosixPath(resolve(path)).is_relative_to, covered)))
+
+
+def describe_unmounted(paths: Iterable[str]) -> str:
+    """Return the warning for the result of `unmounted_paths`; empty if there are none."""
+    listed = ", ".join(paths)
+    return f"{NO_VOLUME}: {listed}" if listed else ""

@@ -54,7 +54,7 @@ class Choice(msgspec.Struct, frozen=True):
         """Raise ConfigError unless this isolation can confine tasks."""
         if self.name == "process":
             raise ConfigError(
-                "confine_all: the isolation 'process' filters no device; use --isolation cgroups, or omit --confine-all"
+                "confine_all: the isolation 'process' confines no task; use --isolation cgroups, or omit --confine-all"
             )
 
 

@@ -51,7 +51,7 @@ def test_fields_are_known_plain_and_in_order() -> None:
 def test_every_field_is_carried_out_by_somebody() -> None:
     """None of those that the launcher knows is made by no plan."""
     joined = Confinement(network="join", network_path="/run/netns/x")
-    layered = Confinement(root="/image", overlay=LAYERS, directories=("/made",), stop_signal=3)
+    layered = Confinement(root="/image", overlay=LAYERS, directories=("/made",), stop_signal=3, has_init=False)
     plans = (EVERYTHING, joined, layered)
 
     of_preparation = {"terminal", "hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"}

@@ -14,6 +14,7 @@ from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.images.unpack import unpack_here
 from mesos_actor.isolation.linux import container_isolators
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
@@ -21,6 +22,7 @@ from mesos_actor.protocol.messages.containers import (
     ContainersRecovered,
     ContainerStarted,
     ForgetContainer,
+    ImageFacts,
     KillContainer,
     LaunchContainer,
     RecoverContainers,
@@ -101,7 +103,10 @@ class RootBench(RealBench):
 
         def make(path: Path) -> ProcessContainerizer:
             config = ContainerizerConfig(
-                work_dir=path, executor_environment=lambda _: {}, volume_roots=(str(self.files),)
+                work_dir=path,
+                executor_environment=lambda _: {},
+                volume_roots=(str(self.files),),
+                settings=ContainerSettings(disk_watch_interval_ms=100),
             )
             isolators = container_isolators(config, has_cgroups=False)
             return ProcessContainerizer(
@@ -306,3 +311,40 @@ def test_exec_shares_the_image_user_namespaces_and_privileges_of_its_task(bench:
     bench.send(KillContainer(task.name, 0))
     bench.expect(ContainerExited, task.name)
     bench.send(ForgetContainer(task.name))
+
+
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_writes_to_the_image_count_towards_the_disk_but_the_image_does_not(bench: RootBench, is_copied: bool) -> None:
+    name = ContainerId(f"full-{is_copied}")
+    script = "for file in /tmp/a $MESOS_SANDBOX/b; do head -c 700000 /dev/urandom >$file; done; sleep 1000"
+    command = Command((script,), shell=True, container=ContainerSpec(bench.across if is_copied else bench.image))
+    bench.send(LaunchContainer(name, FrameworkId("c1-0001"), command, Resources.of(disk=1)))
+
+    exited = bench.expect(ContainerExited, name)
+    bench.send(ForgetContainer(name))
+    assert exited.limitation == "disk"
+    assert 1_024 < int(exited.text.partition("in use ")[2].split()[0]) < 1_600
+
+
+def test_the_agent_hears_of_the_images_check_and_data_also_after_its_restart(bench: RootBench, tmp_path: Path) -> None:
+    layers = [bench.base, archive(member("real"), link("linked", "real"))]
+    volumes: dict[str, object] = {path: {} for path in ("/lost", "/linked/below", "/cache/")}
+    healthcheck = {"Test": ["CMD-SHELL", "true"], "Interval": 5 * 10**9}
+    layout = write_layout(tmp_path / "db", layers, packed=False, Volumes=volumes, Healthcheck=healthcheck)
+    mounts = tuple(Volume(str(bench.files / "data"), path) for path in ("/real", "/lost/below"))
+    name = bench.run("sleep 1000", ContainerSpec(f"oci:{layout}", volumes=mounts, ephemeral=("/cache",)))
+
+    image = bench.expect(ContainerStarted, name).image
+    assert image is not None and image.check is not None
+    assert image.unmounted_paths == ("/lost",)
+    assert (image.check.argv, image.check.interval_ms) == (("/bin/sh", "-c", "true"), 5_000)
+
+    bench.restart_agent()
+    bench.send(RecoverContainers((name,)))
+    assert [found.image for found in bench.expect(ContainersRecovered).containers] == [image]
+
+    unchecked = bench.run("true", ContainerSpec(f"oci:{layout}", healthcheck=False, read_only_root=True))
+    assert bench.expect(ContainerStarted, unchecked).image == ImageFacts()
+    bench.send(RecoverContainers(()))
+    bench.expect(ContainersRecovered)
+    bench.until(lambda: bench.roots() == [], "nothing is left")

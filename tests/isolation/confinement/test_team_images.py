@@ -24,7 +24,7 @@ from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.access import SecretValue
-from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
+from mesos_actor.protocol.messages.containers import ContainerExited, KillContainer, LaunchContainer
 from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, GroupVolume, OutputFile, SecretUse, Volume
 from mesos_actor.protocol.resources.bundle import Resources
@@ -56,6 +56,8 @@ class TeamBench(RealBench):
             member("etc/passwd", b"root:x:0:0::/:/bin/sh\napp:x:472:472::/:/bin/sh\n"),
             member("etc/group", b"root:x:0:\napp:x:472:"),
             member("home/app", uid=472, gid=472, mode=0o2700),
+            member("srv/static/site.css", b"styles", uid=472, gid=472, mode=0o600),
+            link("srv/static/latest", "site.css"),
         )
         for user in ("root", "app"):
             write_layout(top / user, [layer], packed=False, User=user, WorkingDir="/srv/new")
@@ -65,9 +67,9 @@ class TeamBench(RealBench):
         root = isolator.RootIsolator(path, [str(self.shared)])
         return ProcessContainerizer(path, launcher_idle_s=5, isolators=[root])
 
-    def command(self, script: str, starts_as: str = "root") -> Command:
+    def command(self, script: str, starts_as: str = "root", **of_container: Any) -> Command:
         spec = ContainerSpec(f"oci:{self.top / starts_as}", network="own", volumes=(Volume(str(self.shared), "/host"),))
-        return Command((script,), shell=True, user="nobody", container=spec)
+        return Command((script,), shell=True, user="nobody", container=replace(spec, **of_container))
 
     def run(self, script: str, starts_as: str = "root", **fields: Any) -> list[str]:
         """The words that the script prints. Each of its commands must succeed."""
@@ -226,3 +228,38 @@ def test_a_host_without_user_namespaces_says_so() -> None:
     )
 
     assert b"SpawnError: a team's image needs a user namespace" in done.stderr
+
+
+@pytest.mark.parametrize("is_copied", [False, True])
+@pytest.mark.parametrize("starts_as", ["root", "app"])
+def test_a_new_volume_has_the_images_files_with_their_owners(
+    team: TeamBench, monkeypatch: pytest.MonkeyPatch, starts_as: str, is_copied: bool
+) -> None:
+    if is_copied:
+        monkeypatch.setattr(image_identity, "layer_mapping_error", lambda _: "Invalid argument")
+    volumes = (replace(VOLUME, path="/srv/static"),)
+    script = "cd /srv/static; stat -c %U site.css latest; echo ' more' >>latest; cat site.css"
+
+    assert team.run(script, starts_as, volumes=volumes) == ["app", "root", "styles", "more"]
+    assert team.run(script, starts_as, volumes=volumes) == ["app", "root", "styles", "more", "more"]
+
+
+@pytest.mark.parametrize(("user", "ids"), [("991:992", "991:992"), ("app", "472:472"), ("root", "0:0")])
+def test_a_chosen_user_is_the_teams_on_the_host(team: TeamBench, user: str, ids: str) -> None:
+    command = team.command("echo $(id -u):$(id -g) >$MESOS_SANDBOX/ids", "app", user=user)
+    team.send(launch("c", command, private=True))
+    team.expect(ContainerExited, "c")
+
+    written = team.sandbox("c") / "ids"
+    assert (written.read_text(), written.stat().st_uid) == (f"{ids}\n", TEAM)
+
+
+@pytest.mark.parametrize("stop_signal", [None, "TERM"])
+def test_the_command_as_process_1_logs_is_entered_and_stops(team: TeamBench, stop_signal: str | None) -> None:
+    script = "trap 'exit 7' TERM; echo I am $$ >/proc/1/fd/1; while :; do sleep 0.05; done"
+    task = RunningTask(team, replace(team.command(script, init=False), stop_signal=stop_signal), "I am", private=True)
+
+    assert task.output == "I am 1\n"
+    assert task.run("ls /proc/1/fd") == ("0\n1\n2\n", 0)
+    team.send(KillContainer(task.launch.container_id, 600_000))
+    assert team.expect(ContainerExited, task.launch.container_id).exit_status == 7

@@ -199,15 +199,15 @@ def test_hostname_and_dropped_capabilities() -> None:
 
 
 def test_ports_are_published_on_the_engines_bridge() -> None:
-    ports = (PortMapping(31_000, 80), PortMapping(31_001, 80), PortMapping(31_000, 53, "udp"))
-    command = Command(("x",), container=ContainerSpec("app:1", network="bridge", ports=ports))
+    ports = (PortMapping(31_000, 80), PortMapping(31_001, 80), PortMapping(31_000, 53, "udp", "10.0.0.7"))
+    command = Command(("x",), container=ContainerSpec("app:1", network="bridge", ports=ports), fixed_ports=(31_001,))
     body = parameters(command, "cpus:1;ports:[31000-31001]")
 
     assert body["HostConfig"]["NetworkMode"] == "bridge"
     assert body["ExposedPorts"] == {"80/tcp": {}, "53/udp": {}}
     assert body["HostConfig"]["PortBindings"] == {
-        "80/tcp": [{"HostIp": "", "HostPort": "31000"}, {"HostIp": "", "HostPort": "31001"}],
-        "53/udp": [{"HostIp": "", "HostPort": "31000"}],
+        "80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "31000"}, {"HostIp": "", "HostPort": "31001"}],
+        "53/udp": [{"HostIp": "10.0.0.7", "HostPort": "31000"}],
     }
     assert "MESOS_ACTOR_PORTS=31000:80/tcp,31001:80/tcp,31000:53/udp" in body["Env"]
     with pytest.raises(CommandError, match="'host_port' 31001 is not among the 'ports' resources"):

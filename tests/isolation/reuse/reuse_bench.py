@@ -80,7 +80,8 @@ class Job(Bench):
         if self.place == "image":
             folder = self.work_dir.parent / kind
             program = member("bin/busybox", BUSYBOX.read_bytes(), mode=0o755)
-            write_layout(folder, [archive(program, link("bin/sh", "bin/busybox", hard=True))], packed=False)
+            users = member("etc/passwd", b"app:x:472:472::/:/bin/sh\n")
+            write_layout(folder, [archive(program, users, link("bin/sh", "bin/busybox", hard=True))], packed=False)
             container = ContainerSpec(f"oci:{folder}")
 
         self.command = Command((), user="" if self.who == "client" else "nobody", container=container)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -26,11 +27,12 @@ from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
     ContainersRecovered,
+    ContainerStarted,
     KillContainer,
     LaunchContainer,
     RecoverContainers,
 )
-from mesos_actor.protocol.messages.values import ContainerSpec
+from mesos_actor.protocol.messages.values import ContainerSpec, Uri
 from tests.cluster.command_line.hiding import can_hide
 from tests.isolation.benches import orphans_end_is_told, wait_for_end
 from tests.isolation.reuse.reuse_bench import BUSYBOX, Job, control_launcher
@@ -353,3 +355,15 @@ def test_an_image_sees_its_own_cgroup_as_the_top(cgroups: Path, job: Job) -> Non
     waiter = job.warm_up()
     assert job.run("grep -qx $$ /sys/fs/cgroup/cgroup.procs && grep ^0:: /proc/self/cgroup") == "0::/"
     assert job.parent() == waiter
+
+
+@of("client-image")
+def test_a_sent_file_is_open_to_the_images_user_and_closed_to_that_id_on_the_host(job: Job) -> None:
+    waiters = set()
+    for is_fresh in (False, False, True):
+        sent = (Uri("app.conf", data=b"sent"),)
+        assert job.run("su app -c 'cat $MESOS_SANDBOX/app.conf'", uris=sent, fresh_container=is_fresh) == "sent"
+        waiters.add(job.expect(ContainerStarted, job.last.container_id).pid)
+        assert subprocess.call(["test", "-e", "app.conf"], cwd=job.sandbox(job.last.container_id), user=472) == 1
+
+    assert len(waiters) == 2

@@ -324,7 +324,8 @@ class SchedulerCore:
         claims = {}
         for host, load, victims in plan.hosts:
             is_exact = plan.cause in (Cause.FAIR_SHARE, Cause.RESCUE)
-            claims[host] = state.claims[host] = Claim(job, load, is_exact)
+            if host.active:  # a cordoned host can have victims, whose end makes room in a quota
+                claims[host] = state.claims[host] = Claim(job, load, is_exact)
             state.filters.drop_job_on(job, host.agent_id)
             for victim in victims:
                 if victim.kind == "kept":

@@ -61,6 +61,12 @@ class Candidate(msgspec.Struct, eq=False):
         """Return the room for all of the plan's tasks."""
         return self.room if self.spare is None else self.room & self.spare
 
+    def add_victims(self, victims: Sequence[Holding]) -> None:
+        """Move these holdings from the possible victims to the chosen ones."""
+        self.victims += victims
+        gone = {victim.occupant for victim in victims}
+        self.holdings = [holding for holding in self.holdings if holding.occupant not in gone]
+
     def load_of(self, request: Request) -> Load:
         """Return what one task of the request takes here."""
         return request.load_on(self.host.spec, self.emptied)
@@ -99,7 +105,7 @@ def make_candidate(
         room,
         emptied,
         reserved=tuple(map(sub, vector, state.kinds.vector(free.unreserved()))),
-        holdings=_in_order_of_choice(state, holdings),
+        holdings=in_order_of_choice(state, holdings),
         windows=state.facts.windows(host.agent_id),
         is_unwanted=state.facts.has_declined(job, host.agent_id),
         claimed=Load(state.kinds.zero),
@@ -124,7 +130,7 @@ def _counts_on(snapshot: Snapshot, plan: PlannedStart, occupant: Occupant) -> bo
     return bool(occupant.time_limit_us) and occupant.since_us + occupant.time_limit_us <= plan.start_us
 
 
-def _in_order_of_choice(state: SchedulingState, holdings: list[Holding]) -> list[Holding]:
+def in_order_of_choice(state: SchedulingState, holdings: list[Holding]) -> list[Holding]:
     """Offers come first, then the tasks that are ending, then the youngest. An executor takes all its tasks with it, so
     executors come last."""
     offers = [holding for holding in holdings if holding.occupant.kind == "offer"]

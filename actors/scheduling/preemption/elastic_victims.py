@@ -91,16 +91,18 @@ class ElasticPlanner(VictimPlanner):
         self._shape = self._state.kinds.zero
         """That of the task that is being placed."""
 
-    def plan(
-        self, needs: Sequence[Need], candidates: Sequence[Candidate], underway: Iterable[tuple[QueueEntry, Vector]]
-    ) -> int:
+    def _judge_for(self, shape: Vector) -> None:
+        super()._judge_for(shape)
+        self._shape = shape
+
+    def _prepare(self, candidates: Sequence[Candidate], underway: Iterable[tuple[QueueEntry, Vector]]) -> None:
         changes = list(underway)
         for job, vector in changes:
             _add_to_path(self._changes, job, vector)
 
         for candidate in candidates:
             candidate.holdings = list(filter(self._tasks.includes, candidate.holdings))
-        return super().plan(needs, candidates, changes)
+        super()._prepare(candidates, changes)
 
     def recall(self, candidates: Iterable[Candidate], most: int) -> list[Candidate]:
         """Choose at most so many victims, until all idle guarantees are free. Returns the candidates that have any."""
@@ -132,8 +134,7 @@ class ElasticPlanner(VictimPlanner):
         return chosen
 
     def evictable(self, shape: Vector, holders: Iterable[QueueEntry]) -> list[QueueEntry]:
-        self._level = self._guaranteeing(shape)
-        self._shape = shape
+        self._judge_for(shape)
         elastic = (holder for holder in holders if holder.is_elastic and holder is not self._job)
         return [holder for holder in elastic if self._is_victim(holder) or self._may_take_from(holder)]
 

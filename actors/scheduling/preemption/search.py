@@ -27,7 +27,7 @@ from ..state import SchedulingState
 from ..vectors import Vector, contains
 from .candidates import Candidate, make_candidate
 from .elastic_victims import ElasticPlanner, ElasticTasks
-from .victims import VictimPlanner
+from .victims import VictimPlanner, shares_quota
 
 WORK_PER_PASS = 5_000
 """Demands, hosts and tasks that the plans of one pass examine."""
@@ -255,6 +255,66 @@ class PreemptionSearch:
         respects_elastic_plans: bool,
     ) -> list[HostPlan]:
         """The hosts to claim; empty if nothing needs to end, or if that would not help."""
+        hosts = self._plan_by_host(job, needs, make_planner, respects_elastic_plans=respects_elastic_plans)
+        if hosts or job.account is None or not job.account.role:
+            return hosts
+
+        is_gang = needs[0].request.demand.gang
+        for unit in [needs] if is_gang else ([Need(need.request, 1)] for need in needs):
+            hosts = self._plan_within_limit(job, unit, make_planner, respects_elastic_plans=respects_elastic_plans)
+            if hosts or not self.has_work_left:
+                break
+        return hosts
+
+    def _plan_within_limit(
+        self,
+        job: QueueEntry,
+        needs: list[Need],
+        make_planner: Callable[[], VictimPlanner],
+        *,
+        respects_elastic_plans: bool,
+    ) -> list[HostPlan]:
+        """Plan for one task or gang that a limit holds back, with victims on any host."""
+        planner = make_planner()
+        if not planner.quota_shortfall(needs):
+            return []
+
+        holders_on = {}
+        for host in self._state.hosts.values():
+            self._snapshot.work += 1 + len(host.taken)
+            sharing = [holder for holder in host.taken if shares_quota(job, holder)]
+            holders = planner.evictable(needs[0].request.shape, sharing) if sharing else []
+            if holders and host not in self._state.claims:
+                holders_on[host] = set(holders)
+        if not holders_on:
+            return []
+
+        max_work = self._snapshot.work + WORK_PER_GANG  # like a gang's, this search cannot be resumed
+        found = self._candidates(job, planner, needs, max_work, respects_elastic_plans=respects_elastic_plans)
+        candidates = list(islice(found, sum(need.count for need in needs) + SPARE_CANDIDATES))
+        if not candidates:
+            return []
+
+        for candidate in candidates:
+            holders_on.pop(candidate.host, None)
+        others = []
+        for host, sharing_holders in holders_on.items():
+            if self._snapshot.work < max_work:
+                others.append(make_candidate(self._snapshot, job, host, sharing_holders))
+
+        is_placed = planner.plan_within_limit(needs, candidates, others, self._underway())
+        used = [candidate for candidate in (*candidates, *others) if candidate.tasks or candidate.victims]
+        return _host_plans(used) if is_placed and any(candidate.victims for candidate in used) else []
+
+    def _plan_by_host(
+        self,
+        job: QueueEntry,
+        needs: list[Need],
+        make_planner: Callable[[], VictimPlanner],
+        *,
+        respects_elastic_plans: bool,
+    ) -> list[HostPlan]:
+        """Plan with victims only on the hosts that get the tasks."""
         count = sum(need.count for need in needs)
         is_gang = needs[0].request.demand.gang
 

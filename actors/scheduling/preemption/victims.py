@@ -13,6 +13,9 @@ Elastic tasks have further reasons, and go before all others (elastic_victims.py
 The planner takes victims off a host until `fit` says that the waiting task fits, and then puts back every victim that
 turns out not to be in the way. (Kueue: `minimalPreemptions`) It charges its decisions to copies of the quota accounts,
 so each decision sees the quotas as the earlier ones would leave them.
+
+A quota is not tied to a host. So if no single host has enough victims for a limit, `plan_within_limit` takes them from
+several hosts.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ from ..request import Need, Peers, Request
 from ..room import Load
 from ..snapshot import Snapshot
 from ..vectors import Vector, contains
-from .candidates import Candidate, Holding
+from .candidates import Candidate, Holding, in_order_of_choice
 
 STREAK_PER_VICTIM = 4
 """After each so many victims in a row, a plan tries one more at once. One at a time, thousands of small tasks would
@@ -50,6 +53,13 @@ class Holder(NamedTuple):
 
 def _holder_of(holding: Holding) -> Holder:
     return Holder(holding.job, holding.occupant.kind == "offer")
+
+
+def shares_quota(job: QueueEntry, other: QueueEntry) -> bool:
+    """Whether some role's quota counts both jobs."""
+    if job.account is None or other.account is None:
+        return False
+    return any(account.role and account in other.account.chain for account in job.account.chain)
 
 
 class VictimPlanner:
@@ -78,6 +88,62 @@ class VictimPlanner:
         The candidates meet the conditions of the needs that they are tried for. `underway` are the changes of
         consumption that earlier plans will bring about: their claims, and negative ones for their victims.
         """
+        self._prepare(candidates, underway)
+        placed = sum(self._place_need(need, candidates) for need in needs)
+        if placed > 1:
+            self._move_to_leftover_room(candidates)
+            self._spare_needless_victims(candidates)
+        return placed
+
+    def plan_within_limit(
+        self,
+        needs: Sequence[Need],
+        candidates: Sequence[Candidate],
+        others: Sequence[Candidate],
+        underway: Iterable[tuple[QueueEntry, Vector]],
+    ) -> bool:
+        """Like `plan`, but first choose victims on any host until the quotas have room for all needs. `others` get no
+        tasks. Returns whether all tasks were placed."""
+        everywhere = [*candidates, *others]
+        self._prepare(everywhere, underway)
+        if not self._free_quota(needs, everywhere):
+            return False
+        if any(self._place_need(need, candidates) < need.count for need in needs):
+            return False
+
+        self._spare_needless_victims(everywhere)
+        return True
+
+    def quota_shortfall(self, needs: Sequence[Need]) -> Load:
+        """Return what the quotas lack for all these tasks."""
+        lacking = list(map(neg, self._quotas.room(self._job)))
+        for need in needs:
+            for index, amount in enumerate(need.request.shape):
+                lacking[index] += need.count * amount
+        return Load(tuple(max(0, amount) for amount in lacking))
+
+    def _free_quota(self, needs: Sequence[Need], candidates: Sequence[Candidate]) -> bool:
+        """Choose victims within the job's quotas. Returns whether they make enough room there."""
+        self._judge_for(needs[0].request.shape)
+        candidate_of = {holding.occupant: candidate for candidate in candidates for holding in candidate.holdings}
+        holdings = [holding for candidate in candidates for holding in candidate.holdings]
+        holdings = in_order_of_choice(self._state, [held for held in holdings if shares_quota(self._job, held.job)])
+
+        start = 0
+        while shortfall := self.quota_shortfall(needs):
+            victims, start = self._next_victims(holdings, start, shortfall, 1)
+            if not victims:
+                return False
+            candidate = candidate_of[victims[0].occupant]
+            self._free(candidate, victims, 1)
+            candidate.add_victims(victims)
+        return True
+
+    def _judge_for(self, shape: Vector) -> None:
+        """Let the next victims be judged as victims for a task of this shape."""
+        self._level = self._guaranteeing(shape)
+
+    def _prepare(self, candidates: Sequence[Candidate], underway: Iterable[tuple[QueueEntry, Vector]]) -> None:
         for job, vector in underway:
             self._charge(job, vector, is_promise=min(vector) >= 0)
         for host_id, keeping in self._state.kept.of(self._job).items():
@@ -86,15 +152,9 @@ class VictimPlanner:
                 self._charge(self._job, tuple(map(neg, self._state.kinds.vector(unreserved))))
                 self._quotas.charge_reserved(self._job, self._state.kinds.vector(keeping.held - unreserved), -1)
 
-        placed = sum(self._place_need(need, candidates) for need in needs)
-        if placed > 1:
-            self._move_to_leftover_room(candidates)
-            self._spare_needless_victims(candidates)
-        return placed
-
     def evictable(self, shape: Vector, holders: Iterable[QueueEntry]) -> list[QueueEntry]:
         """Return those of `holders` from which a task of this shape may take resources, as the quotas stand."""
-        self._level = self._guaranteeing(shape)
+        self._judge_for(shape)
         return [holder for holder in holders if holder is not self._job and self._is_victim(holder)]
 
     def is_guaranteed(self, shape: Vector) -> bool:
@@ -170,9 +230,7 @@ class VictimPlanner:
             return False
 
         if victims:
-            candidate.victims += victims
-            gone = {victim.occupant for victim in victims}
-            candidate.holdings = [holding for holding in candidate.holdings if holding.occupant not in gone]
+            candidate.add_victims(victims)
 
         reserved = tuple(map(min, load.vector, candidate.reserved))
         unreserved = tuple(map(sub, load.vector, reserved))

@@ -1,0 +1,65 @@
+"""A role is at its limit, and the work that must yield is spread over several hosts."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.testing import SimCluster, workload
+from tests.simulation.checks.elastic_scene import Scene
+
+pytestmark = pytest.mark.slow
+
+
+def set_limit(sim: SimCluster, **limit: Any) -> None:
+    sim.play([workload.SetQuota(0, "lab", **limit)])
+    sim.run(2)
+
+
+def spread_sweep(hosts: int, **keys: Any) -> Scene:
+    scene = Scene(*[4] * hosts)
+    scene.job("sweep", 99, by="ann", role="lab", constraints=["hostname:UNIQUE"], **keys)
+    assert scene.running(5) == {"sweep": hosts}
+    return scene
+
+
+@pytest.mark.parametrize("preemptible", [True, False])
+@pytest.mark.parametrize("limit", ["limit_cpus", "each_user_cpus"])
+@pytest.mark.parametrize("keys", [{"cpus": 4}, {"cpus": 2, "instances": 2, "gang": True}], ids=["task", "gang"])
+def test_a_priority_takes_what_it_needs_from_several_hosts(keys: dict[str, Any], limit: str, preemptible: bool) -> None:
+    scene = spread_sweep(5, preemptible=preemptible)
+    set_limit(scene.sim, **{limit: 5})
+    scene.job("urgent", by="ann", role="lab", priority=5, **keys)
+
+    assert scene.running(30) == {"sweep": 1, "urgent": keys.get("instances", 1)}
+    assert scene.launches["sweep"] == 5
+
+
+def test_the_quota_that_early_victims_free_is_kept_until_the_last_has_ended() -> None:
+    scene = spread_sweep(2)
+    scene.job("slow", by="ann", role="lab", kill_grace=20)
+    set_limit(scene.sim, limit_cpus=3)
+    scene.job("urgent", by="ann", role="lab", priority=5, cpus=3)
+
+    assert scene.running(30) == {"urgent": 1}
+    assert scene.launches["sweep"] == 2
+
+
+def test_preemptible_work_above_a_lowered_limit_runs_until_a_colleague_waits() -> None:
+    scene = spread_sweep(20, preemptible=True)
+    set_limit(scene.sim, limit_cpus=2)
+    assert scene.running(10) == {"sweep": 20}
+
+    scene.job("bob", role="lab")
+    assert scene.running(15) == {"sweep": 1, "bob": 1}
+
+
+@pytest.mark.parametrize("cpus", [4, 5])
+def test_nothing_ends_for_a_task_that_exceeds_the_limit_or_every_host(cpus: int) -> None:
+    scene = spread_sweep(5, preemptible=True)
+    set_limit(scene.sim, limit_cpus=3 if cpus == 4 else 5)
+    scene.job("urgent", by="ann", role="lab", priority=5, cpus=cpus)
+
+    assert scene.running(30) == {"sweep": 5}
+    assert scene.launches["sweep"] == 5

@@ -231,6 +231,7 @@ class Agent(Actor):
         if records:
             self.resources.load(ctx, records.get(RESOURCES_KEY))
             self.recovery.load(ctx, records, self.registration.agent_id)
+            self.health.declare_held_gpus(ctx)
         else:
             ctx.send(CONTAINERIZER, RecoverContainers(()))
             self.registration.find_leader(ctx, at_once=True)
@@ -261,6 +262,7 @@ class Agent(Actor):
             if has_left_out:  # first, so that the leader offers nothing before it has the whole report
                 self.registration.find_leader(ctx, at_once=False)
             self.conditions.clear(ctx, RECOVERY)
+            self.health.declare_held_gpus(ctx)
             if not self.registration.connected:
                 self.registration.find_leader(ctx, at_once=True)
 

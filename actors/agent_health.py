@@ -10,7 +10,7 @@ and is killed if that lasts.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 
 import msgspec
 from msgspec.structs import replace
@@ -94,8 +94,6 @@ class Health:
         self._is_counted = False
         self._held: dict[ContainerId, _HeldEnd] = {}
         self._asked_number = 0
-        #: The declared names of the GPUs that this process has found at any time.
-        self._seen_gpus: set[str] = set()
         self._stranded_since_us: dict[ContainerId, int] = {}
 
     def begin(self, ctx: Context) -> None:
@@ -170,8 +168,7 @@ class Health:
         stranded = set(counted.stranded)
         containers = self._workload.containers
         if not self._settings.assigns_gpus:
-            # If a card went while the agent was down, the indexes have moved, and the missing one is another card's.
-            gone = self._seen_gpus.difference(counted.present)
+            gone = set(counted.lost)
             stranded = {name for name, entry in containers.items() if not gone.isdisjoint(entry.gpus)}
 
         before = self._stranded_since_us
@@ -206,7 +203,6 @@ class Health:
 
         if not self._settings.assigns_gpus:
             self._workload.present_gpus = counted.present
-            self._seen_gpus.update(counted.present)
         self._present_gpus = counted.count
 
         if counted.count >= self._declared_gpus:
@@ -215,13 +211,22 @@ class Health:
             names = f"; {', '.join(counted.missing)} cannot be found" if counted.missing else ""
             self._conditions.report(ctx, GPUS, f"it has {counted.count} of its {self._declared_gpus} GPUs{names}")
 
+    def declare_held_gpus(self, ctx: Context) -> None:
+        """Declare the lost GPUs that recovered tasks hold, and no others. Call this before the agent registers."""
+        declared = self._resources_to_declare()
+        if declared != self._resources.declared and not self._registration.connected:
+            self._resources.declare(ctx, declared)
+
+    def _resources_to_declare(self, ending: Container[ContainerId] = ()) -> Resources:
+        """The leader must not learn that it has lost what a task still holds."""
+        staying = (entry for name, entry in self._workload.containers.items() if entry.gpus and name not in ending)
+        in_use = sum(held_by(entry).scalar("gpus") for entry in staying)
+        return with_gpus(self._settings.resources, max(self._present_gpus, -(-in_use // MILLI)))
+
     def _release(self, ctx: Context, number: int) -> None:
         """Report the ends that have waited for this count, and offer the GPUs that are there."""
         due = [name for name, held in self._held.items() if held.number <= number]
-        # The leader must not learn that it has lost what a task still holds.
-        staying = (entry for name, entry in self._workload.containers.items() if entry.gpus and name not in due)
-        in_use = sum(held_by(entry).scalar("gpus") for entry in staying)
-        declared = with_gpus(self._settings.resources, max(self._present_gpus, -(-in_use // MILLI)))
+        declared = self._resources_to_declare(ending=due)
 
         registration = self._registration
         must_register = declared != self._resources.declared and (registration.connected or registration.is_searching)

@@ -155,6 +155,7 @@ class AgentAssembly:
             self._log.event("warning", "resources", {"text": warning})
         choice = self._isolation()
         gpus = gpus_of(config, choice.name)
+        gpus.selection.remember_in(work_dir)
         containers = self._containerizer(choice.name, work_dir, detected.resources, gpus.selection)
         sessions = ExecPort(
             work_dir,

@@ -2,16 +2,33 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+
+import msgspec
 
 from ...protocol.messages.health import GpusCounted, GpusMeasured
+from ..launcher.process_tree import boot_id
 from ..pipeline.records import Assigned
 from .discovery import Gpu, discover
 from .readings import read_gpus
 
 ASSIGNMENTS_DIRECTORY = "gpus"
 """In the work directory: the records of which container has which cards."""
+BINDINGS_FILE = "gpu-bindings.json"
+"""In the work directory: which card each declared GPU is."""
+
+
+class _Bindings(msgspec.Struct, frozen=True):
+    """What BINDINGS_FILE holds. A reboot may give the cards other addresses, and another declaration means others."""
+
+    boot_id: str
+    count: int
+    names: tuple[str, ...]
+    addresses: dict[int, str]
+    first_indexes: dict[int, int]
 
 
 class GpuSelection:
@@ -31,6 +48,22 @@ class GpuSelection:
         self._addresses: dict[int, str] = {}
         #: place -> the index that its card had when it was bound
         self._first_indexes: dict[int, int] = {}
+        self._file: Path | None = None
+        self._saved_count = 0
+
+    def remember_in(self, work_dir: Path) -> None:
+        """Take over the bindings of an earlier agent, and save later ones. Call this before any other method.
+
+        After a card has gone, nothing else tells which index that card had.
+        """
+        self._file = work_dir / BINDINGS_FILE
+        try:
+            saved = msgspec.json.decode(self._file.read_bytes(), type=_Bindings)
+        except (FileNotFoundError, msgspec.DecodeError):  # only a crash of the host tears the file
+            return
+        if (saved.boot_id, saved.count, saved.names) == (boot_id(), self._count, self._names):
+            self._addresses = saved.addresses
+            self._first_indexes = saved.first_indexes
 
     def present(self) -> tuple[Gpu, ...]:
         """Return the selected GPUs that the host has now, in the order in which they are given out."""
@@ -43,6 +76,7 @@ class GpuSelection:
         cards = self._by_place(found)
         with self._lock:
             names = dict(enumerate(self._names)) | self._addresses
+            lost = tuple(self._name_of(place) for place in sorted(self._addresses) if place not in cards)
         missing = tuple(names[place] for place in sorted(names) if place not in cards)
 
         present = {}
@@ -54,7 +88,7 @@ class GpuSelection:
 
         addresses = {gpu.address for gpu in found}
         stranded = tuple(held.container_id for held in assignments if not addresses.issuperset(held.names))
-        return GpusCounted(len(cards), missing, present=present, stranded=stranded)
+        return GpusCounted(len(cards), missing, present=present, stranded=stranded, lost=lost)
 
     def measure(self, assignments: Iterable[Assigned] = (), root: str = "/") -> GpusMeasured:
         """Return a reading of each selected GPU that the host has now, and which containers have which."""
@@ -76,10 +110,23 @@ class GpuSelection:
             for place in range(self._count):
                 if place not in self._addresses:
                     self._bind(place, found)
+            self._save()
             addresses = sorted(self._addresses.items())
 
         by_address = {gpu.address: gpu for gpu in found}
         return {place: by_address[address] for place, address in addresses if address in by_address}
+
+    def _save(self) -> None:
+        if self._file is None or len(self._addresses) == self._saved_count:
+            return
+
+        bindings = _Bindings(boot_id(), self._count, self._names, self._addresses, self._first_indexes)
+        draft = self._file.with_suffix(".new")
+        # A full disk has a problem of its own, and must not hide a lost card. The next count tries again.
+        with contextlib.suppress(OSError):
+            draft.write_bytes(msgspec.json.encode(bindings))
+            draft.replace(self._file)
+            self._saved_count = len(self._addresses)
 
     def _bind(self, place: int, found: Sequence[Gpu]) -> None:
         candidates = found

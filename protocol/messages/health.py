@@ -37,6 +37,8 @@ class GpusCounted(Message, frozen=True):
     for an index, once the driver has numbered its cards anew."""
     stranded: tuple[ContainerId, ...] = ()
     """The containers to which the containerizer has assigned a card that is missing now."""
+    lost: tuple[str, ...] = ()
+    """The declared names of the missing GPUs that have been there since the host's boot."""
 
 
 GPU_INTERVAL_US = 5_000_000

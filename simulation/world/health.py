@@ -48,7 +48,8 @@ class MachineHealth:
         count = self.gpus or 0
         self._most_gpus = max(self._most_gpus, count)
         names = map(str, range(self._most_gpus - count, self._most_gpus))
-        return GpusCounted(count, present={name: name for name in names}, stranded=self.stranded)
+        lost = tuple(map(str, range(self._most_gpus - count)))
+        return GpusCounted(count, present={name: name for name in names}, stranded=self.stranded, lost=lost)
 
     def lose_gpu(self) -> None:
         """Let one GPU disappear."""

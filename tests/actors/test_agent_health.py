@@ -258,3 +258,15 @@ def test_gpus_that_are_missing_after_a_reboot_are_never_offered(assigns_gpus: bo
     restart(sim, agent)
 
     assert (offered_gpus(sim), titles(sim)) == (0, [("warning", "agent-gpus", "host0 has lost GPUs")])
+
+
+def test_without_cgroups_a_task_whose_card_went_before_the_agents_restart_runs_again() -> None:
+    sim, agent = gpu_host(assigns_gpus=False)
+    sim.play([batch(0, "train", 200, instances=2, gpus=1)])
+    sim.run(5)
+
+    agent.health.lose_gpu()
+    restart(sim, agent)
+    sim.run(450)
+
+    assert (outcomes(sim), len(sim.ledger())) == ({"train": "finished"}, 3)

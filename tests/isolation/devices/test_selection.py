@@ -26,7 +26,7 @@ def test_any_card_can_be_chosen_and_no_other_takes_its_place(name: str) -> None:
     assert selection.present() == (B,)
 
     cards.remove(B)
-    assert selection.count() == GpusCounted(0, (B.address,))
+    assert selection.count() == GpusCounted(0, (B.address,), lost=(name,))
 
     cards.append(B)
     assert selection.count() == GpusCounted(1, present={name: name})
@@ -78,3 +78,28 @@ def test_a_card_that_has_gone_is_not_given_out_and_its_lack_is_the_hosts_fault(t
 
     cards.append(A)
     assert give_one("third") == A.address
+
+
+def started_in(work_dir: Path, count: int, *cards: Gpu) -> GpusCounted:
+    selection = GpuSelection(count, (), lambda: cards)
+    selection.remember_in(work_dir)
+    return selection.count()
+
+
+def test_a_restarted_agent_knows_which_card_has_gone(tmp_path: Path) -> None:
+    started_in(tmp_path, 2, A, B, C)
+
+    assert started_in(tmp_path, 2, B, C) == GpusCounted(1, (A.address,), present={"1": B.uuid}, lost=("0",))
+
+
+def test_the_cards_are_chosen_anew_for_another_declaration(tmp_path: Path) -> None:
+    started_in(tmp_path, 3, A, B, C)
+
+    assert started_in(tmp_path, 2, B, C).count == 2
+
+
+def test_the_cards_are_chosen_anew_after_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    started_in(tmp_path, 2, A, B)
+    monkeypatch.setattr("mesos_actor.isolation.devices.selection.boot_id", lambda: "the next")
+
+    assert started_in(tmp_path, 2, B, C).count == 2

@@ -57,9 +57,14 @@ def _was_quiet(before: Usage | None, now: Usage | None, interval_us: int) -> boo
         return False
 
     # Without cgroups, the total shrinks when a process ends, and then says nothing about the other processes.
-    cpu_percent = 100_000 * (now.cpu_time_ms - before.cpu_time_ms) / elapsed_us
+    own_ms = now.cpu_time_ms - before.cpu_time_ms
+    orphans_ms = now.orphans_cpu_time_ms - before.orphans_cpu_time_ms
+    if own_ms < 0 or orphans_ms < 0:
+        return False
+
+    cpu_percent = 100_000 * (own_ms + orphans_ms) / elapsed_us
     moved_bytes = now.read_bytes + now.write_bytes - before.read_bytes - before.write_bytes
-    return 0 <= cpu_percent <= MAX_IDLE_CPU_PERCENT and moved_bytes * SECOND_US / elapsed_us <= MAX_IDLE_BYTES_PER_S
+    return cpu_percent <= MAX_IDLE_CPU_PERCENT and moved_bytes * SECOND_US / elapsed_us <= MAX_IDLE_BYTES_PER_S
 
 
 class _Watch(msgspec.Struct):

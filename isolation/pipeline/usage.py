@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Callable, Collection, Mapping
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import ContainerUsage, MeasureContainers, Usage
-from ..launcher.process_tree import marker_of
+from ..launcher.process_tree import descendants_of, marker_of, stat_of
 from .threads import Threads
+
+if TYPE_CHECKING:
+    import psutil
 
 MAX_PROCESSES = 20_000
 """Maximum processes read per measurement. Beyond this, usage is underreported."""
@@ -87,7 +94,7 @@ def measure(pids: Mapping[ContainerId, int], now_us: int, reads_markers: bool = 
             break
         try:
             with process.oneshot():
-                times = process.cpu_times()
+                cpu_time_ms = _cpu_time_ms(process)
                 rss = process.memory_info().rss
                 ended = process.status() == psutil.STATUS_ZOMBIE
         except psutil.Error:
@@ -96,13 +103,56 @@ def measure(pids: Mapping[ContainerId, int], now_us: int, reads_markers: bool = 
             continue
         total = sums.setdefault(container, [0, 0, 0])
         total[0] += 1
-        total[1] += int(1000 * (times.user + times.system + times.children_user + times.children_system))
+        total[1] += cpu_time_ms
         total[2] += rss
-    return tuple(
+    usages = tuple(
         Usage(container, figures[0], figures[1], figures[2], now_us)
         for container in pids
         if (figures := sums.get(container)) is not None
     )
+    if not reads_markers:
+        return usages
+
+    reapers = {parents.get(pid) for pid in owner_of}
+    unowned = [pid for pid, parent in parents.items() if parent in reapers and known.get(pid) is None]
+    orphans = _Orphans(unowned, processes)
+    return tuple(replace(usage, orphans_cpu_time_ms=orphans.cpu_time_ms(pids[usage.container_id])) for usage in usages)
+
+
+def _cpu_time_ms(process: psutil.Process) -> int:
+    times = process.cpu_times()
+    return int(1000 * (times.user + times.system + times.children_user + times.children_system))
+
+
+class _Orphans:
+    """The siblings of containers' main processes that belong to no known container.
+
+    A daemon that leaves its session and overwrites its environment, as nginx and Redis do, keeps no sign of its task.
+    But the daemon is adopted by the parent of the task's main process. In Docker Engine, that parent also starts the
+    commands of sessions.
+    """
+
+    def __init__(self, pids: Collection[int], processes: Mapping[int, psutil.Process]) -> None:
+        import psutil
+
+        self._stats = {pid: stat_of(pid) for pid in pids if marker_of(pid) is None}
+        self._times_ms = dict.fromkeys(self._stats, 0)
+        for pid in self._stats:
+            for member in processes.keys() & {pid, *descendants_of(pid)}:
+                with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+                    self._times_ms[pid] += _cpu_time_ms(processes[member])
+
+    def cpu_time_ms(self, main_pid: int) -> int:
+        """Return the CPU time of the orphans that may stem from this process, with their descendants."""
+        main = stat_of(main_pid) if self._stats else None
+        if main is None:
+            return 0
+
+        total_ms = 0
+        for pid, stat in self._stats.items():
+            if stat is not None and stat.parent == main.parent and stat.start_ticks >= main.start_ticks:
+                total_ms += self._times_ms[pid]
+        return total_ms
 
 
 def _owner(

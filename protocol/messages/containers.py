@@ -263,6 +263,8 @@ class Usage(Value, frozen=True):
     """The sandbox's size at the last measurement. 0 without a disk limit, because it is then not measured."""
     disk_limit_bytes: int = 0
     """0: none."""
+    orphans_cpu_time_ms: int = 0
+    """Without cgroups: the CPU time of the detached processes whose container is unknown, and may be this one."""
 
 
 class ContainerUsage(Message, frozen=True):

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import os
+import sys
 from subprocess import PIPE, Popen
+
+import pytest
 
 from mesos_actor.isolation.pipeline.usage import measure
 from mesos_actor.protocol.environment import CONTAINER_ID
@@ -20,3 +23,16 @@ def test_a_process_outside_the_tree_counts_by_its_marker() -> None:
         assert detached.stdout is not None and detached.stdout.readline()
 
         assert [usage.processes for usage in measure({name: main.pid}, 0)] == [2]
+
+
+@pytest.mark.parametrize(("env", "is_counted"), [({}, True), ({CONTAINER_ID: "another"}, False)])
+def test_a_daemon_without_a_sign_of_its_task_may_be_any_earlier_tasks(env: dict[str, str], is_counted: bool) -> None:
+    computing = "import sys, time\nwhile time.process_time() < 0.1: pass\nprint(flush=True); sys.stdin.read()"
+    with (
+        Popen(["/bin/cat"], stdin=PIPE, start_new_session=True) as main,
+        Popen([sys.executable, "-c", computing], stdin=PIPE, stdout=PIPE, start_new_session=True, env=env) as daemon,
+    ):
+        assert daemon.stdout is not None and daemon.stdout.readline()
+        (usage,) = measure({ContainerId("task"): main.pid}, 0)
+
+    assert (usage.processes, usage.orphans_cpu_time_ms >= 50) == (1, is_counted)

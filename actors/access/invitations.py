@@ -170,7 +170,8 @@ class Invitations(TermPart):
         self.revoked(ctx, operation, committed)
 
     @after_commit(RemoveKeys)
-    def revoked(self, ctx: Context, operation: Operation, _committed: Committed) -> None:
+    def revoked(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        self._take(committed)
         self.logins.publish(ctx)
         caveat = b"" if self.table.has_taken_files else FILES_STILL_COUNT.encode()
         for request in operation.requests:

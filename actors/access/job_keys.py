@@ -13,6 +13,7 @@ from ...protocol.ids import FrameworkId
 from ...protocol.job_keys import GANG_SECRET, SECRET_PREFIX
 from ...protocol.keys import key_id
 from ...protocol.messages.access import SecretValue
+from ...protocol.messages.history import DAY_US
 from ...protocol.messages.registry import AddJobKey, KeyRecord, RemoveKeys
 from ...protocol.messages.values import Command
 from ..actor import SECOND_US, Context
@@ -22,6 +23,8 @@ from ..tables.entries import FrameworkEntry
 from ..tables.term_tables import TermPart, TermTables
 
 CHECK_US = SECOND_US
+EXPIRY_GRACE_US = 14 * DAY_US
+"""How long a job's key outlasts the last key of its owner, if that has only expired."""
 MAX_WRITES = 64
 """Of one check."""
 _Z85 = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#"
@@ -43,16 +46,26 @@ class JobKeys(TermPart):
         if not (keys := self.cluster.secrets.keys()):
             return ()
 
-        subject: str = framework.framework_id
-        if framework.job is not None and not framework.operation_id:  # taken over: a former owner knows the old key
-            subject += f" {framework.info.principal}"
-        seed = hashlib.blake2b(subject.encode(), digest_size=32, key=keys[0], person=b"job key").digest()
-        public = public_key_of(seed)
+        seed, public = self._derive(framework, keys[0])
         if (name := key_id(public)) not in self.table.keys and name not in self._wanted:
             self._wanted[name] = AddJobKey(framework.framework_id, public, ctx.now_us)
             self.timers.reset(ctx, "job-keys", 0)
         files = {"client.key": _z85(seed), "cluster.pub": self.table.files.published.text}
         return tuple(SecretValue(SECRET_PREFIX + file, text.encode()) for file, text in files.items())
+
+    def _derive(self, framework: FrameworkEntry, cluster_key: bytes) -> tuple[bytes, str]:
+        """Return the secret and the public half of the framework's first key that has not been revoked."""
+        subject: str = framework.framework_id
+        if framework.job is not None and not framework.operation_id:  # taken over: a former owner knows the old key
+            subject += f" {framework.info.principal}"
+
+        seed = subject.encode()
+        while True:  # each further round needs a record in the registry
+            seed = hashlib.blake2b(seed, digest_size=32, key=cluster_key, person=b"job key").digest()
+            public = public_key_of(seed)
+            record = self.table.keys.get(key_id(public))
+            if record is None or not record.is_expired:
+                return seed, public
 
     def issue_for_gang(self, framework: FrameworkEntry, rank: Command) -> SecretValue:
         """Return the secret by which the ranks of a gang know each other. It gives no rights in the cluster."""
@@ -70,7 +83,8 @@ class JobKeys(TermPart):
         """Add and remove keys. A write that fails is repeated by the next check."""
         keys = self.table.keys
         # A job must not fail because its owner's key expires overnight.
-        admitted = self.table.key_holders() | {key.user for key in keys.values() if key.is_expired}
+        in_grace = (key for key in keys.values() if key.is_expired and ctx.now_us < key.expires_us + EXPIRY_GRACE_US)
+        admitted = self.table.key_holders() | {key.user for key in in_grace}
 
         def is_valid(framework_id: str) -> bool:
             framework = self.cluster.frameworks.get(FrameworkId(framework_id))
@@ -82,9 +96,12 @@ class JobKeys(TermPart):
             if name not in keys and is_valid(request.framework_id)
         }
         held = [key for key in keys.values() if key.framework_id]
-        writes: list[AddJobKey | RemoveKeys] = [
-            RemoveKeys(key.key_id) for key in held if not is_valid(key.framework_id) or self._is_of_former_owner(key)
-        ]
+        writes: list[AddJobKey | RemoveKeys] = []
+        for key in held:
+            if key.is_expired and key.framework_id in self.cluster.frameworks:
+                continue
+            if not is_valid(key.framework_id) or self._is_of_former_owner(key):
+                writes.append(RemoveKeys(key.key_id))
         writes += self._wanted.values()
         for command in writes[:MAX_WRITES]:
             if self.registry.pending.about(command) is None:

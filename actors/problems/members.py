@@ -46,9 +46,9 @@ def _may_be_root(access: Access, principal: str) -> bool:
 
 
 def of_expired_users(view: View) -> Iterator[Problem]:
-    """Yield a problem if people whose keys expired long ago can still use a job's credential. Only operators are told.
+    """Yield a problem if people whose keys expired long ago have jobs with credentials. Only operators are told.
 
-    Ending those credentials unasked would break the services of whoever is on leave.
+    The problem comes a week before the credentials end, which may break the services of whoever is on leave.
     """
     if not view.cluster.access.has(view.viewer.principal, "all"):
         return
@@ -65,8 +65,8 @@ def of_expired_users(view: View) -> Iterator[Problem]:
         yield Problem(
             kind="users-expired",
             severity="warning",
-            title=f"{counted(len(names), 'user')} without a valid key can still use the cluster",
-            text=f"The keys of {named(names)} have expired, but their jobs have credentials, which work from any host.",
+            title=f"Jobs of {counted(len(names), 'user')} without a valid key need credentials",
+            text=f"The keys of {named(names)} have expired. Their jobs' credentials end two weeks after the expiry.",
             remedy="Remove whoever has left, and let the others join again.",
             command=command("team", "remove", names[0]),
             count=len(names),

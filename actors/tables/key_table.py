@@ -108,7 +108,8 @@ class KeyTable:
         """The rows of the query `keys`. Invitations that admit nobody any more are left out."""
         records: list[KeyRecord | InvitationRecord] = [*self.keys.values(), *self.invitations.values()]
         for record in records:
-            if record.key_id in self.retired:
+            is_spent = isinstance(record, KeyRecord) and record.is_expired and bool(record.framework_id)
+            if is_spent or record.key_id in self.retired:
                 continue
             row: dict[str, Any] = {
                 "key_id": record.key_id,

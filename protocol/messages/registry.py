@@ -219,7 +219,8 @@ class KeyRecord(Record, frozen=True):
     expires_us: int = 0
     """0: never."""
     is_expired: bool = False
-    """The key admits nobody. Its record stays, so that the user's jobs keep their credentials until a revocation."""
+    """The key admits nobody. A user's record stays so that her jobs keep their credentials for a while, and a job's
+    so that the job gets another key."""
 
 
 class BannedKeyRecord(Record, frozen=True):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from ...protocol.ids import FrameworkId
 from ...protocol.keys import PAGE_KINDS, PUBLIC_KEY, SPENT_LINK, UNKNOWN_INVITATION, key_id, redemption_error
 from ...protocol.messages.access import HttpSecret
 from ...protocol.messages.registry import (
@@ -25,6 +26,8 @@ from ...protocol.messages.registry import (
 from ...protocol.ownership import JOB_PRINCIPAL
 from ..registry_records import Applied, NotApplied, RegistryState
 
+SPENT_JOB_KEYS_VERSION = 8
+"""From this version on, a job's revoked key stays as an expired one until the job ends, so it is never issued again."""
 MAX_JOB_KEYS = 2_000
 MAX_INVITATIONS = 1_000
 """When full, a spent one is forgotten."""
@@ -146,7 +149,23 @@ def remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKe
             problem = f"{count} users and agents have" if count else "No key or invitation has"
             return NotApplied("invalid", f"{problem} the name {name!r}; give an ID from: mesos-actor keys list")
         found = [*of_user, *made, *of_hosts]
-    return Applied((), tuple(sorted(map(state.drop, found))))
+        if of_user and state.version >= SPENT_JOB_KEYS_VERSION:
+            found += (key for key in state.keys.values() if key.user == JOB_PRINCIPAL + name)
+
+    spent = []
+    removed = []
+    for record in found:
+        if isinstance(record, KeyRecord) and state.version >= SPENT_JOB_KEYS_VERSION and _has_live_job(state, record):
+            spent.append(replace(record, is_expired=True))
+            state.put(spent[-1])
+        else:
+            removed.append(state.drop(record))
+    return Applied(tuple(spent), tuple(sorted(removed)))
+
+
+def _has_live_job(state: RegistryState, key: KeyRecord) -> bool:
+    framework = state.frameworks.get(FrameworkId(key.framework_id))
+    return framework is not None and not framework.removed
 
 
 def ban_key(state: RegistryState, _cluster: ClusterRecord, command: BanKey) -> Applied:

@@ -232,14 +232,14 @@ def revoke(
 def warn_of_credentials(cluster: SecureConnection, owner: str) -> None:
     """Name the jobs through which the thief of a key could act as `owner`, if there are any.
 
-    New credentials would not keep the thief out, who may have submitted or changed the job that gets them.
+    New credentials do not keep the thief out, who may have submitted or changed the job that gets them.
     """
     jobs = [row for row in cluster.query("frameworks", {"principal": owner}) if row["state"] != "removed"]
     if jobs:
         numbers = " ".join(str(job["number"]) for job in jobs)
         note(
-            f"warning: whenever {owner} has a key, even a new one, a credential that was copied from a job of {owner} "
-            f"can work. If a key was stolen, end those jobs before {owner} joins again: mesos-actor cancel {numbers}"
+            f"warning: the jobs of {owner} go on, and get credentials whenever {owner} has a key. If a key was stolen, "
+            f"the thief may have changed those jobs. End them before {owner} joins again: mesos-actor cancel {numbers}"
         )
 
 

@@ -31,4 +31,4 @@ def test_the_life_of_a_key(is_revoked: bool) -> None:
     assert ask(sim, "cluster", order).ok
     for _ in range(5):  # later launches do not bring it back
         sim.run(2)
-        assert not any(one.framework_id for one in keys.values())
+        assert "job:ann" not in sim.leader.cluster.keys.key_holders()

@@ -6,11 +6,13 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.access import job_keys
 from mesos_actor.actors.problems import members
 from mesos_actor.actors.tables.key_table import KeyFiles
 from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.keys import LINK_VALID_MS, key_id, secret_digest
 from mesos_actor.protocol.messages.access import HttpSecret, Invite, Join, RevokeKeys, SetHttpSecret, SignIn
+from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.ownership import BANNED
 from mesos_actor.raft.rules import key_rules
@@ -237,3 +239,34 @@ def test_the_sessions_of_the_clusters_key_end_with_its_retirement(sim: SimCluste
     sim.cluster_keys.pop()
     change_leader(sim)
     assert listed(sim) == listed(sim, ANN) == ["link made", "user joined"]
+
+
+@pytest.mark.parametrize("ended", ["user", "her key", "credential", "expiry"])
+def test_a_credential_that_has_ended_never_works_again(
+    sim: SimCluster, monkeypatch: pytest.MonkeyPatch, ended: str
+) -> None:
+    def credentials() -> list[str]:
+        return [public for public, user in sim.leader.cluster.keys.for_agents.clients if user == "job:ann"]
+
+    monkeypatch.setattr(job_keys, "EXPIRY_GRACE_US", 2_000_000)
+    her_key = join(sim, ANN, 5_000 if ended == "expiry" else 0)
+    group = {"name": "t", "command": ["sleep", "4"], "instances": 50, "max_running": 1, "credential": True}
+    job = submit(sim, "batch", {"name": "b", "task": [group]}, ANN)
+    sim.run(2)
+    (copied,) = credentials()
+
+    names = {"user": ANN, "her key": her_key, "credential": key_id(copied)}
+    if ended in names:
+        assert ask(sim, "cluster", RevokeKeys(new_id(sim), names[ended])).ok
+    sim.run(8)
+    assert copied not in credentials()
+
+    change_leader(sim)
+    join(sim, ANN)
+    sim.run(10)
+    (renewed,) = credentials()
+    assert renewed != copied
+
+    assert ask(sim, "cluster", Teardown(job, operation_id=new_id(sim))).ok
+    sim.run(5)
+    assert not any(key.framework_id for key in sim.leader.cluster.keys.keys.values())

@@ -41,6 +41,12 @@ class Endpoint(msgspec.Struct, frozen=True):
         return {"host": self.host, "address": self.address(), "ports": ports, "task": self.task_id, **first}
 
 
+def addresses_in(place: str) -> list[str]:
+    """Return `HOST:PORT` for each port of an `Endpoint.place`."""
+    host, *ports = place.split(" ")
+    return [f"{host}:{port}" for port in ports]
+
+
 class EndpointList(msgspec.Struct, frozen=True):
     """The endpoints of one service."""
 

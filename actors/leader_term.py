@@ -25,6 +25,7 @@ from .composition import Composition, Extensions
 from .inspection.journal_writer import JournalWriter
 from .master_parts.changes import Watchers
 from .master_parts.frameworks import Frameworks
+from .master_parts.given_ports import GivenPorts
 from .master_parts.image_lookups import ImageLookups
 from .master_parts.kills import Kills
 from .master_parts.launches import Launches
@@ -99,6 +100,7 @@ class LeaderTerm:
         self.operations = ResourceOperations(tables, self.offers)
         self.launches = Launches(tables, self.sessions, self.offers, self.operations, self.job_keys)
         self.kills = Kills(tables)
+        self.given_ports = GivenPorts(tables, self.registry, self.offers)
         self.image_lookups = ImageLookups(tables)
 
         self.history = History(tables)

@@ -27,6 +27,15 @@ def listed_ports(discovery: Discovery | None, resources: Resources) -> list[Name
     return [replace(port, name=port.name or f"port{index}") for index, port in enumerate(ports)]
 
 
+def port_owner(framework: FrameworkInfo) -> str:
+    """Return `ROLE/NAME`, under which ports are kept for a job. A service that is removed and applied again has the
+    same. Anybody can take a name in the shared role `*`, so there the principal counts too."""
+    role = framework.roles[0].partition("/")[0] if framework.roles else "*"
+    if role == "*":
+        role += framework.principal
+    return f"{role}/{framework.name}"
+
+
 def holds_port(task: Task, number: int) -> bool:
     """Whether this port of the host is the task's. Its discovery metadata proves nothing: it can name any port."""
     return number in task.unlisted_ports or ranges.contains(task.resources.ranges("ports"), ((number, number),))

@@ -64,6 +64,7 @@ from ..protocol.messages.registry import (
     SecretRecord,
     SetAccess,
     SetCordon,
+    SetGivenPorts,
     SetJobWait,
     SetMaintenance,
     SetPastUse,
@@ -571,6 +572,17 @@ def _set_past_use(state: RegistryState, _cluster: ClusterRecord, command: SetPas
     return Applied((record,))
 
 
+def _set_given_ports(state: RegistryState, _cluster: ClusterRecord, command: SetGivenPorts) -> Applied | NotApplied:
+    record = command.record
+    if problem := state.room_error(record):
+        return NotApplied("full", problem)
+
+    state.put(record)
+    if not record.addresses:
+        return Applied((), (state.drop(record),))
+    return Applied((record,), state.make_room())
+
+
 def _set_access(state: RegistryState, _cluster: ClusterRecord, command: SetAccess) -> Applied | NotApplied:
     try:
         record = AccessRecord(changed_table(state.access.table, command.rules, command.removed, command.enforced))
@@ -718,6 +730,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     SetJobWait: _set_job_wait,
     SetWeight: _set_weight,
     SetPastUse: _set_past_use,
+    SetGivenPorts: _set_given_ports,
     SetQuotas: _set_quotas,
     PutTimeLimit: _put_time_limit,
     PutPool: _put_pool,

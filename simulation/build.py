@@ -15,6 +15,7 @@ from ..raft.node_settings import NodeSettings
 from . import recording
 from .checks import (
     access,
+    addresses,
     agent_api,
     base,
     history,
@@ -59,6 +60,7 @@ INVARIANTS: tuple[type[ClusterInvariant], ...] = tuple(
         sharing,
         volumes,
         pools,
+        addresses,
     )
     for kind in vars(module).values()
     if isinstance(kind, type) and issubclass(kind, ClusterInvariant) and kind.name

@@ -3,12 +3,13 @@ rendered. Then keeps the files of its templates up to date, and reports when the
 
 A held launch is only in memory: a restarted agent drops the task like any other that has not started. The task is
 persisted again with its variables replaced, and with the digests and endpoints that it was given. So exec sessions and
-checks see the same values, and a restarted agent notices exactly the changes that it has missed.
+checks see the same values, and a restarted agent notices exactly the changes that it has missed. The leader keeps
+those endpoints' ports from other jobs for as long as this agent reports them (master_parts/given_ports.py).
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -18,7 +19,7 @@ from msgspec.structs import replace
 from ...protocol import variables
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, host_of, local
-from ...protocol.messages.agents import AskEndpoints, ServiceEndpoints
+from ...protocol.messages.agents import AskEndpoints, AskKnownPorts, KnownPorts, ServiceEndpoints
 from ...protocol.messages.containers import ContainerFailed, LaunchContainer, RenderTemplates, TemplatesRendered
 from ...protocol.messages.exec_sessions import ExecResult
 from ...protocol.messages.values import Command, Task, Uri
@@ -27,7 +28,7 @@ from ...protocol.task_state import TaskState
 from ...protocol.validation.rules import command_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
-from ..endpoint_list import Endpoint, EndpointList
+from ..endpoint_list import Endpoint, EndpointList, addresses_in
 from .exec_sessions import ExecSessions
 from .launches import CONTAINERIZER
 from .registration import Registration
@@ -96,6 +97,8 @@ class Configuration:
         #: (framework, service) -> its endpoints, and when they arrived.
         self._lists: dict[tuple[FrameworkId, str], tuple[EndpointList, int]] = {}
         self._is_polling = False
+        #: The term and the round of the latest AskKnownPorts.
+        self._answered_round = (0, 0)
         tasks.configuration = self
 
     # -- before the launch ------------------------------------------------------------------------------------------
@@ -220,6 +223,9 @@ class Configuration:
 
     @handles(ServiceEndpoints, sender=Sender.LEADER)
     def on_endpoints(self, ctx: Context, _sender: Address, message: ServiceEndpoints) -> None:
+        if (message.term, message.round) < self._answered_round:
+            return  # the leader has heard that these ports are unknown here, and may have given them away
+
         key = message.framework_id, message.service
         before = self._lists.get(key, (None, 0))[0]
         try:
@@ -232,6 +238,24 @@ class Configuration:
         self._lists[key] = known, ctx.now_us
         if known != before or any(entry.launch is not None for entry in self._entries.values()):
             self._advance(ctx, [entry for entry in self._entries.values() if entry.run.framework_id == key[0]])
+
+    @handles(AskKnownPorts, sender=Sender.LEADER)
+    def on_ask_known_ports(self, ctx: Context, sender: Address, message: AskKnownPorts) -> None:
+        self._answered_round = max(self._answered_round, (message.term, message.round))
+        known = {address for place in set(self._known_places()) for address in addresses_in(place)}
+        addresses = tuple(address for address in message.addresses if address in known)
+        ctx.send(sender, KnownPorts(message.term, message.round, message.owner, addresses))
+
+    def _known_places(self) -> Iterator[str]:
+        """Yield the endpoints that tasks have, or may still get without another answer of the leader."""
+        for known, _ in self._lists.values():
+            yield from (endpoint.place for endpoint in known.endpoints)
+
+        for run in self._workload.runs():
+            command = run.task.command
+            if command is not None and not run.stream.terminal:
+                yield from (place for _, place in command.given_endpoints)
+                yield from command.rendered_endpoints
 
     def _advance(self, ctx: Context, entries: list[_Entry]) -> None:
         for entry in entries:
@@ -271,6 +295,7 @@ class Configuration:
         team = self._workload.access.team_in_role(owner, entry.run.role)
         launch = replace(self._sessions.launch_of(entry.run), principal=owner, team_name=team)
         entry.is_rendering = True
+        _set_rendered(ctx, entry, _places_in(lists).union(entry.command.rendered_endpoints))
         ctx.send(TEMPLATES, RenderTemplates(launch, msgspec.json.encode(facts), entry.launch is None))
 
     @handles(TemplatesRendered, sender=Sender.PORT)
@@ -299,6 +324,8 @@ class Configuration:
         rendered = [choice.with_digest_of(text) for choice, text in zip(before, message.texts, strict=True)]
         changed = [new for new in rendered if new not in before]
         entry.has_old_file = any(template.restarts for template in changed)
+        if not entry.has_old_file:
+            _set_rendered(ctx, entry, _places_in(entry.seen or {}))
         if not all(template.restarts for template in changed):
             kept = (old if old.restarts else new for old, new in zip(before, rendered, strict=True))
             _change(entry, templates=tuple(kept))
@@ -321,6 +348,17 @@ class Configuration:
 def _in_variables(task: Task) -> list[str]:
     texts = variables.texts_of(task) if task.command is not None and task.command.expands else ()
     return list(dict.fromkeys(name for text in texts for name in variables.services_in_variables(text)))
+
+
+def _places_in(lists: dict[str, tuple[Endpoint, ...]]) -> set[str]:
+    return {endpoint.place for endpoints in lists.values() for endpoint in endpoints}
+
+
+def _set_rendered(ctx: Context, entry: _Entry, places: set[str]) -> None:
+    if places != set(entry.command.rendered_endpoints):
+        _change(entry, rendered_endpoints=tuple(sorted(places)))
+        if entry.launch is None:  # a held launch is saved when it is released
+            entry.run.save(ctx)
 
 
 def _change(entry: _Entry, **fields: Any) -> None:

@@ -21,7 +21,7 @@ from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_FEW
 from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
 from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, KeptRoom, Offer
 from ...protocol.resources.bundle import Resources, total
-from ...protocol.resources.ranges import Ranges
+from ...protocol.resources.ranges import Ranges, subtract
 from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
 from ..access.principal_limits import PrincipalLimits, take_demand_room
@@ -33,6 +33,7 @@ from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.offer_table import Outstanding
 from ..tables.term_tables import TermPart, TermTables
 from ..tables.time_limits import limited_demands
+from ..task_ports import port_owner
 from .sessions import Sessions
 
 MAX_OFFERS_PER_MESSAGE = 500
@@ -300,8 +301,10 @@ class Offers(TermPart):
             shared_volumes = agent.ledger.shared.for_role(allocation.role)
 
         ports: Ranges = ()
-        if self.cluster.may_fix_ports(self.cluster.frameworks[allocation.framework_id].info):
-            ports = agent.unlisted_ports()[:MAX_FEW]
+        info = self.cluster.frameworks[allocation.framework_id].info
+        if self.cluster.may_fix_ports(info):
+            closed = self.scheduling.state.hosts[agent.agent_id].closed_ports(port_owner(info))
+            ports = subtract(agent.unlisted_ports(), closed)[:MAX_FEW]
 
         return self.outstanding.issue(
             allocation,

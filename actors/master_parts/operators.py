@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import islice
-
-import msgspec
-
 from ...protocol.ids import Address, FrameworkId, OperationId, id_number
-from ...protocol.messages.agents import AskEndpoints, ServiceEndpoints
 from ...protocol.messages.clients import Instruct, Query, QueryResult, SetRoleWeight
 from ...protocol.messages.containers import ReportCondition
 from ...protocol.messages.registry import Committed, SetWeight, WeightRecord
@@ -19,13 +14,13 @@ from ..access.visibility import Viewer
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
 from ..conditions import Conditions
-from ..inspection import endpoints, queries
+from ..inspection import queries
 from ..inspection.forecast_queries import ForecastQueries
 from ..inspection.held_queries import HeldQueries
 from ..inspection.supply import HostSupply
 from ..problems import explanations
 from ..registry_client import Operation, RegistryClient, request_of
-from ..tables.entries import AgentEntry, FrameworkEntry
+from ..tables.entries import FrameworkEntry
 from ..tables.term_tables import TermPart, TermTables
 from .membership.agent_failures import AgentFailures
 from .offers import Offers
@@ -203,17 +198,6 @@ class Operators(TermPart):
 
     def _answer(self, ctx: Context, principal: str, query: Query) -> QueryResult | str:
         return queries.answer(self.view(ctx, principal), query, self.sources)
-
-    @handles(AskEndpoints, sender=Sender.AGENT)
-    def on_ask_endpoints(self, ctx: Context, agent: AgentEntry, message: AskEndpoints) -> None:
-        """Answer with the rights of the framework's owner, and only to an agent that runs something of it."""
-        framework = self.cluster.frameworks.get(message.framework_id)
-        if framework is not None and any(name == message.framework_id for name, _ in agent.used):
-            viewer = Viewer(self.cluster, framework.info.principal)
-            match = {"service": endpoints.name_for(framework, viewer, self.cluster, message.service)}
-            found = endpoints.candidates(viewer, self.cluster, self.term.number, match, (-1, -1), ctx.now_us)
-            rows = list(islice((build() for _, build, _ in found if build is not None), endpoints.MAX_FOR_AGENTS))
-            ctx.send(agent.address, ServiceEndpoints(message.framework_id, message.service, msgspec.json.encode(rows)))
 
     @handles(ReportCondition, sender=Sender.PORT)
     def on_report_condition(self, ctx: Context, _sender: Address, message: ReportCondition) -> None:

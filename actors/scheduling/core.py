@@ -20,6 +20,7 @@ from ...protocol.ids import AgentId, FrameworkId, Role
 from ...protocol.messages.quotas import Quota
 from ...protocol.messages.values import Demand, KeptRoom
 from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.resources.ranges import Ranges
 from .elastic import count_elastic_work
 from .explanations import Explainer
 from .forecast import Forecaster
@@ -172,6 +173,7 @@ class SchedulerCore:
         self.state.learn(total)
         spec = self.state.facts.spec(agent, total, attributes)
         host = self.state.hosts[agent] = Host(agent, total, spec, self.state.kinds)
+        self._apply_given_ports(host, self.state.given_ports)
         self.state.add_total(host.total_vector)
         self.state.opened[agent] = None
         for (framework, role), resources in used.items():
@@ -190,10 +192,30 @@ class SchedulerCore:
         spec = self.state.facts.spec(agent, total, attributes)
         if spec != host.spec:
             host.spec = spec
+            self._apply_given_ports(host, self.state.given_ports)
             for job in self.state.waiting:
                 job.refused_hosts.pop(agent, None)
         self.state.resize(host, total + host.revocable)
         self.state.filters.drop_agent(agent)
+
+    def set_given_ports(self, owner: str, ports: dict[str, Ranges]) -> None:
+        """Offer these ports, by `HostSpec.ip`, only to the jobs with this `Preferences.port_owner`."""
+        before = self.state.given_ports.pop(owner, {})
+        if ports:
+            self.state.given_ports[owner] = ports
+
+        for host in self.state.hosts.values():
+            if before.get(host.spec.ip) != ports.get(host.spec.ip):
+                self._apply_given_ports(host, [owner])
+                for job in self.state.waiting:
+                    job.refused_hosts.pop(host.agent_id, None)
+                self.state.mark_changed(host)
+
+    def _apply_given_ports(self, host: Host, owners: Iterable[str]) -> None:
+        for owner in owners:
+            ports = self.state.given_ports.get(owner, {}).get(host.spec.ip, ())
+            if ports != host.given_ports.get(owner, ()):
+                host.set_given_ports(owner, ports)
 
     def add_used(self, agent: AgentId, framework: FrameworkId, role: Role, resources: Resources) -> None:
         """Record more resources as in use, as when a task has come back with an agent that was taken for lost."""

@@ -152,7 +152,7 @@ class Diagnoser:
         for occupant in occupants:
             if occupant.runs_until_stopped and not occupant.is_preempted:
                 room -= self._snapshot.usable_load(job, host, occupant)
-        if host.is_plain:
+        if host.is_plain and not host.given_ports:
             self._beside_services[host] = room
         return room
 

@@ -50,9 +50,15 @@ class _Cause(NamedTuple):
     text: str
 
 
-def _cause_of(result: Fit, request: Request, host: Host) -> _Cause:
+def _cause_of(result: Fit, request: Request, host: Host, job: QueueEntry) -> _Cause:
     assert result.reason is not None
-    return _Cause(_REASON_OF[result.reason], describe_misfit(result, request, host.spec))
+    text = describe_misfit(result, request, host.spec)
+    closed = host.closed_ports(job.preferences.port_owner)
+    if any(first <= result.port <= last for first, last in closed):
+        text = f"port {result.port} is kept for another service there, until the tasks that have its address end"
+    elif closed and result.reason is Misfit.TOO_FEW_PORTS:
+        text += "; some are kept for other services, until the tasks that have their addresses end"
+    return _Cause(_REASON_OF[result.reason], text)
 
 
 class Explainer:
@@ -84,7 +90,7 @@ class Explainer:
         for host in islice(self._state.open, MAX_SEARCHED):
             for result, request in self._fit_missing(job.pending, host, self._room_in(host, host.offerable(job))):
                 if result.port or result.reason in (Misfit.RELATION, Misfit.TOO_FEW_PORTS):
-                    return describe_misfit(result, request, host.spec)
+                    return _cause_of(result, request, host, self._job).text
         return ""
 
     def _cause_in_job(self) -> _Cause | None:
@@ -110,7 +116,7 @@ class Explainer:
             result = fit(request, host.spec, capacity, peers)
             if result.reason is None or _REASON_OF[result.reason] not in ("constraint", "port"):
                 return None
-            causes.append(_cause_of(result, request, host))
+            causes.append(_cause_of(result, request, host, self._job))
         return causes[0]
 
     def _cause_on(self, host: Host) -> _Cause:
@@ -158,7 +164,7 @@ class Explainer:
         if not results or any(result for result, _ in results):
             return None
         result, request = results[0]
-        return _cause_of(result, request, host)
+        return _cause_of(result, request, host, self._job)
 
     def _cause_in_offer(self, host: Host, bundle: Bundle) -> _Cause | None:
         state = self._state

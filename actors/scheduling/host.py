@@ -26,6 +26,8 @@ from .vectors import Kinds, Vector
 
 Bundle: TypeAlias = tuple[Resources, Vector]
 NOTHING = Resources()
+MAX_CLOSED_PORTS = 250
+"""The given ports of one host that a top-level role can keep from the other roles. No quota counts them."""
 
 
 class Host:
@@ -33,11 +35,13 @@ class Host:
     reports overlap, `is_short` is set and `free` is the part of `total` that is not in `taken`."""
 
     __slots__ = (
+        "_given_by_role",
         "_kinds",
         "active",
         "agent_id",
         "free",
         "free_vector",
+        "given_ports",
         "is_plain",
         "is_short",
         "revocable",
@@ -63,10 +67,38 @@ class Host:
         self.is_short = False
         self.revocable = NOTHING
         """The part of `total` that is lent."""
+        self.given_ports: dict[str, ranges.Ranges] = {}
+        """Owner -> the ports that running tasks know as that service's (master_parts/given_ports.py)."""
+        self._given_by_role: dict[str, ranges.Ranges] = {}
+
+    def set_given_ports(self, owner: str, ports: ranges.Ranges) -> None:
+        """Keep exactly these ports for the owner."""
+        self.given_ports[owner] = ports
+        if not ports:
+            del self.given_ports[owner]
+        self.version += 1
+
+        self._given_by_role = {}
+        for name, given in self.given_ports.items():
+            role, _, _ = name.partition("/")
+            self._given_by_role[role] = ranges.union(self._given_by_role.get(role, ()), given)
+
+    def closed_ports(self, owner: str) -> ranges.Ranges:
+        """Return the ports that a job with this `port_owner` may not have, even while they are free."""
+        closed: ranges.Ranges = ()
+        for role, ports in self._given_by_role.items():
+            if owner.startswith(f"{role}/"):
+                closed = ranges.union(closed, ranges.subtract(ports, self.given_ports.get(owner, ())))
+            else:
+                closed = ranges.union(closed, ranges.lowest(ports, MAX_CLOSED_PORTS) or ports)
+        return closed
 
     def offerable(self, job: QueueEntry) -> Bundle:
         """The free resources that `job` may use: unreserved, or reserved for its role or an ancestor. A shared
         volume is never allocated: the master adds it to the offers."""
+        if self.given_ports:
+            resources = self.usable_part(job, self.free)
+            return resources, self._kinds.vector(resources)
         if self.is_plain:
             return self.free, self.free_vector
         entries = self.free.entries
@@ -77,7 +109,10 @@ class Host:
         return resources, self._kinds.vector(resources)
 
     def usable_part(self, job: QueueEntry, resources: Resources) -> Resources:
-        """Return those of this host's `resources` that are unreserved, or reserved for the job's role."""
+        """Return those of this host's `resources` that are unreserved, or reserved for the job's role, without
+        the ports that are closed to it."""
+        if self.given_ports:
+            resources -= only_ports(resources, self.closed_ports(job.preferences.port_owner))
         if self.is_plain:
             return resources
         return Resources(tuple(entry for entry in resources if entry.role in job.scopes and not entry.is_shared))
@@ -88,7 +123,7 @@ class Host:
 
     def capacity(self, job: QueueEntry) -> Room:
         """Return the room that the job would have if nothing ran here."""
-        if self.is_plain:
+        if self.is_plain and not self.given_ports:
             return Room(self.total_vector, (), ranges.size(self.spec.ports))
 
         usable = self.usable_part(job, self.total)
@@ -96,7 +131,8 @@ class Host:
         ports = usable.ranges("ports")
         # An exclusive task needs all cpus and memory, so another role's reservation counts like a task.
         slots = ALL_SLOTS if vector[:2] == self.total_vector[:2] else ALL_SLOTS - 1
-        return Room(vector, ranges.subtract(self.spec.ports, ports), ranges.size(ports), slots)
+        closed = ranges.union(ranges.subtract(self.spec.ports, ports), self.closed_ports(job.preferences.port_owner))
+        return Room(vector, closed, ranges.size(ports), slots)
 
     def has_unneeded_gpus(self, shape: Vector) -> bool:
         """Whether the agent has GPUs, and a task of this shape would only take the cpus and memory that they need."""

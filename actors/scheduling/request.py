@@ -7,7 +7,7 @@ from collections import Counter
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId
+from ...protocol.ids import AgentId, host_of
 from ...protocol.messages.values import AgentInfo, Demand
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resources
@@ -28,13 +28,15 @@ class HostSpec(msgspec.Struct, frozen=True, gc=False):
     ports: Ranges = ()
     """The ports among its resources."""
     is_ephemeral: bool = False
+    ip: str = ""
+    """What its agent advertises: an IP address, or a name."""
 
     @classmethod
     def of(cls, agent_id: AgentId, info: AgentInfo) -> HostSpec:
         """Return the spec of the host that describes itself by `info`."""
         site = {attribute.name: attribute.value for attribute in info.attributes}
         site |= {"hostname": info.hostname, "agent": agent_id, "isolation": info.isolation}
-        return cls(site, info.resources.ranges("ports"), info.ephemeral)
+        return cls(site, info.resources.ranges("ports"), info.ephemeral, host_of(info.address))
 
 
 class Window(msgspec.Struct, frozen=True, gc=False):

@@ -8,6 +8,7 @@ from operator import add
 import msgspec
 from msgspec.structs import replace
 
+from ...protocol.resources import ranges
 from .facts import Occupant
 from .fit import fit
 from .host import Claim, Host
@@ -143,11 +144,12 @@ class Snapshot:
 
     def usable_load(self, job: QueueEntry, host: Host, occupant: Occupant) -> Load:
         """Return the part of the occupant's load that the job could use."""
-        if host.is_plain:
+        if host.is_plain and not host.given_ports:
             return occupant.load
 
         usable = host.usable_part(job, occupant.resources)
-        return Load.of(usable, self.state.kinds, occupant.load.slots, host.unlisted(occupant.load.ports))
+        unlisted = ranges.subtract(host.unlisted(occupant.load.ports), host.closed_ports(job.preferences.port_owner))
+        return Load.of(usable, self.state.kinds, occupant.load.slots, unlisted)
 
     def peers(self, job: QueueEntry, request: Request) -> list[tuple[Host, Occupant]]:
         """Return the job's running tasks that the request's relations count, each with its host."""

@@ -111,6 +111,8 @@ class SchedulingState:
         """Active agents with something allocatable."""
         self.dirty: dict[Host, None] = {}
         """Agents that changed since the last run."""
+        self.given_ports: dict[str, dict[str, ranges.Ranges]] = {}
+        """Owner -> a host's IP address -> its part of `Host.given_ports`. An address can outlive its agent."""
         self.all_dirty = False
         """Whether a change may affect all agents."""
         self.waiting: dict[QueueEntry, Waiting] = {}
@@ -313,6 +315,7 @@ class SchedulingState:
         free_ports = resources.ranges("ports")
         taken_ports = ranges.subtract(host.spec.ports, free_ports)
         taken_ports = ranges.union(taken_ports, self.facts.unlisted_ports_in_use(host.agent_id))
+        taken_ports = ranges.union(taken_ports, host.closed_ports(job.preferences.port_owner))
         for holder, keeping in self.kept.on(host.agent_id).items():
             if holder is not job:
                 taken_ports = ranges.union(taken_ports, keeping.unlisted_ports(host))

@@ -149,7 +149,8 @@ class Timeline:
     def profile(self, job: QueueEntry, host: Host) -> Profile:
         """Return the host's room for the job."""
         claim = self._snapshot.view(host).claim
-        viewer = (None if host.is_plain else job.scopes, claim is not None and claim.job is job)
+        closed_ports = host.closed_ports(job.preferences.port_owner)
+        viewer = (None if host.is_plain else job.scopes, claim is not None and claim.job is job, closed_ports)
         profiles = self._profiles.setdefault(host, {})
         if viewer not in profiles:
             profiles[viewer] = self._make_profile(job, host)

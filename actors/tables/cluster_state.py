@@ -43,6 +43,7 @@ from ...protocol.validation.hosts import canonical, machine_ids
 from ..scheduling import Preferences, SchedulerCore
 from ..settings import MasterSettings
 from ..task_history import note
+from ..task_ports import port_owner
 from .audit_log import AuditLog
 from .change_log import ChangeLog
 from .entries import (
@@ -401,6 +402,7 @@ class ClusterState:
             is_service=kind.runs_until_stopped,
             is_on_every_host=framework.is_on_every_host,
             may_use_unlisted_ports=self.may_fix_ports(info),
+            port_owner=port_owner(info),
             min_tasks=min_tasks_of(info.labels),
             driver=FrameworkId(info.labels.get(PARENT_LABEL, "") if WORKERS_LABEL in info.labels else ""),
         )

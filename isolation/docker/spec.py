@@ -137,6 +137,7 @@ ENGINE_FIELDS = frozenset(
         *("argv", "shell", "env", "user", "container", "rlimits", "cwd", "stop_signal"),
         # The agent carries these out, around the engine's container.
         *("uris", "output", "mounts", "secrets", "secret_uses", "ports", "expands", "templates", "given_endpoints"),
+        "rendered_endpoints",
         *("credential", "fresh_container", "results"),
         # These have errors of their own: the first two at the launch, and `input` at the first write.
         *("terminal", "group_volumes", "input"),

@@ -352,3 +352,26 @@ class ServiceEndpoints(Message, frozen=True):
     service: Id[str]
     rows: Data
     """The rows of the query `endpoints`, as a JSON list."""
+    term: Term
+    round: int
+    """That of the leader's latest AskKnownPorts, when it made the rows."""
+
+
+class AskKnownPorts(Message, frozen=True):
+    """Which of these ports of a service does a task on the agent still know? From now on, the agent ignores the
+    ServiceEndpoints of earlier rounds. Answer: KnownPorts."""
+
+    term: Term
+    round: int
+    owner: Text
+    addresses: Many[Text]
+    """Both as in GivenPortsRecord."""
+
+
+class KnownPorts(Message, frozen=True):
+    """The agent's answer to AskKnownPorts, whose fields it has, without the addresses that no task knows."""
+
+    term: Term
+    round: int
+    owner: Text
+    addresses: Many[Text]

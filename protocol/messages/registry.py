@@ -155,6 +155,17 @@ class PastUseRecord(Record, frozen=True):
     """The jobs for which room was being kept, and which therefore go first."""
 
 
+class GivenPortsRecord(Record, frozen=True):
+    """Key `given-ports/<owner>`: the ports that tasks may know as one service's, and which no other job may have."""
+
+    owner: str
+    """The service, as `ROLE/NAME`."""
+    addresses: tuple[str, ...] = ()
+    """Each is `HOST:PORT`."""
+    agents: tuple[AgentId, ...] = ()
+    """The agents of those tasks."""
+
+
 class EventsRecord(Record, frozen=True):
     """Key `events/<topic>`: the newest events of one topic of the journal, oldest first."""
 
@@ -279,6 +290,7 @@ AnyClusterRecord = (
     | HttpSecretRecord
     | SecretFilesRecord
     | PastUseRecord
+    | GivenPortsRecord
 )
 ClusterRecords = tuple[AnyClusterRecord, ...]
 
@@ -305,6 +317,7 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     PoolRecord: RecordKind("pool", "name"),
     MaintenanceRecord: RecordKind("maintenance"),
     PastUseRecord: RecordKind("past-use"),
+    GivenPortsRecord: RecordKind("given-ports", "owner"),
     EventsRecord: RecordKind("events", "topic"),
     AccessRecord: RecordKind("access"),
     SecretRecord: RecordKind("secret", "path"),
@@ -562,6 +575,12 @@ class SetPastUse(Message, frozen=True):
     firm: tuple[FrameworkId, ...] = ()
 
 
+class SetGivenPorts(Message, frozen=True):
+    """Replaces a GivenPortsRecord. One without addresses is deleted."""
+
+    record: GivenPortsRecord
+
+
 class AppendEvents(Message, frozen=True):
     """Appends the events that are newer than the topic's last one."""
 
@@ -701,6 +720,7 @@ Command = (
     | BanKey
     | AddJobKey
     | SetPastUse
+    | SetGivenPorts
 )
 FIRST_VERSION: dict[type[Message], int] = {
     SetCordon: 3,
@@ -728,6 +748,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     PutPool: 7,
     DropPool: 7,
     SetPoolState: 7,
+    SetGivenPorts: 8,
     SetTeams: 8,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""

@@ -54,6 +54,7 @@ COMMANDS = (
     "RemoveFramework",
     "SetWeight",
     "SetPastUse",
+    "SetGivenPorts",
     "SetQuotas",
     "PutTimeLimit",
     "PutPool",

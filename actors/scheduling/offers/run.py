@@ -103,7 +103,7 @@ def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budg
     move = state.tree.move
     still_open = state.open
     has_rules = bool(state.offer_limit.is_set or state.waiting or state.claims or state.borrowers or state.kept_for)
-    has_rules |= bool(state.facts.ephemeral_hosts() or state.facts.exclusive_hosts())
+    has_rules |= bool(state.facts.ephemeral_hosts() or state.facts.exclusive_hosts() or state.given_ports)
     for host in candidates:
         job = owed.first() if owed is not None and owed.order else first()
         if job is None:

@@ -39,6 +39,8 @@ class Preferences(msgspec.Struct, frozen=True):
     """Whether it is of a kind that declares its demand, and so needs no offer before."""
     is_service: bool = False
     is_on_every_host: bool = False
+    port_owner: str = ""
+    """The name under which ports are kept for the job; see `Host.given_ports`."""
     may_use_unlisted_ports: bool = False
     """Whether its fixed ports may lie outside a host's resources."""
     min_tasks: int | None = None
@@ -69,7 +71,11 @@ def _signature(demands: Sequence[Demand], preferences: Preferences) -> str:
     needs = [demand if demand.gang else replace(demand, count=1) for demand in demands]
     has_fixed_ports = any(demand.shape.ranges("ports") for demand in demands)
     rights = has_fixed_ports and preferences.may_use_unlisted_ports
-    return blake2b(msgspec.msgpack.encode((needs, rights)), digest_size=16).hexdigest()
+
+    # A service may have ports that are closed to others, so their searches tell nothing about its own.
+    has_ports = has_fixed_ports or any(demand.picked_ports for demand in demands)
+    owner = preferences.port_owner if has_ports and preferences.is_service else ""
+    return blake2b(msgspec.msgpack.encode((needs, rights, owner)), digest_size=16).hexdigest()
 
 
 class PendingDemand:

@@ -85,6 +85,11 @@ UNCOUNTED_TABLES = (
     ("MaintenanceRecord", "maintenance", (Column("WINDOWS", lambda row: len(row["maintenance"].get("windows", ()))),)),
     ("GoneAgentsRecord", "gone_agents", (Column("RANGES OF GONE AGENTS", lambda row: len(row.get("numbers", ()))),)),
     ("PastUseRecord", "past_use", (Column("AVERAGES OF PAST USE", lambda row: len(row["averages"])),)),
+    (
+        "GivenPortsRecord",
+        "given_ports",
+        (Column("SERVICE", "owner"), Column("KEPT PORTS", "addresses"), Column("KNOWN ON", "agents")),
+    ),
     ("AccessRecord", "access", (Column("ACCESS RULES", lambda row: len(row["table"].get("rules", ()))),)),
     ("AuditRecord", "audit", (Column("PRINCIPAL", "principal"), Column("ORDERS", lambda row: len(row["lines"])))),
     ("SecretRecord", "secrets", (Column("SECRET", "path"), Column("SET BY", "principal"))),

@@ -45,6 +45,7 @@ NOT_IN_A_CALM_RUN = {
     **dict.fromkeys(("Invite", "RevokeKeys", "UpdateKeys"), "lost in the tests of invitations"),
     **dict.fromkeys(("SetHttpSecret", "SignIn"), "repeated in the tests of logins"),
     **dict.fromkeys(("AskEndpoints", "ServiceEndpoints"), "lost in the tests of configuration"),
+    **dict.fromkeys(("AskKnownPorts", "KnownPorts"), "lost in the tests of given ports"),
     "OpenTunnel": "below the simulated network; a connection that gets no tunnel is closed, and made again",
     **dict.fromkeys(("ArrayFinished", "AcknowledgeArray"), "lost in the tests of arrays"),
     "Posted": "stays in its process",

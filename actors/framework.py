@@ -23,7 +23,7 @@ from ..protocol.ids import (
     role_error,
 )
 from ..protocol.messages.clients import QueryResult
-from ..protocol.messages.containers import FileData, SampleJob
+from ..protocol.messages.containers import FileData, PullImage, SampleJob
 from ..protocol.messages.hosts import HANDLES_DRAINS, InverseOffer
 from ..protocol.messages.jobs import SubmitJob
 from ..protocol.messages.scheduler import Instruction, OperationResult, Teardown
@@ -103,7 +103,7 @@ class SchedulingActions(Protocol):
         self, status: Status, path: str, data: bytes, offset_bytes: int, end: bool, operation_id: OperationId
     ) -> None: ...
     def answer(self, instruction: Instruction, ok: bool, reason: str, text: str, data: bytes) -> None: ...
-    def order(self, message: SubmitJob | Teardown | SampleJob) -> None: ...
+    def order(self, message: SubmitJob | Teardown | SampleJob | PullImage) -> None: ...
     def stop(self, failover: bool, outcome: str) -> None: ...
     def hurry(self) -> None: ...
     def set_time_limits(self, limits_ms: Mapping[TaskId, int]) -> None: ...
@@ -615,7 +615,7 @@ class Framework(Callbacks):
         """
         self._driving().update_info()
 
-    def send_order(self, order: SubmitJob | Teardown | SampleJob) -> None:
+    def send_order(self, order: SubmitJob | Teardown | SampleJob | PullImage) -> None:
         """Submit a job or remove another framework, with this framework's rights. A cron job's scheduler does that.
 
         Args:

@@ -14,27 +14,35 @@ from .workload import Workload
 
 
 class ImageLookups:
-    """Keeps no request: the leader asks another agent if an answer is lost."""
+    """Keeps no answer: the leader asks again, or asks another agent, if one is lost."""
 
     def __init__(self, workload: Workload) -> None:
         self._workload = workload
         self._leader = Address("")
+        self._running_pulls: set[str] = set()
 
     @handles(LookUpImage, sender=Sender.LEADER)
     def on_look_up(self, ctx: Context, sender: Address, message: LookUpImage) -> None:
         self._leader = sender
+        if message.lookup_id in self._running_pulls:
+            return
+        if message.pulls:
+            self._running_pulls.add(message.lookup_id)
+
         access = self._workload.access
         launch = LaunchContainer(
             ContainerId(message.lookup_id),
             FrameworkId(""),
-            Command((), container=message.container),
+            Command((), container=message.container, user=message.user),
             Resources(),
             principal=message.principal,
             team_name=access.team_in_role(message.principal, message.role),
         )
-        ctx.send(CONTAINERIZER, FindDigest(with_access(launch, access, message.principal, message.secrets)))
+        launch = with_access(launch, access, message.principal, message.secrets)
+        ctx.send(CONTAINERIZER, FindDigest(launch, message.pulls))
 
     @handles(ImageLookedUp, sender=Sender.PORT)
     def on_looked_up(self, ctx: Context, _sender: Address, message: ImageLookedUp) -> None:
+        self._running_pulls.discard(message.lookup_id)
         if self._leader:
             ctx.send(self._leader, message)

@@ -11,7 +11,7 @@ from ...protocol.errors import LocalError
 from ...protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
 from ...protocol.message_sizes import encoded
 from ...protocol.messages.clients import Query
-from ...protocol.messages.containers import FileData, ReadFile, SampleJob, WriteFile
+from ...protocol.messages.containers import FileData, PullImage, ReadFile, SampleJob, WriteFile
 from ...protocol.messages.exec_sessions import ExecResult, SignalContainer
 from ...protocol.messages.jobs import SubmitJob
 from ...protocol.messages.scheduler import (
@@ -177,7 +177,7 @@ class Requests:
         encoded("query", question)
         self.link.send_to_leader(question)
 
-    def order(self, message: SubmitJob | Teardown | SampleJob) -> None:
+    def order(self, message: SubmitJob | Teardown | SampleJob | PullImage) -> None:
         """Create, remove or sample a job, for the built-in schedulers; the result goes to `on_operation`."""
         self.link.check_running()
         self.expect(message.operation_id)

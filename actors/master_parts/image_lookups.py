@@ -1,4 +1,4 @@
-"""Finds the digest that an image's tag names now, for a client that pins it in a job.
+"""Finds the digest that an image's tag names now, for a client that pins it in a job; and pulls a service's next image.
 
 An agent asks the image's registry, since the client may neither reach that nor know the login. Nothing is stored: the
 client repeats its request until there is a result, so a new leader simply begins again.
@@ -10,22 +10,24 @@ from collections.abc import Iterator
 from itertools import islice
 
 import msgspec
+from msgspec.structs import replace
 
+from ...protocol.access import AGENT_USER
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, AgentId, OperationId, Principal
+from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import LookUpImage
 from ...protocol.messages.clients import ResolveImage
-from ...protocol.messages.containers import ImageLookedUp
+from ...protocol.messages.containers import ImageLookedUp, PullImage
 from ...protocol.messages.scheduler import OperationResult
-from ...protocol.messages.values import Demand
+from ...protocol.messages.values import ContainerSpec, Demand
 from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.validation.container import container_error
-from ...protocol.validation.image_reference import is_digest, is_movable
+from ...protocol.validation.image_reference import is_digest, is_in_sandbox, is_movable
 from ..actor import SECOND_US, Context, handles
 from ..scheduling import Request
-from ..tables.entries import AgentEntry
+from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.term_tables import TermPart, TermTables
 
 MAX_LOOKUPS = 1_000
@@ -46,11 +48,21 @@ class _Lookup(msgspec.Struct):
     asked_us: int | None = None
     digest: str = ""
     error: str = "no host that could run it is connected"
+    denial: str = ""
+    """It counts only if no other host finds the tag: each agent may have logins of its own."""
 
     def give_up_agent(self, error: str) -> None:
         del self.agents[0]
         self.asked_us = None
         self.error = error
+
+
+class _Pull(msgspec.Struct):
+    order: LookUpImage
+    agent_id: AgentId
+    polled_us: int = 0
+    repeat_at_us: int = 0
+    answer: ImageLookedUp | None = None
 
 
 class ImageLookups(TermPart):
@@ -59,6 +71,7 @@ class ImageLookups(TermPart):
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)
         self._lookups: dict[tuple[Principal, OperationId], _Lookup] = {}
+        self._pulls: dict[tuple[FrameworkId, AgentId, ContainerSpec, str], _Pull] = {}
 
     @handles(ResolveImage, sender=Sender.ANYBODY)
     def on_resolve(self, ctx: Context, sender: Address, message: ResolveImage) -> None:
@@ -81,6 +94,8 @@ class ImageLookups(TermPart):
 
         if lookup.agents:
             ctx.send(sender, OperationResult(message.operation_id, ok=True, data=lookup.digest.encode()))
+        elif lookup.denial:
+            ctx.send(sender, OperationResult(message.operation_id, ok=True, text=lookup.denial))
         else:
             ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=lookup.error))
 
@@ -88,27 +103,33 @@ class ImageLookups(TermPart):
         self._lookups = {
             key: lookup for key, lookup in self._lookups.items() if ctx.now_us - lookup.began_us < FORGET_US
         }
-        askers = (principal for principal, _ in self._lookups)
-        return self.cluster.access.is_full_for(ctx.principal, len(self._lookups), MAX_LOOKUPS, askers)
+        self._pulls = {key: pull for key, pull in self._pulls.items() if ctx.now_us - pull.polled_us < FORGET_US}
+        askers = [principal for principal, _ in self._lookups]
+        askers += (pull.order.principal for pull in self._pulls.values())
+        return self.cluster.access.is_full_for(ctx.principal, len(askers), MAX_LOOKUPS, askers)
 
     def _begin(self, ctx: Context, message: ResolveImage) -> _Lookup:
+        """Raises InvalidInput."""
+        order = self._make_order(ctx.principal, message.role, message.container)
+        if not is_movable(message.container.image):
+            raise InvalidInput("image: names no tag in a registry")
+        return _Lookup(order, list(islice(self._suitable_agents(message), MAX_HOSTS)), ctx.now_us)
+
+    def _make_order(self, principal: Principal, role: Role, container: ContainerSpec) -> LookUpImage:
         """Raises InvalidInput unless the asker could launch this image in this role."""
-        container = message.container
-        role = message.role
         names = [container.pull_secret] if container.pull_secret else []
         secrets: dict[str, SecretValue] = {}
         problem = (
             container_error(container)
-            or self.cluster.access.roles_error(ctx.principal, (role,))
-            or self.cluster.secrets.owner_error(ctx.principal, role, names)
+            or self.cluster.access.roles_error(principal, (role,))
+            or self.cluster.secrets.owner_error(principal, role, names)
             or self.cluster.secrets.resolve(role, names, secrets)
         )
-        if problem or not is_movable(container.image):
-            raise InvalidInput(problem or "image: names no tag in a registry")
+        if problem:
+            raise InvalidInput(problem)
 
         lookup_id = f"lookup-{self.term.number}-{self.cluster.next_number()}"
-        order = LookUpImage(self.term.number, lookup_id, ctx.principal, role, container, tuple(secrets.values()))
-        return _Lookup(order, list(islice(self._suitable_agents(message), MAX_HOSTS)), ctx.now_us)
+        return LookUpImage(self.term.number, lookup_id, principal, role, container, tuple(secrets.values()))
 
     def _suitable_agents(self, message: ResolveImage) -> Iterator[AgentId]:
         """Only a host that the task could run on gets its login."""
@@ -134,8 +155,66 @@ class ImageLookups(TermPart):
                 ctx.send(agent.address, lookup.order)
                 lookup.asked_us = ctx.now_us
 
+    @handles(PullImage, sender=Sender.FRAMEWORK)
+    def on_pull(self, ctx: Context, framework: FrameworkEntry, message: PullImage) -> None:
+        text = ""
+        try:
+            reason = self._advance_pull(ctx, framework, message)
+        except InvalidInput as error:
+            reason = "failed"
+            text = str(error)
+        ctx.send(framework.address, OperationResult(message.operation_id, ok=not reason, reason=reason, text=text))
+
+    def _advance_pull(self, ctx: Context, framework: FrameworkEntry, message: PullImage) -> str:
+        """Return the answer's reason; empty once the host has the image. Raises InvalidInput if it cannot get that."""
+        agent = self.cluster.agents.get(message.agent_id)
+        if agent is None or not agent.connected:
+            return "pending"
+        role = next((role for job, role in agent.used if job == framework.framework_id), None)
+        if role is None or not message.container.image:
+            raise InvalidInput("name an image, and a host that runs a task of the job")
+        if not agent.image_types or message.container.type not in ("", *agent.image_types):
+            return "unsupported"
+
+        key = (framework.framework_id, agent.agent_id, message.container, message.user)
+        if key not in self._pulls:
+            if self._is_full(ctx):
+                return "pending"
+            self._pulls[key] = self._begin_pull(framework, role, message)
+
+        pull = self._pulls[key]
+        if pull.answer is not None:
+            del self._pulls[key]
+            if pull.answer.error:
+                raise InvalidInput(f"on {agent.info.hostname}, {pull.answer.error}")
+            return ""
+
+        pull.polled_us = ctx.now_us
+        if ctx.now_us >= pull.repeat_at_us:
+            pull.repeat_at_us = ctx.now_us + ANSWER_US
+            agent.send_access(ctx, self.term.number, self.cluster.access)
+            ctx.send(agent.address, pull.order)
+        return "pending"
+
+    def _begin_pull(self, framework: FrameworkEntry, role: Role, message: PullImage) -> _Pull:
+        """Raises InvalidInput."""
+        owner = framework.info.principal
+        user = message.user or framework.info.user
+        problem = self.cluster.access.user_error(owner, user or AGENT_USER)
+        if problem:
+            raise InvalidInput(problem)
+
+        order = self._make_order(owner, role, message.container)
+        if is_in_sandbox(message.container.image):
+            raise InvalidInput("image: is in a sandbox, which only a task has")
+        return _Pull(replace(order, pulls=True, user=user), message.agent_id)
+
     @handles(ImageLookedUp, sender=Sender.KNOWN_AGENT)
     def on_looked_up(self, _ctx: Context, agent: AgentEntry, message: ImageLookedUp) -> None:
+        for pull in self._pulls.values():
+            if (pull.order.lookup_id, pull.agent_id) == (message.lookup_id, agent.agent_id):
+                pull.answer = message
+
         lookup = next(
             (lookup for lookup in self._lookups.values() if lookup.order.lookup_id == message.lookup_id), None
         )
@@ -146,3 +225,5 @@ class ImageLookups(TermPart):
             lookup.digest = message.digest
         else:
             lookup.give_up_agent(f"on {agent.info.hostname}, {message.error}")
+            if message.is_denied:
+                lookup.denial = lookup.error

@@ -78,6 +78,7 @@ FRAMEWORK_GRACE_US = 5 * SECOND_US
 FAULT_GRACE_US: dict[FaultKind, int] = {
     "unplaced": 5 * SECOND_US,
     "stranded": 5 * SECOND_US,
+    "mount-missing": 10 * SECOND_US,
     "not-scaling": 15 * SECOND_US,
     "unready": 30 * SECOND_US,
     "starved": 60 * SECOND_US,
@@ -578,6 +579,16 @@ def _of_fault(
             text = sentence(fault.text)
             remedy = "Correct the service, and retry."
             line = command("service", "retry", name)
+        case "volume-lost":
+            title = f"{name} has lost its volume"
+            text = f"{fault.text} was destroyed, or its host is gone. {name} does not start without its data."
+            remedy = "Restore the volume from a backup, and then retry. To start without the data, add --empty."
+            line = command("service", "retry", name)
+        case "mount-missing":
+            title = f"{name} waits for a volume"
+            text = f"{ready}. {sentence(fault.text)}"
+            remedy = "Provide the volume, or correct `mounts` in the service's file."
+            line = command("volume", "list")
         case "update-stopped" | "rolled-back":
             return _of_update(problem, name, progress, fault, severity, why)
         case "stranded":

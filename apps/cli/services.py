@@ -110,10 +110,12 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
         service._replace(data=with_sent_workdirs(cluster, service.spec.role, service.data, dry_run=dry_run))
         for service in services
     ]
+    # The same holds for a tag that its registry denies.
+    services = [service._replace(data=_with_pinned_images(cluster, service.spec, service.data)) for service in services]
+
     awaited: dict[str, _Wanted] = {}
     for data, spec, _ in services:
         advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances or spec.scale else [])
-        data = _with_pinned_images(cluster, spec, data)
         if dry_run:
             _print_plan(cluster, spec, data, _running(cluster, spec))
             continue
@@ -290,6 +292,10 @@ def why_blocked(row: Row) -> str:
         )
     if order := _awaited_order(row):
         return order
+    if row.get("volume_problem"):
+        return f"{row['name']}: {row['volume_problem']}"
+    if update.get("held_back"):
+        return f"{version} stops no copy yet: {update['held_back']}"
     if update.get("waiting"):
         return (
             f"{version} waits for a host that can take one more copy; "
@@ -347,9 +353,17 @@ def restart(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> No
     _change(cluster, name, "restart", wait)
 
 
-def retry(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
-    """Try now what waits after failures, was given up, or belongs to an update that has stopped."""
-    _change(cluster, name, "retry", wait)
+def retry(
+    name: Name,
+    wait: Wait = False,
+    empty: Annotated[bool, Option("--empty", help="Start with an empty volume in place of one that is lost.")] = False,
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Try now what waits after failures, was given up, or belongs to an update that has stopped.
+
+    A service whose only volume was lost waits for this command too. Restore the volume first, or give --empty.
+    """
+    _change(cluster, name, "retry", wait, empty=empty)
 
 
 def promote(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
@@ -403,7 +417,7 @@ def _note_if_scaled_to_zero(name: str, shown: Row) -> None:
 
 def _fail_if_given_up(name: str, row: Row, problem: str) -> None:
     update = row["update"]
-    if update["stopped"]:
+    if update["stopped"] or row.get("lost_volumes"):
         fail(problem)
     if update["overdue"]:
         fail(f"{problem or name}; gave up: {update['overdue']}")

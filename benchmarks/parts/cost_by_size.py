@@ -23,7 +23,7 @@ from mesos_actor.features.history.shell.store import HistoryStore, answer
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.hosting.log import JobLog
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.scheduler import CopyCounts, ServicePlan
+from mesos_actor.features.jobs.service.plan import CopyCounts, ServicePlan
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import Address, AgentId, OfferId, OperationId, Role

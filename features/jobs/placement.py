@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from ...protocol.ids import AgentId
-from ...protocol.messages.values import Offer, Status
+from ...protocol.messages.values import Offer, Status, VolumeMount
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.validation.network import taken_port
@@ -58,6 +58,14 @@ def _without_ports(offer: Offer, taken: ranges.Ranges) -> Offer:
     if free:
         resources += Resources((Resource(UNLISTED, ranges=free),))
     return replace(offer, resources=resources)
+
+
+def borrowing_refusal(mounts: Sequence[VolumeMount], offer: Offer) -> str | None:
+    """Why a task on this offer could not borrow these volumes, or None."""
+    for mount in mounts:
+        if mount.volume_id not in offer.borrowable_volumes:
+            return f"the volume {mount.volume_id} is being moved, or is not there"
+    return None
 
 
 def listed(resources: Resources) -> Resources:

@@ -84,6 +84,11 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
     def begin(self) -> None:
         threading.Thread(target=self._run, name="docker", daemon=True).start()
 
+    def pull_only(self, launch: LaunchContainer) -> None:
+        """Get the launch's image on the caller's thread, in place of `begin`. Raises MesosActorError, OSError."""
+        with closing(self.open_engine()) as self._engine:
+            self._image(as_host_user(launch))
+
     def _run(self) -> None:
         try:
             with closing(self.open_engine()) as self._engine, cancelled_by(self.cancelled):

@@ -41,7 +41,7 @@ from ...protocol.messages.containers import (
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.validation.team_limits import default_pids
 from ..host_paths.slow_starts import SlowStarts
-from ..images.errors import FULL_ERRNOS
+from ..images.errors import FULL_ERRNOS, ImageDenied, ImageError
 from ..images.logins import login_of
 from ..images.registry import RegistryOptions, look_up_digest
 from ..pipeline.command import CommandError
@@ -507,7 +507,7 @@ class DockerContainerizer:
         self._reporter.send(FileData(message.operation_id, 0, 0, error=text, closed=True))
 
     def _on_find_digest(self, message: FindDigest) -> None:
-        answer_lookup(message.launch, self._find_digest, self._calls.threads, self._reporter.send)
+        answer_lookup(message, self._find_digest, self._pull_image, self._calls.threads, self._reporter.send)
 
     def _find_digest(self, launch: LaunchContainer) -> str:
         """The agent asks the registry itself, so that it works alike with every engine."""
@@ -515,7 +515,16 @@ class DockerContainerizer:
         options = msgspec.structs.replace(
             self._registries, closed_subnet=closed_subnet, avoids_loopback=launch.avoids_loopback
         )
-        return look_up_digest(launch.command.image, options, login_of(launch, self._options.auth_file))
+        login = login_of(launch, self._options.auth_file)
+        try:
+            return look_up_digest(launch.command.image, options, login)
+        except ImageDenied as error:
+            if error.status != 404 and login is None:  # the engine may have a login that the agent does not know
+                raise ImageError(str(error)) from None
+            raise
+
+    def _pull_image(self, launch: LaunchContainer) -> None:
+        ContainerThread(self._open, self._options, "", "", lambda *_: None, self._pulls, None, {}).pull_only(launch)
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,

@@ -18,6 +18,14 @@ class ImageError(InvalidInput):
         """Whether the cause was a full disk; the image itself may be valid."""
 
 
+class ImageDenied(ImageError):
+    """The registry has answered with 401, 403 or 404. Many registries do not tell a missing image from a closed one."""
+
+    def __init__(self, text: str, status: int) -> None:
+        super().__init__(text)
+        self.status = status
+
+
 def from_os_error(what: str, error: OSError) -> ImageError:
     """Convert an OSError to an ImageError about `what`."""
     return ImageError(f"{what}: {error.strerror or error}", full=error.errno in FULL_ERRNOS)

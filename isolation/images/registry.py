@@ -34,7 +34,7 @@ from ...protocol.backoff import Backoff
 from ...protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest, parse_image_reference
 from ..outlet import Connect
 from .blob import digest_of, verified
-from .errors import ImageError, from_os_error
+from .errors import ImageDenied, ImageError, from_os_error
 from .logins import Login, login_advice
 from .manifest import (
     INDEXES,
@@ -381,7 +381,8 @@ class RegistrySource:
             text = "; ".join(problem.message or problem.code for problem in problems)[:500]
         if status in (401, 403):
             text = f"{text or 'not allowed'}; {login_advice(self._login)}"
-        return ImageError(f"{self._what}: {self._host} answers {status}: {text or answer.reason or 'no reason given'}")
+        text = f"{self._what}: {self._host} answers {status}: {text or answer.reason or 'no reason given'}"
+        return ImageDenied(text, status) if status in (401, 403, 404) else ImageError(text)
 
     def _authorize(self, challenge: str) -> str:
         """Answer the challenge and return the Authorization header for further requests. Raises ImageError."""
@@ -391,7 +392,7 @@ class RegistrySource:
             basic = "Basic " + base64.b64encode(f"{login.user}:{login.password}".encode()).decode()
         if scheme.lower() == "basic":
             if not basic:
-                raise ImageError(f"{self._what}: {self._host} wants a user and a password; {login_advice(None)}")
+                raise ImageDenied(f"{self._what}: {self._host} wants a user and a password; {login_advice(None)}", 401)
             return basic
         parameters = {match[1].lower(): match[2] or match[3] or "" for match in _PARAMETER(rest[:10_000])}
         realm = urlsplit(parameters.get("realm", ""))

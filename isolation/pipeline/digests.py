@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ...protocol.errors import MesosActorError
-from ...protocol.messages.containers import ImageLookedUp, LaunchContainer
+from ...protocol.messages.containers import FindDigest, ImageLookedUp, LaunchContainer
+from ..images.errors import ImageDenied
 from .threads import Threads
 
 MAX_LOOKUPS_PER_TENANT = 32
@@ -13,20 +14,26 @@ MAX_ERROR_CHARS = 1_000
 
 
 def answer_lookup(
-    launch: LaunchContainer,
+    message: FindDigest,
     find_digest: Callable[[LaunchContainer], str],
+    pull_image: Callable[[LaunchContainer], None],
     threads: Threads,
     send: Callable[[ImageLookedUp], None],
 ) -> None:
-    """Call `find_digest` on a thread, and `send` its result or its error."""
+    """Call `find_digest` or `pull_image` on a thread, and `send` the result or the error."""
+    launch = message.launch
 
     def work() -> ImageLookedUp:
         try:
+            if message.pulls:
+                pull_image(launch)
+                return ImageLookedUp(launch.container_id)
             return ImageLookedUp(launch.container_id, find_digest(launch))
         except (MesosActorError, OSError, ValueError) as error:
-            return ImageLookedUp(launch.container_id, error=str(error)[:MAX_ERROR_CHARS])
+            text = str(error)[:MAX_ERROR_CHARS] or type(error).__name__
+            return ImageLookedUp(launch.container_id, error=text, is_denied=isinstance(error, ImageDenied))
 
-    queue = f"lookups of {launch.tenant}"
+    queue = f"pulls of {launch.tenant}" if message.pulls else f"lookups of {launch.tenant}"
     if threads.unfinished(queue) < MAX_LOOKUPS_PER_TENANT:
         threads.run(work, send, queue)
     else:

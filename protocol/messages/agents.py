@@ -302,6 +302,9 @@ class LookUpImage(Message, frozen=True):
     role: Id[Role]
     container: ContainerSpec
     secrets: Few[SecretValue] = ()
+    pulls: bool = False
+    """As in FindDigest. The order is then repeated until it has an answer."""
+    user: Id[str] = ""
 
 
 class ShutdownFramework(Message, frozen=True):

@@ -111,7 +111,8 @@ class KillByOperator(Message, frozen=True):
 
 class ResolveImage(Message, frozen=True):
     """Client: which digest does this image's tag name, for a task with this role and these constraints? Answer:
-    OperationResult, whose `data` is the digest. While that is empty, repeat the request."""
+    OperationResult, whose `data` is the digest. If the registry denies the tag, `text` says so instead. While both
+    are empty, repeat the request."""
 
     operation_id: Id[OperationId]
     role: Id[Role]

@@ -15,7 +15,7 @@ from .access import SecretValue
 from .base import Message, Value
 from .bounds import MAX_ID_CHARS, Data, Few, Id, Many, Text
 from .operations import BoundVolume
-from .values import NO_LIMITS, Check, Command, FrameworkInfo, OutputLimit, Statistics, TaskLimits
+from .values import NO_LIMITS, Check, Command, ContainerSpec, FrameworkInfo, OutputLimit, Statistics, TaskLimits
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
 
@@ -155,6 +155,20 @@ class FindDigest(Message, frozen=True):
     """Find the digest that this launch would pull, and launch nothing. Answer: ImageLookedUp, with its container id."""
 
     launch: LaunchContainer
+    pulls: bool = False
+    """Get the image onto the host instead. The answer then has no digest."""
+
+
+class PullImage(Message, frozen=True):
+    """Service: get an image onto a host that runs a task of the service. Answer: OperationResult, at once. While its
+    reason is `pending`, repeat the request. `unsupported`: the host runs no such image. `failed`: the pull has."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+    agent_id: Id[AgentId]
+    container: ContainerSpec
+    user: Id[str] = ""
+    """As in Command. An image on the host's disk is read with this user's rights."""
 
 
 class ImageLookedUp(Message, frozen=True):
@@ -163,6 +177,8 @@ class ImageLookedUp(Message, frozen=True):
     lookup_id: Id[str]
     digest: Id[str] = ""
     error: Text = ""
+    is_denied: bool = False
+    """Whether the registry has answered that it has no such image for this login."""
 
 
 class ContainerStarted(Message, frozen=True):

@@ -256,6 +256,8 @@ FaultKind = Literal[
     "starved",
     "run-failed",
     "not-scaling",
+    "volume-lost",
+    "mount-missing",
 ]
 
 

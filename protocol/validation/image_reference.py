@@ -150,3 +150,9 @@ def _in_registry(text: str, rest: str) -> ImageReference:
     if not tag and not digest:
         tag = DEFAULT_TAG
     return ImageReference(REGISTRY, registry, repository, tag, digest)
+
+
+def is_in_sandbox(image: str) -> bool:
+    """Whether a valid image is a file or directory of the task's own sandbox."""
+    reference = parse_image_reference(image)
+    return reference.is_on_disk and not reference.path.startswith("/")

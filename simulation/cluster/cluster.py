@@ -174,6 +174,7 @@ class SimCluster:
         fields: dict[str, Any] = {"attributes": Attributes.parse(_attributes(attributes)), **(settings or {})}
         masters = tuple(master.address for master in self.masters)
         fields.setdefault("hostname", f"host{number}")
+        fields.setdefault("image_types", ("linux", "docker"))
         own = AgentSettings(masters=masters, resources=total, **fields)
         name = f"agent{number}"
         node = f"tcp://10.0.1.{number}:5051"

@@ -210,6 +210,7 @@ class ServiceFile(Shape, kw_only=True, dict=True, eq=False):
     kill_grace: Quantity = "10s"
     update: Update = msgspec.field(default_factory=Update)
     volume: Any = None
+    mounts: tuple[str, ...] = ()
 
     @property
     def fewest(self) -> int:
@@ -234,7 +235,7 @@ class ServiceFile(Shape, kw_only=True, dict=True, eq=False):
 
     @property
     def is_foreseeable(self) -> bool:
-        return super().is_foreseeable and not self.volume
+        return super().is_foreseeable and not self.volume and not self.mounts
 
 
 class BatchFile(msgspec.Struct, kw_only=True, eq=False):

@@ -26,8 +26,10 @@ from ...protocol.messages.containers import (
     DirectoryEntry,
     FileData,
     FileList,
+    FindDigest,
     ForgetContainer,
     GarbageCollected,
+    ImageLookedUp,
     KillContainer,
     LaunchContainer,
     ListFiles,
@@ -525,6 +527,10 @@ class FakeContainerizer:
                 self._watch(message.container_id)
         self._ends.send(FileData(message.operation_id, taken, taken, closed=whole))
 
+    def _on_find_digest(self, message: FindDigest) -> None:
+        error = "" if message.pulls else "a simulated host has no registry"
+        self._ends.send(ImageLookedUp(message.launch.container_id, error=error))
+
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,
         UpdateContainer: _on_update,
@@ -533,6 +539,7 @@ class FakeContainerizer:
         RecoverContainers: _on_recover,
         MeasureContainers: _on_measure,
         WriteFile: _on_write,
+        FindDigest: _on_find_digest,
     }
 
 

@@ -99,6 +99,13 @@ def _service_progress(service: Service, now_us: int) -> Progress:
         text = f"version {update['failed_version']} failed: {update['failure']}"
         faults.append(Fault("rolled-back", text=_cut(text)))
 
+    lost_volumes = service.volumes.lost()
+    mount_problem = service.mount_problem()
+    if lost_volumes:
+        faults.append(Fault("volume-lost", text=_cut(", ".join(lost_volumes))))
+    elif mount_problem:
+        faults.append(Fault("mount-missing", text=_cut(mount_problem)))
+
     stranded = state.stranded()
     if stranded:
         faults.append(Fault("stranded", len(stranded), stranded[0].task_id))

@@ -9,7 +9,7 @@ those, so its cost does not depend on the number of copies.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from typing import TypeVar
 
@@ -125,6 +125,10 @@ class Copy(msgspec.Struct, array_like=True):
     is_host_ephemeral: bool = False
     away: Copy | None = None
     """The last task of an empty slot, if that task's host is unreachable. The host may return with it (returns.py)."""
+    used_volumes: tuple[str, ...] = ()
+    """The ids of the slot's own volumes that may hold data."""
+    lost_volumes: tuple[str, ...] = ()
+    """Those of them that were found missing. The slot stays empty until its owner says how to go on (volumes.py)."""
 
 
 def is_ready(copy: Copy) -> bool:
@@ -589,6 +593,13 @@ class ServiceCopies:
         copy.ports = ()
         copy.is_stale = False
         self._persist(copy)
+
+    def set_volumes(self, copy: Copy, used: Iterable[str], lost: Iterable[str]) -> None:
+        """Change the slot's `used_volumes` and `lost_volumes`."""
+        volumes = tuple(sorted(set(used))), tuple(sorted(lost))
+        if volumes != (copy.used_volumes, copy.lost_volumes):
+            copy.used_volumes, copy.lost_volumes = volumes
+            self._persist(copy)
 
     # -- persistence ------------------------------------------------------------------------------------------------
 

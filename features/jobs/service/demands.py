@@ -30,11 +30,13 @@ MAX_IGNORED_TASKS = 100
 
 
 class ServiceDemands:
-    """The demands and kept rooms of one moment. `homes` are the agents of the copies' volumes."""
+    """The demands and kept rooms of one moment. `homes` are the agents of the copies' volumes, and `mount_homes` those
+    of the volumes in `mounts`."""
 
-    def __init__(self, state: MovableService, homes: Mapping[int, AgentId]) -> None:
+    def __init__(self, state: MovableService, homes: Mapping[int, AgentId], mount_homes: Mapping[str, AgentId]) -> None:
         self._state = state
         self._homes = homes
+        self._mount_homes = mount_homes
         self._watched = state.watched()
         self._owners = self._find_owners()
 
@@ -43,6 +45,7 @@ class ServiceDemands:
         state = self._state
         empty = [copy for copy in self._watched if not copy.task_id]
         owed = [copy for copy in empty if copy.room is not None and not (copy.room.is_given_up or copy.given_up)]
+        owed = [copy for copy in owed if not copy.lost_volumes]  # the job that restores them may need the room
 
         emptied_for_update = [copy for copy in owed if copy.successor is not None and copy.successor.is_alone]
         owed = [copy for copy in owed if copy.successor is None or not copy.successor.is_alone]
@@ -131,7 +134,11 @@ class ServiceDemands:
         if count:
             demand = replace(demand, count=count, spread=True, spare=count - anywhere)
             demand = replace(demand, needs_lasting_host=spec.needs_lasting_host)
-            yield self._with_peers(demand, version, copies), version.constraints
+            constraints = version.constraints
+            if version.borrowed:
+                home = self._mount_homes.get(version.borrowed[0].volume_id)
+                constraints += (parse_constraint(f"agent=={home}"),)
+            yield self._with_peers(demand, version, copies), constraints
 
     def _with_peers(self, demand: Demand, version: Version, copies: list[Copy]) -> Demand:
         """Tell the master which running tasks count for relations, as in `CopyCounts`.

@@ -54,7 +54,7 @@ class MovableService(ServiceState):
 
     def seeking_room(self) -> list[Missing]:
         """The next `stop-first` copy to move. It is only tried on offers, not launched."""
-        if self.replaces_first() or self.spec.volumes:
+        if self.replaces_first() or self.spec.uses_volumes:
             return []
 
         seekers = [

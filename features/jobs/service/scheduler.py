@@ -9,16 +9,14 @@ without the settled copies. The questions `{"do": "plan", "spec": {…}}` and `{
 from __future__ import annotations
 
 import json
-import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any
 
 import msgspec
 
-from ....actors.constraints import Constraint, Site, site_of, with_constraints
+from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
-from ....actors.reservations.plans import creation
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, TaskId, is_sidecar
@@ -31,8 +29,7 @@ from ....protocol.messages.values import Demand, FrameworkInfo, KeptRoom, Launch
 from ....protocol.priorities import PREEMPTIBLE_LABEL
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from ....protocol.validation.workdirs import workdir_labels
-from ..placement import HostPorts, lowest_ports, named_ports, take_from
-from ..scoring import SPREAD, Placement, has_zone
+from ..placement import HostPorts
 from ..specs.notify import notify_labels
 from ..specs.services import ServiceSpec, service_spec
 from ..specs.sidecars import launches
@@ -41,226 +38,14 @@ from .copies import Copy, is_over
 from .demands import ServiceDemands
 from .desired import differences
 from .hosts import MatchingHosts
+from .image_pulls import POLL_US, PULL, ImagePulls
+from .mounts import QUERY, ServiceMounts
+from .plan import CopyCounts, ServicePlan, SpreadWait
 from .probe_task import ProbeTask
 from .returns import ReturningService
-from .state import Missing, ServiceState
+from .state import Missing
 from .version import Version
 from .volumes import ServiceVolumes
-
-# -- the distribution of missing copies over offers --------------------------------------------------------------------
-# A successor ignores the task that it replaces, so a service with one copy on every host can still be updated. Tasks of
-# a version with other constraints are ignored too, so an update can always reach the new constraints.
-
-SPREAD_WAIT_US = 2_000_000
-"""How long missing copies wait for agents that are on offer to other frameworks."""
-MAX_ROUNDS = 8
-"""The successors of a service without relations are placed in at most so many rounds."""
-
-
-class SpreadWait:
-    """Limits the copies on one agent for a short time. Services that ask together get one agent each at first, and
-    would put all their copies there. (Delay scheduling: Zaharia et al., EuroSys 2010)"""
-
-    def __init__(self) -> None:
-        self.until_us = 0
-        self._agents = 0
-
-    def max_per_agent(self, state: ServiceState, offers: Sequence[Offer], now_us: int) -> int:
-        """Return an agent's even share of the copies during the wait, otherwise 0. Contention starts the wait."""
-        contended = max((offer.contended_agents for offer in offers), default=0)
-        # The room that workers get together with their driver is offered only once.
-        if contended and state.spec.placement == SPREAD and not state.spec.parent:
-            self.until_us = self.until_us or now_us + SPREAD_WAIT_US
-            self._agents = max(self._agents, len(offers) + contended)
-
-        if now_us >= self.until_us:
-            return 0
-        return math.ceil(state.spec.instances / self._agents)
-
-
-class CopyCounts:
-    """Where the copies are, for each set of constraints. Only slots that have changed are counted again.
-
-    `homes` are the agents that copies with a volume return to.
-    """
-
-    def __init__(self, state: ServiceState, homes: Mapping[int, AgentId]) -> None:
-        self.state = state
-        self._homes = homes
-        self._placements: dict[tuple[Constraint, ...], Placement] = {}
-        #: The versions for which the counts hold; None: count again.
-        self._basis: object = None
-        #: The sites at which copies were counted.
-        self._counted: dict[AgentId, Site] = {}
-
-    def remember_site(self, offer: Offer) -> None:
-        """Remember the site of an offer. If copies were counted at another for that agent, all are counted again."""
-        self.state.sites.note(offer)
-        site = self.state.sites[offer.agent_id]
-        if self._counted.get(offer.agent_id, site) != site:
-            self._basis = None
-
-    def refresh(self) -> None:
-        """Bring the counts up to date."""
-        state = self.state
-        basis = (state.wanted, state.former)
-        if self._basis != basis:
-            self._basis = basis
-            self._placements = {}
-            self._counted = {}
-
-        for constraints, placement in self._placements.items():
-            self._count(placement, constraints, state.uncounted)
-        state.uncounted = set()
-
-    def of(self, version: Version) -> Placement:
-        """The counts for this version, under the keys `SLOT.0` and `SLOT.1`: a slot has a task and a successor."""
-        if version.constraints not in self._placements:
-            self._placements[version.constraints] = Placement(version.constraints, self.state.spec.placement)
-            self._count(self._placements[version.constraints], version.constraints, self.state.copies)
-        return self._placements[version.constraints]
-
-    def is_far_enough(self, copy: Copy, agent_id: AgentId) -> bool:
-        """Whether a task of this slot on the agent would keep the distances to the tasks of the other slots."""
-        self.refresh()
-        placement = self.of(self.state.version_for(copy))
-        placement.remove(f"{copy.index}.0")
-        self.state.uncounted.add(copy.index)
-        return placement.has_room_at(self.state.sites[agent_id])
-
-    def _count(self, placement: Placement, constraints: tuple[Constraint, ...], indexes: Iterable[int]) -> None:
-        state = self.state
-        versions = filter(None, (state.wanted, state.former))
-        ignored_versions = [version.number for version in versions if version.constraints != constraints]
-        attributes = [relation.name for relation in placement.relations]
-
-        for index in indexes:
-            agents = self._agents_of(state.copies[index], ignored_versions)
-            sites = {agent_id: state.sites[agent_id] for agent_id in agents}
-            self._counted.update(sites)
-
-            placement.remove(f"{index}.0")
-            placement.remove(f"{index}.1")
-            countable = (site for site in sites.values() if all(name in site for name in attributes))
-            for number, site in enumerate(countable):
-                placement.add(f"{index}.{number}", site)
-
-    def _agents_of(self, copy: Copy, ignored_versions: Sequence[int]) -> Iterator[AgentId]:
-        """Yield the agent of the slot's task, or else of its volume; and that of its successor."""
-        agent_id: AgentId | None = copy.agent_id
-        if not agent_id and copy.index in self.state.members:
-            agent_id = self._homes.get(copy.index)
-        if agent_id and copy.version not in ignored_versions:
-            yield agent_id
-
-        if copy.successor and copy.successor.agent_id and self.state.version not in ignored_versions:
-            yield copy.successor.agent_id
-
-
-class ServicePlan:
-    """For each offer, the copies to launch there (`shares`), and the constraint that excludes more (`refusals`)."""
-
-    def __init__(
-        self, counts: CopyCounts, offers: Sequence[Offer], max_per_agent: int, missing: Sequence[Missing]
-    ) -> None:
-        self._max_per_agent = max_per_agent
-        #: the indexes of the offers that `max_per_agent` has kept a copy from
-        self.deferred: set[int] = set()
-        self.shares: list[list[Missing]] = [[] for _ in offers]
-        self.refusals = [""] * len(offers)
-        self._offers = offers
-        self._counts = counts
-        self._free = [offer.resources for offer in offers]
-        counts.refresh()
-        for group in missing:
-            self._plan(group, counts.of(group.version))
-            counts.state.uncounted.update(copy.index for copy in group.copies)  # what is planned may not be launched
-
-    def _take(self, placement: Placement, reserve: Callable[[int], bool], position: int) -> bool:
-        if 0 < self._max_per_agent <= placement.count_on(self._offers[position].agent_id):
-            self.deferred.add(position)
-            return False
-        return reserve(position)
-
-    def _reserve(self, version: Version, position: int) -> bool:
-        """Take the resources of one copy, with the disk of its new volumes, from an offer if they fit."""
-        spec = version.spec
-        free = [self._free[position]]
-        for volume in spec.volumes:
-            try:
-                plan = creation(free[0], spec.role, "new", volume.size_milli, "new", root=volume.disk)
-            except InvalidInput as error:
-                self.refusals[position] = f"volume.{error}"
-                return False
-            free[0] -= plan[0].consumed
-
-        if take_from(free, version.resources, spec.picked_ports, spec.fixed_ports(), index=0):
-            self._free[position] = free[0]
-            return True
-
-        taken = [port for port in spec.fixed_ports() if named_ports(free[0], (port,)) is None]
-        if taken:
-            self.refusals[position] = f"port {taken[0]} is in use there, or closed to this service"
-        elif lowest_ports(free[0], spec.picked_ports) is None:
-            self.refusals[position] = "it has too few free ports"
-        return False
-
-    def _match(self, copies: list[Copy], positions: list[int]) -> list[tuple[Copy, int]]:
-        """Give each of the chosen offers to a copy, if possible to one whose room is on that host. If another copy took
-        that room, the master would free the other's room for the queue, and keep one that is in use."""
-        owners: dict[AgentId, list[Copy]] = {}
-        for copy in reversed(copies):
-            if copy.room is not None:
-                owners.setdefault(copy.room.agent_id, []).append(copy)
-
-        matched: dict[int, tuple[Copy, int]] = {}
-        elsewhere = []
-        for position in positions:
-            at_home = owners.get(self._offers[position].agent_id)
-            if at_home:
-                copy = at_home.pop()
-                matched[copy.index] = (copy, position)
-            else:
-                elsewhere.append(position)
-
-        others = (copy for copy in copies if copy.index not in matched)
-        return [*matched.values(), *zip(others, elsewhere, strict=False)]
-
-    def _plan(self, missing: Missing, placement: Placement) -> None:
-        version = missing.version
-        offers = self._offers
-        take = partial(self._take, placement, partial(self._reserve, version))
-
-        # Empty slots are placed together. Successors go one at a time, because each ignores the task that it replaces.
-        # But each round ranks all offers, so many successors share a few rounds unless a relation needs exact counts.
-        rounds = [[copy for copy in missing.copies if copy.successor is None]]
-        successors = [copy for copy in missing.copies if copy.successor is not None]
-        size = 1 if placement.relations else 1 + len(successors) // MAX_ROUNDS
-        rounds += (successors[first : first + size] for first in range(0, len(successors), size))
-        chosen: dict[int, list[Copy]] = {}
-        for copies in filter(None, rounds):
-            key = f"{copies[0].index}.0"
-            present_site = placement.remove(key)
-            positions = placement.choose(offers, len(copies), take)
-            for copy, position in self._match(copies, positions):
-                site = site_of(offers[position])
-                chosen.setdefault(position, []).append(copy)
-                placement.add(f"{copy.index}.{int(copy.successor is not None)}", site)
-                if present_site is not None and present_site["agent"] == site["agent"]:
-                    present_site = None  # a slot counts only once on an agent
-
-            if present_site is not None and (copies[0].successor is not None or not positions):
-                placement.add(key, present_site)
-            if not positions and not placement.relations and not self.deferred:
-                break  # the offers are used up
-
-        for position, offer in enumerate(offers):
-            self.refusals[position] = self.refusals[position] or placement.refusal(offer) or ""
-            if position in chosen:
-                self.shares[position].append(missing._replace(copies=chosen[position]))
-                if placement.relations or has_zone(offer):
-                    self._counts.remember_site(offer)
-
 
 _WAKE = "wake"
 _SAMPLE = "sample-"
@@ -292,7 +77,6 @@ class Service(Framework):
         self.labels = {"mesos-actor/kind": "service"}
         if spec.parent:
             self.labels = {**self.labels, PARENT_LABEL: spec.parent}
-        self.state = ReturningService(spec)
         #: The last declared demand, as (version number, missing copies). None: declare it again.
         self.declared: list[tuple[int, int]] | None = None
         self._declared_demands: list[Demand] = []
@@ -307,9 +91,17 @@ class Service(Framework):
         self.host_ports = HostPorts()
         self.hosts = MatchingHosts()
         self.spread_wait = SpreadWait()
-        self.volumes = ServiceVolumes(self.state, {}, self.persist)
-        self.autoscaler = Autoscaler(self.state, {}, self.persist)
-        self.probe_task = ProbeTask(self.state, {}, self.persist)
+        self._load({})
+
+    def _load(self, kept: Mapping[str, bytes]) -> None:
+        self.state = ReturningService(self.spec, kept)
+        self.state.prepare_stop = self._prepare_stop
+        self.state.lacks_volume = self._lacks_volume
+        self.volumes = ServiceVolumes(self.state, kept, self.persist)
+        self.mounts = ServiceMounts(self.state)
+        self.pulls = ImagePulls(self.state)
+        self.autoscaler = Autoscaler(self.state, kept, self.persist)
+        self.probe_task = ProbeTask(self.state, kept, self.persist)
         self.counts = CopyCounts(self.state, self.volumes.homes)
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
@@ -343,12 +135,8 @@ class Service(Framework):
         return labels
 
     def on_start(self) -> None:
-        self.state = ReturningService(self.spec, self.kept)
+        self._load(self.kept)
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
-        self.volumes = ServiceVolumes(self.state, self.kept, self.persist)
-        self.autoscaler = Autoscaler(self.state, self.kept, self.persist)
-        self.probe_task = ProbeTask(self.state, self.kept, self.persist)
-        self.counts = CopyCounts(self.state, self.volumes.homes)
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.autoscaler.awaited = ""
@@ -357,14 +145,17 @@ class Service(Framework):
             self.reconcile(launched)
         self.declared = None
         self._declared_rooms = None
-        self.volumes.ask_at_us = self.hosts.ask_at_us = 0
+        self.volumes.ask_at_us = self.mounts.ask_at_us = self.hosts.ask_at_us = 0
         self._proceed()
 
     def on_disconnected(self) -> None:
         self.state.doubt_all()
 
     def on_rows(self, result: QueryResult) -> None:
-        if self.state.spec.every_host:
+        if result.operation_id.startswith(QUERY):
+            if self.mounts.apply_rows(result):
+                self._proceed()
+        elif self.state.spec.every_host:
             occupied = {agent_id for _, agent_id in self.state.launched()}
             hosts = self.hosts.apply_rows(result, self.state.wanted.constraints, occupied)
             if hosts is not None:
@@ -385,6 +176,10 @@ class Service(Framework):
         self.state.cover(hosts)
 
     def on_operation(self, result: OperationResult) -> None:
+        if result.operation_id.startswith(PULL):
+            self.pulls.apply_result(result, self._now_us())
+            self._wake_by(self._now_us() + TOGETHER_US)
+            return
         if not result.operation_id.startswith(_SAMPLE):
             self.volumes.apply_result(result)
             return
@@ -480,6 +275,33 @@ class Service(Framework):
         reasons = (self.volumes.waits_for(copy) for copy in self.state.watched())
         return next(filter(None, reasons), "")
 
+    def _mount_obstacle(self, copy: Copy, version: Version) -> str:
+        return self.mounts.obstacle(version, self.volumes.homes.get(copy.index))
+
+    def _lacks_volume(self, copy: Copy, version: Version) -> bool:
+        return bool(copy.lost_volumes or self._mount_obstacle(copy, version))
+
+    def _prepare_stop(self, copy: Copy) -> str:
+        return self._mount_obstacle(copy, self.state.wanted) or self.pulls.require_for(copy)
+
+    def mount_problem(self) -> str:
+        """Why a missing copy or an update waits for a volume in `mounts`; empty if none does."""
+        state = self.state
+        obstacles = [
+            self._mount_obstacle(copy, state.version_for(copy)) for copy in state.watched() if not copy.task_id
+        ]
+        obstacles += (self._mount_obstacle(copy, state.wanted) for copy in islice(state.outdated(), 1))
+        return next(filter(None, obstacles), "")
+
+    def _volume_problem(self) -> str:
+        lost = self.volumes.lost()
+        if not lost:
+            return self.mount_problem()
+        return (
+            f"its volume {lost[0]} was lost. Restore that, and then run: mesos-actor service retry {self.name}. To "
+            "start without the data, add --empty"
+        )
+
     def _occupied(self) -> list[tuple[TaskId, AgentId]]:
         """The tasks with their agents, and the agents of the volumes."""
         away = ((holder.task_id, holder.agent_id) for holder in self.state.away())
@@ -508,6 +330,8 @@ class Service(Framework):
         awaiting = self.state.slot_awaiting(status.task_id)
         if awaiting is not None:
             self._apply_return(awaiting, status)
+        if status.state is TaskState.RUNNING and self.state.spec.volumes:
+            self.volumes.note_running(status.task_id)
         known = self.state.apply_status(status, self._now_us())
         self._persist_changes()
         if known and not is_sidecar(status.task_id):
@@ -598,6 +422,7 @@ class Service(Framework):
             case {"do": "restart"}:
                 self.state.restart()
             case {"do": "retry"}:
+                self.volumes.retry_lost(accepts_empty=request.get("empty") is True)
                 self.state.retry()
             case {"do": "rollback"} if isinstance(request.get("to"), int | None):
                 self.state.roll_back(request.get("to"))
@@ -711,6 +536,8 @@ class Service(Framework):
                 }
                 for copy in copies
             ],
+            "lost_volumes": self.volumes.lost(),
+            "volume_problem": self._volume_problem(),
             "oversized": self.volumes.oversized(),
         }
 
@@ -735,10 +562,13 @@ class Service(Framework):
         if wake_us:
             self._wake_by(wake_us)
 
-        if needs_offers and self.state.spec.volumes:
+        # A copy that waits for its mounts needs no offer, but its own volume may be moved to them.
+        if self.state.spec.volumes and (needs_offers or self.mount_problem()):
             self._poll_volumes(now_us)
         if self.state.spec.every_host:
             self._poll_hosts(now_us)
+        self._poll_mounts(now_us)
+        self._poll_pulls(now_us)
         self._poll_gauge(now_us)
 
     def _declare_demand(self, now_us: int) -> bool:
@@ -754,7 +584,7 @@ class Service(Framework):
         if probe is not None:
             summary.append((probe.number, 0))
 
-        wishes = ServiceDemands(self.state, self.volumes.homes)
+        wishes = ServiceDemands(self.state, self.volumes.homes, self.mounts.homes)
         pairs = wishes.demands(groups)
         if probe is not None:
             pairs.append((Demand(Role(self.spec.role), probe.resources, 1), probe.constraints))
@@ -780,6 +610,18 @@ class Service(Framework):
         if query_id:
             self.query("volumes", {"role": self.spec.role, "prefix": self.volumes.prefix}, query_id)
         self._wake_by(self.volumes.ask_at_us)
+
+    def _poll_mounts(self, now_us: int) -> None:
+        for volume_id in self.mounts.due_volumes(now_us):
+            self.query("volumes", {"role": self.spec.role, "prefix": volume_id}, f"{QUERY}{volume_id}")
+        if self.mounts.homes:
+            self._wake_by(self.mounts.ask_at_us)
+
+    def _poll_pulls(self, now_us: int) -> None:
+        if self.pulls.is_busy and self.connected:
+            for request in self.pulls.due_requests(self.framework_id, now_us):
+                self.send_order(request)
+            self._wake_by(now_us + POLL_US)
 
     def _poll_hosts(self, now_us: int) -> None:
         query_id = self.hosts.next_query_id(now_us)
@@ -810,6 +652,7 @@ class Service(Framework):
             self.set_timer(_WAKE, max(0, at_us - self._now_us()) / 1_000_000)
 
     def _advance(self) -> None:
+        self.pulls.begin_step()
         for task_id, agent_id in self.state.advance(self._now_us()) + self.probe_task.due_kills():
             self.kill(task_id, agent_id)
         self._persist_changes()

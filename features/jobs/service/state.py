@@ -50,6 +50,12 @@ class ServiceState(DesiredService):
         self.unconfirmed: set[TaskId] = set()
         #: A task of the new version that was healthy and is unready -> since when.
         self.relapsed: dict[TaskId, int] = {}
+        #: Returns why `stop-first` could not replace this ready copy yet; empty if it could.
+        self.prepare_stop: Callable[[Copy], str] = lambda _copy: ""
+        #: The latest step's answer to that.
+        self.held_back = ""
+        #: Whether a task of this slot and version would lack a volume, so that it needs no offer.
+        self.lacks_volume: Callable[[Copy, Version], bool] = lambda _copy, _version: False
 
     def doubt_all(self) -> dict[TaskId, AgentId]:
         """Stop trusting what is known of the tasks. Returns those to reconcile."""
@@ -152,6 +158,7 @@ class ServiceState(DesiredService):
             self._give_up()
         if self.trial.stopped or self.trial.is_rollback or not self.is_updating:
             self.relapsed.clear()
+        self.held_back = ""
         if self.behind and not self.trial.stopped and not self.trial.is_paused:
             self._start_replacements(now_us)
         self._kill_surplus(now_us)
@@ -210,6 +217,11 @@ class ServiceState(DesiredService):
             if counts_as_parallel:
                 parallel_left -= 1
 
+            obstacle = self.prepare_stop(copy) if stop_first and is_ready(copy) else ""
+            if obstacle:
+                self.held_back = obstacle
+                continue
+
             copy.successor = Successor(since_us=now_us, is_alone=stop_first)
             self._persist(copy)
             if stop_first:
@@ -247,7 +259,7 @@ class ServiceState(DesiredService):
 
     def _can_get_successor(self, copy: Copy) -> bool:
         # With its volume on a draining agent, it could not start again.
-        is_stuck = self.spec.volumes and copy.agent_id in self.draining
+        is_stuck = self.spec.uses_volumes and copy.agent_id in self.draining
         return copy.successor is None and not is_stuck
 
     def _kill_surplus(self, now_us: int) -> None:
@@ -304,7 +316,7 @@ class ServiceState(DesiredService):
         }
         late = [task_id for task_id, since_us in self.relapsed.items() if now_us - since_us >= RELAPSE_US]
         if late:
-            self._fail_rollout(f"{late[0]} is no longer ready: {self.unready.get(late[0], 'Its checks do not pass')}")
+            self.fail_rollout(f"{late[0]} is no longer ready: {self.unready.get(late[0], 'Its checks do not pass')}")
         elif trial.since_us and now_us >= self._deadline_us(unhealthy):
             self._miss_deadline(healthy, unhealthy)
 
@@ -321,15 +333,17 @@ class ServiceState(DesiredService):
         has_outdated_tasks = any(self.copies[index].task_id for index in self.behind)
 
         if task_id and task_id in self.unready:
-            self._fail_rollout(f"{task_id} was not ready {limit}: {self.unready[task_id]}")
+            self.fail_rollout(f"{task_id} was not ready {limit}: {self.unready[task_id]}")
         elif task_id:
-            self._fail_rollout(f"{task_id} did not run {limit}")
+            self.fail_rollout(f"{task_id} did not run {limit}")
         elif healthy >= max(1, self.trial.ready_before) and not has_outdated_tasks:
             self._complete_rollout()  # the copies that find no room had none before either
+        elif self.held_back:
+            self.fail_rollout(f"no copy could be stopped {limit}: {self.held_back}")
         elif unhealthy:
-            self._fail_rollout(f"a copy of version {self.version} did not run {limit}: no host took it")
+            self.fail_rollout(f"a copy of version {self.version} did not run {limit}: no host took it")
         else:
-            self._fail_rollout(f"no copy could be stopped {limit}: too few are ready, or its volume's host is draining")
+            self.fail_rollout(f"no copy could be stopped {limit}: too few are ready, or its volume's host is draining")
 
     def _complete_rollout(self) -> None:
         for copy in [self.copies[index] for index in sorted(self.behind)]:
@@ -344,7 +358,8 @@ class ServiceState(DesiredService):
         self._persist_desired()
         self._persist_trial()
 
-    def _fail_rollout(self, why: str) -> None:
+    def fail_rollout(self, why: str) -> None:
+        """Let the update fail at the next `advance`. A rollback never fails."""
         if not self.trial.stopped and not self.trial.is_rollback:
             self.trial.stopped = why
             self._persist_trial()
@@ -407,6 +422,7 @@ class ServiceState(DesiredService):
             "failures": trial.failures,
             "stopped": trial.stopped if self.behind else "",
             "overdue": trial.stopped if self.is_updating and not self.behind else "",
+            "held_back": self.held_back,
             "can_go_back": self.rollback_target() is not None,
             "paused": trial.is_paused and self._is_held,
             "canaries": self._canaries if trial.needs_promotion and self._is_held else 0,
@@ -422,10 +438,11 @@ class ServiceState(DesiredService):
         empty: dict[int, Missing] = {}
         for copy in self.empty_slots(now_us):
             version = self.version_for(copy)
-            empty.setdefault(version.number, Missing(version, [], self._launch)).copies.append(copy)
+            if not self.lacks_volume(copy, version):
+                empty.setdefault(version.number, Missing(version, [], self._launch)).copies.append(copy)
         groups = list(empty.values())
 
-        waiting = self._due_successors(now_us)
+        waiting = [copy for copy in self._due_successors(now_us) if not self.lacks_volume(copy, self.wanted)]
         if waiting:
             groups.append(Missing(self.wanted, waiting, self._launch_successor))
         return groups
@@ -515,7 +532,7 @@ class ServiceState(DesiredService):
 
         self._task_ended(copy, status, now_us)
         if is_judged and self.former is not None and copy.failures >= self.spec.update.max_failures:
-            self._fail_rollout(_describe(status))
+            self.fail_rollout(_describe(status))
         if copy.successor is not None and not self.is_behind(copy):
             self._fill_with(copy, copy.successor)
 
@@ -561,9 +578,9 @@ class ServiceState(DesiredService):
         self._persist_trial()
         if self.trial.setbacks >= self.spec.update.max_failures + len(self.members) // 10:
             if task_id in self.unready:
-                self._fail_rollout(f"{task_id} is no longer ready: {self.unready[task_id]}")
+                self.fail_rollout(f"{task_id} is no longer ready: {self.unready[task_id]}")
             else:
-                self._fail_rollout(_describe(status))
+                self.fail_rollout(_describe(status))
 
     def _fill_with(self, copy: Copy, successor: Successor) -> None:
         """Fill an empty slot with the successor without waiting for its health: the slot needs that version anyway."""
@@ -591,7 +608,7 @@ class ServiceState(DesiredService):
         self.trial.failures += 1
         self._persist_trial()
         if self.trial.failures >= self.spec.update.max_failures:
-            self._fail_rollout(_describe(status))
+            self.fail_rollout(_describe(status))
 
 
 def part_of(task_id: TaskId) -> tuple[TaskId, str]:

@@ -14,7 +14,8 @@ from ....protocol.ids import TaskId
 from ....protocol.message_sizes import task_bytes
 from ....protocol.messages.values import Offer, Task
 from ....protocol.resources.bundle import Resources, port_resources
-from ..placement import fill, listed
+from ..placement import borrowing_refusal, fill, listed
+from ..specs.mounts import parse_mounts
 from ..specs.services import ServiceSpec
 from ..specs.sidecars import MAX_GROUPS_PER_VERSION
 
@@ -36,6 +37,7 @@ class Version:
         self.spec = spec
         self.shutdown_delay_ms = spec.shutdown_delay_ms(where)
         self.command = spec.to_command()
+        self.borrowed = parse_mounts(spec.mounts, spec.role, where)
         self.resources = spec.total_resources(where)
         #: What a demand says of one copy: its scalars and fixed ports.
         self.shape = self.resources + port_resources(spec.fixed_ports())
@@ -61,7 +63,8 @@ class Version:
         if self.spec.container is not None:
             published = self.spec.container.publish
 
-        volumes = {mount: table.size_milli for mount, table in zip(self.spec.mounts(0), self.spec.volumes, strict=True)}
+        own = zip(self.spec.own_mounts(0), self.spec.volumes, strict=True)
+        volumes = {mount: table.size_milli for mount, table in own}
         return (
             self.command,
             self.resources,
@@ -70,6 +73,7 @@ class Version:
             self.grace_ms,
             self.sidecars,
             volumes,
+            self.borrowed,
             self.spec.port_list(),
             published,
             self.checks,
@@ -82,7 +86,11 @@ class Version:
 
     def refusal(self, offer: Offer) -> str | None:
         """Why the agent of `offer` cannot run a task of this version, or None."""
-        return first_unmet(self.constraints, offer)
+        return first_unmet(self.constraints, offer) or self.mount_refusal(offer)
+
+    def mount_refusal(self, offer: Offer) -> str | None:
+        """Why a task on `offer` would lack a volume in `mounts`, or None."""
+        return borrowing_refusal(self.borrowed, offer)
 
     def fit(self, available: Resources, limit: int, room_bytes: int) -> tuple[list[Resources], Resources, int]:
         """Return the resources of up to `most` tasks that fit in `available` and in `room_bytes` of a message, and the
@@ -105,7 +113,8 @@ class Version:
     def _max_task_bytes(self, bundles: Sequence[Resources]) -> int:
         """The maximum encoded size of a task with any of these bundles."""
         nothing = Resources(())
-        plain = Task(TaskId(""), nothing, self.command, name=self.spec.name, limits=self.limits)
+        command = msgspec.structs.replace(self.command, mounts=self.borrowed)
+        plain = Task(TaskId(""), nothing, command, name=self.spec.name, limits=self.limits)
         size_bytes = (
             task_bytes(msgspec.structs.replace(plain, **self.checks))
             + NUMBERS_BYTES
@@ -120,8 +129,8 @@ class Version:
         command, ports = self.spec.port_command(self.command, resources)
         command.env[INDEX] = str(index)
         command.env[LAUNCH] = str(launch)
-        if self.spec.volumes:
-            command = msgspec.structs.replace(command, mounts=self.spec.mounts(index))
+        if self.spec.uses_volumes:
+            command = msgspec.structs.replace(command, mounts=(*self.spec.own_mounts(index), *self.borrowed))
 
         task = Task(
             task_id=task_id,

@@ -4,18 +4,22 @@ The agent of each volume, the copy's home, is persisted before the volume is cre
 corrects it: a copy adopts a volume that an earlier service of its name left, and is placed anew if its volume was never
 created, was destroyed, or is on an agent that is gone. While the agent is only away, the copy waits. No volume is
 created while an agent that may have it is away. All volumes of a copy have one home, where a missing one is created.
+
+A service's only copy has no peer from which it could fill a new volume. So if a volume that it has used is missing, the
+copy waits for its owner's `retry`. It does so even once the volume exists again, since a restore may be half done.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
 from ....actors.reservations import plans
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId
+from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.operations import BEING_MEASURED, TOO_FULL
@@ -98,7 +102,7 @@ class ServiceVolumes:
         if result.operation_id != self._query_id:
             return False
 
-        before = (self.may_create, dict(self.homes), self._absent)
+        before = (self.may_create, dict(self.homes), self._absent, self.lost())
         rows = [json.loads(row) for row in result.rows]
         is_whole = not result.next and any(row["state"] == "visible" for row in rows)
         silent = {row["agent_id"]: row["hostname"] for row in rows if row["agent_id"] and "volume_id" not in row}
@@ -114,6 +118,8 @@ class ServiceVolumes:
             home = self.homes.get(index)
             # A launch since the query may have created a volume that the answer lacks.
             is_current = self._state.copies[index].generation == generation and is_whole
+            if is_current and home not in silent and (home or not silent):
+                self._check_for_loss(self._state.copies[index], volume_ids, agents_by_volume.keys())
             if is_current and home not in (*agents, *silent):
                 if len(agents) == 1:
                     self._set_home(index, agents[0])
@@ -124,7 +130,46 @@ class ServiceVolumes:
             if agents or silent or not is_whole:
                 self._doubts[index] = _doubt(agents, [*silent.values()])
         self.may_create = self._idle_generations.keys() - self.homes.keys() - self._doubts.keys()
-        return before != (self.may_create, self.homes, self._absent)
+        return before != (self.may_create, self.homes, self._absent, self.lost())
+
+    def _check_for_loss(self, copy: Copy, volume_ids: Sequence[str], existing: AbstractSet[str]) -> None:
+        if copy.lost_volumes:
+            return
+
+        found = existing & set(volume_ids)
+        needed = {mount.volume_id for mount in self._state.spec.own_mounts(copy.index)}
+        lost = needed.intersection(copy.used_volumes) - found
+        if self._state.spec.instances > 1:
+            lost = set()
+        self._state.set_volumes(copy, used=found | lost, lost=lost)
+
+    def note_running(self, task_id: TaskId) -> None:
+        """A task that runs has its volumes, and may write to them."""
+        copy = self._state.by_task.get(task_id)
+        if copy is not None:
+            version = self._state.version_for(copy) if copy.task_id == task_id else self._state.wanted
+            volume_ids = (mount.volume_id for mount in version.spec.own_mounts(copy.index))
+            self._state.set_volumes(copy, used=(*copy.used_volumes, *volume_ids), lost=())
+
+    def lost(self) -> list[str]:
+        """The ids of the volumes for whose owner a copy waits."""
+        return [volume_id for copy in self._state.watched() for volume_id in copy.lost_volumes]
+
+    def retry_lost(self, *, accepts_empty: bool) -> None:
+        """Look for the lost volumes again. One that is still missing is created if the owner `accepts_empty`, and is
+        otherwise lost again. Raises InvalidInput."""
+        if accepts_empty and not self.lost():
+            raise InvalidInput(f"--empty: {self._state.spec.name} has lost no volume; see: mesos-actor volume list")
+
+        for copy in self._state.watched():
+            if copy.lost_volumes:
+                forgotten = copy.lost_volumes if accepts_empty else ()
+                self._state.set_volumes(copy, used=set(copy.used_volumes).difference(forgotten), lost=())
+                # Nothing may be created on the word of an earlier answer.
+                self.may_create.discard(copy.index)
+                self._absent = set()
+                self._query_id = ""
+                self.ask_at_us = 0
 
     def apply_result(self, result: OperationResult) -> None:
         """Remember the outcome of the first operation for a volume."""

@@ -22,10 +22,7 @@ from ....protocol.messages.bounds import MAX_GANG_TASKS
 from ....protocol.messages.clients import Needs, TimeRequest
 from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
 from ....protocol.priorities import MAX_NICE
-from ....protocol.resources.bundle import Resources
-from ....protocol.resources.details import volume_id_error
 from ....protocol.resources.text import shown
-from ....protocol.validation.mounts import mounts_error
 from ....protocol.validation.rules import command_error
 from ....protocol.validation.uris import uri_error
 from ....protocol.validation.workdirs import workdir_labels
@@ -47,10 +44,10 @@ from .fields import (
     parse_indexes,
     workdirs_in,
 )
+from .mounts import check_mounts, parse_mounts
 from .notify import check_notify, notify_labels
 from .placeholders import ITEM, PLACEHOLDER, VARIABLES, check_supported, fill, fill_uri, shell_line, values_of
 from .sidecars import GroupShape
-from .tables import parse_group_volume
 from .task_shape import CarriedFile
 from .templates import RESTART, SIGNALS
 
@@ -125,16 +122,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def volume_mounts(self, role: str, where: str = "task") -> tuple[VolumeMount, ...]:
         """Its `mounts`, in a job of `role`. Raises InvalidInput."""
-        volumes = (parse_group_volume(text, f"{where}.mounts") for text in self.mounts)
-        return tuple(VolumeMount(role, volume.name, volume.path, volume.read_only, borrowed=True) for volume in volumes)
-
-    def _check_mounts(self, where: str) -> None:
-        check_text("".join(self.mounts), f"{where}.mounts")
-        mounts = self.volume_mounts("*", where)
-        problems = [volume_id_error(mount.volume_id) for mount in mounts]
-        problems.append(mounts_error(msgspec.structs.replace(self.to_command(), mounts=mounts), Resources()))
-        if any(problems):
-            raise InvalidInput(f"{where}.mounts: {next(filter(None, problems))}")
+        return parse_mounts(self.mounts, role, where)
 
     def check(self, where: str) -> None:
         # Explicit base class: msgspec rebuilds Struct classes, so super() without arguments would not work.
@@ -161,7 +149,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
         self._check_outputs(where)
         if self.mounts:
-            self._check_mounts(where)
+            check_mounts(self.mounts, self.to_command(), where)
         if self.revocable and self.members():
             raise InvalidInput(f"{where}.revocable: a task with sidecars cannot be revocable; leave out one of them")
         if any(template.on_change == RESTART for shape in (self, *self.sidecar) for template in shape.template):

@@ -26,6 +26,7 @@ from .fields import (
     check_role,
     check_text,
 )
+from .mounts import check_mounts, parse_mounts
 from .notify import check_notify
 from .scale import ScaleTable
 from .sidecars import GroupShape
@@ -147,6 +148,9 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     volume: VolumeTable | tuple[VolumeTable, ...] | None = None
     """One or several persistent volumes for each copy, which then always runs on the same host. The default of `role`
     is then the service's name if you may use that role, and that of `update.order` is `stop-first`."""
+    mounts: tuple[str, ...] = ()
+    """Other persistent volumes of the service's role, also those that another service is using, as `VOLUME:NAME` in the
+    sandbox or, with an image, `VOLUME:PATH[:ro]`. All copies run on their host."""
 
     def with_instances(self, instances: int) -> ServiceSpec:
         """This spec with so many copies, or as near to that as its table `scale` allows."""
@@ -161,7 +165,12 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             return (self.volume,)
         return self.volume or ()
 
-    def mounts(self, index: int) -> tuple[VolumeMount, ...]:
+    @property
+    def uses_volumes(self) -> bool:
+        """Whether volumes, its own or mounted ones, decide where a copy runs."""
+        return bool(self.volumes or self.mounts)
+
+    def own_mounts(self, index: int) -> tuple[VolumeMount, ...]:
         """Where copy `index` sees its volumes."""
         return tuple(
             VolumeMount(self.role, volume.id_of(self.name, index), volume.path or volume.name)
@@ -237,15 +246,24 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             check_text(name, f"{where}.after")
         if self.at_most_one and self.update.order != STOP_FIRST:
             raise InvalidInput(f"{where}.at_most_one: with {START_FIRST} a copy runs twice; leave out update.order")
-        if self.every_host and self.volumes:
+        if self.every_host and self.uses_volumes:
             raise InvalidInput(f"{where}.every_host: a copy with a volume cannot follow the hosts; give `instances`")
         if self.volumes:
             check_volumes(self.volumes, self.name, self.instances)
-            problem = mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.mounts(0)), Resources())
+            problem = mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.own_mounts(0)), Resources())
             if problem:
                 raise InvalidInput(f"{where}.volume: {problem}")
             if self.role == "*" or self.update.order != STOP_FIRST:
                 raise InvalidInput(f"{where}.volume: needs a role other than '*', and update.order = '{STOP_FIRST}'")
+        if self.mounts:
+            self._check_mounts(where)
+
+    def _check_mounts(self, where: str) -> None:
+        check_mounts(self.mounts, msgspec.structs.replace(self.to_command(), mounts=self.own_mounts(0)), where)
+        own_prefixes = tuple(f"{self.name}.{volume.name}." for volume in self.volumes)
+        for mount in parse_mounts(self.mounts, self.role, where):
+            if mount.volume_id.startswith(own_prefixes):
+                raise InvalidInput(f"{where}.mounts: {mount.volume_id} is the service's own volume; leave it out")
 
     def _check_scale(self, where: str) -> None:
         table = self.scale

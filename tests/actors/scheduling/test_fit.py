@@ -13,7 +13,7 @@ from mesos_actor.features.jobs.batch.group import Group
 from mesos_actor.features.jobs.placement import HostPorts
 from mesos_actor.features.jobs.service.demands import ServiceDemands
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.scheduler import CopyCounts, ServicePlan
+from mesos_actor.features.jobs.service.plan import CopyCounts, ServicePlan
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import Address, AgentId, OfferId, Role

@@ -42,4 +42,4 @@ def test_the_etcd_example_is_a_valid_service() -> None:
 
     spec = service_spec(written | {"uris": []})
 
-    assert (spec.role, spec.update.order, spec.mounts(2)[0].volume_id) == ("etcd", "stop-first", "etcd.data.2")
+    assert (spec.role, spec.update.order, spec.own_mounts(2)[0].volume_id) == ("etcd", "stop-first", "etcd.data.2")

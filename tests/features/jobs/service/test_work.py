@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.scheduler import CopyCounts, ServicePlan
+from mesos_actor.features.jobs.service.plan import CopyCounts, ServicePlan
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.attributes import Attributes

@@ -1,0 +1,71 @@
+"""Services that mount the volumes of others."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.master import Master
+from mesos_actor.features.jobs.specs.services import service_spec
+from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.containers import FindDigest, ImageLookedUp, PullImage
+from mesos_actor.simulation.world.containers import FakeContainerizer
+from tests.features.jobs.service.service_scene import VOLUME, Scene
+
+pytestmark = pytest.mark.slow
+MOUNTS = ["db.data.0:shared"]
+
+
+@pytest.mark.parametrize("own", [{}, {"volume": VOLUME}])
+def test_the_copies_wait_for_the_volume_and_run_on_its_host(own: dict[str, Any]) -> None:
+    scene = Scene()
+    scene.apply("worker", mounts=MOUNTS, instances=3, **own)
+    assert "has no volume db.data.0" in scene.problems()
+
+    scene.apply("db", volume=VOLUME)
+    assert len(scene.tasks("worker")) == 3
+    assert scene.hosts("worker") == scene.hosts("db")
+
+    scene.restart_leader()
+    scene.do("db", "restart")
+    scene.do("worker", "restart")
+    assert scene.tasks("db") + scene.tasks("worker") == ["db.0.2", "worker.0.2", "worker.1.2", "worker.2.2"]
+    assert scene.problems() == ""
+
+
+def test_the_copies_follow_a_volume_that_is_made_anew() -> None:
+    scene = Scene()
+    scene.apply("db", volume=VOLUME)
+    scene.apply("worker", mounts=MOUNTS)
+    scene.lose_host_of("db")
+    assert "worker waits for a volume" in scene.problems()
+
+    scene.do("db", "retry", empty=True)
+    assert scene.tasks("worker") == ["worker.0.2"]
+    assert scene.hosts("worker") == scene.hosts("db")
+
+
+@pytest.mark.parametrize(("mount", "cause"), [("typo:x", "has no volume typo"), (MOUNTS[0], "is not on the host")])
+def test_an_update_to_a_mount_that_it_cannot_have_stops_nothing(mount: str, cause: str) -> None:
+    scene = Scene()
+    keys = {"volume": VOLUME, "constraints": ["hostname==host1"], "update": {"start_within": "10s"}}
+    scene.apply("db", volume=VOLUME, constraints=["hostname==host0"])
+    scene.apply("wiki", **keys)
+    scene.apply("wiki", mounts=[mount], **keys)
+
+    assert scene.tasks("wiki") == ["wiki.0.1"]
+    assert cause in scene.show("wiki")["update"]["failure"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "error"),
+    [
+        ({"every_host": True}, "cannot follow the hosts"),
+        ({"name": "db", "volume": VOLUME}, "own volume"),
+        ({"volume": VOLUME | {"name": "shared"}}, "no path may be that of another"),
+    ],
+)
+def test_mounts_that_could_never_work_are_refused(keys: dict[str, Any], error: str) -> None:
+    with pytest.raises(InvalidInput, match=error):
+        service_spec({"name": "worker", "command": ["true"], "mounts": MOUNTS, **keys})

@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import ssl
 import subprocess
 import sys
 import time
@@ -60,8 +61,9 @@ class Shop:
         return json.loads(self.run(*arguments, "--json"))
 
     def request(self, method: str) -> str:
-        request = urllib.request.Request(f"http://127.0.0.1:{self.port}/", method=method)
-        with urllib.request.urlopen(request, timeout=10) as response:
+        request = urllib.request.Request(f"https://127.0.0.1:{self.port}/", method=method)
+        trust = ssl.create_default_context(cafile=self.folder / "shop.crt")
+        with urllib.request.urlopen(request, timeout=10, context=trust) as response:
             return str(response.read().decode().strip())
 
     def order(self) -> list[tuple[str, str]]:

@@ -1,7 +1,7 @@
 """A tiny shop. It talks to PostgreSQL through `psql`, so that it needs no package.
 
 shop.py web PORT GREETING    POST places an order, and GET / counts the orders in each state
-shop.py worker               ships the orders
+shop.py worker               ships the orders, and writes their receipts
 """
 
 import signal
@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 CLAIM = """UPDATE orders SET state = 'packing'
 WHERE id IN (SELECT id FROM orders WHERE state = 'new' LIMIT 50 FOR UPDATE SKIP LOCKED) RETURNING id"""
@@ -51,6 +52,8 @@ def worker() -> None:
     while not stopping.is_set():
         if orders := sql(CLAIM).split():
             subprocess.run(["sleep", "1"], check=True)
+            for order in orders:
+                Path("receipts", order).write_text(f"Order {order} has been shipped\n")
             sql(f"UPDATE orders SET state = 'shipped' WHERE id IN ({','.join(orders)})")
         else:
             stopping.wait(1)

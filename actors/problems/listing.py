@@ -33,6 +33,7 @@ from ..wall_clock import MIN_STEP_US
 from .addresses import of_addresses
 from .drivers import of_drivers
 from .idle_tasks import of_idle_tasks
+from .image_volumes import of_image_volumes
 from .members import of_expired_users, of_lost_role, of_root_users
 from .memory_share import memory_share_rows
 from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, limit_obstacle, start_agent_command
@@ -79,6 +80,7 @@ FRAMEWORK_GRACE_US = 5 * SECOND_US
 FAULT_GRACE_US: dict[FaultKind, int] = {
     "unplaced": 5 * SECOND_US,
     "stranded": 5 * SECOND_US,
+    "mount-missing": 10 * SECOND_US,
     "not-scaling": 15 * SECOND_US,
     "unready": 30 * SECOND_US,
     "starved": 60 * SECOND_US,
@@ -361,7 +363,7 @@ def _held_volumes(view: View) -> Iterator[Problem]:
                     kind="volume-held",
                     severity="critical",
                     title=f"the volume {name} has lost a host during its move",
-                    text=f"{agent.info.hostname} has a complete copy, without whatever was written after the move began.",
+                    text=f"{agent.info.hostname} has a complete copy, without what was written after the move began.",
                     remedy="Use that copy, and restore a backup over it if that is newer.",
                     command=command("volume", "move", name, "--role", move.role, "--to", agent.agent_id),
                     agent_id=agent.agent_id,
@@ -598,6 +600,16 @@ def _of_fault(
             text = sentence(fault.text)
             remedy = "Correct the service, and retry."
             line = command("service", "retry", name)
+        case "volume-lost":
+            title = f"{name} has lost its volume"
+            text = f"{fault.text} was destroyed, or its host is gone. {name} does not start without its data."
+            remedy = "Restore the volume from a backup, and then retry. To start without the data, add --empty."
+            line = command("service", "retry", name)
+        case "mount-missing":
+            title = f"{name} waits for a volume"
+            text = f"{ready}. {sentence(fault.text)}"
+            remedy = "Provide the volume, or correct `mounts` in the service's file."
+            line = command("volume", "list")
         case "update-stopped" | "rolled-back":
             return _of_update(problem, name, progress, fault, severity, why)
         case "stranded":
@@ -734,6 +746,7 @@ def problems(view: View) -> list[Problem]:
             found += of_framework(view, finder, framework, names[framework.info.name] == 1)
         if framework.job is not None and framework.job.properties.has_copies:
             found += _of_loopback(framework)
+            found += of_image_volumes(framework)
     found.sort(key=lambda problem: problem.severity != "critical")
     return [_with_role(view, problem) for problem in found]
 

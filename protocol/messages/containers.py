@@ -15,7 +15,7 @@ from .access import SecretValue
 from .base import Message, Value
 from .bounds import MAX_ID_CHARS, Data, Few, Id, Many, Text
 from .operations import BoundVolume
-from .values import NO_LIMITS, Check, Command, FrameworkInfo, OutputLimit, Statistics, TaskLimits
+from .values import NO_LIMITS, Check, Command, ContainerSpec, FrameworkInfo, OutputLimit, Statistics, TaskLimits
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
 
@@ -155,6 +155,20 @@ class FindDigest(Message, frozen=True):
     """Find the digest that this launch would pull, and launch nothing. Answer: ImageLookedUp, with its container id."""
 
     launch: LaunchContainer
+    pulls: bool = False
+    """Get the image onto the host instead. The answer then has no digest."""
+
+
+class PullImage(Message, frozen=True):
+    """Service: get an image onto a host that runs a task of the service. Answer: OperationResult, at once. While its
+    reason is `pending`, repeat the request. `unsupported`: the host runs no such image. `failed`: the pull has."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+    agent_id: Id[AgentId]
+    container: ContainerSpec
+    user: Id[str] = ""
+    """As in Command. An image on the host's disk is read with this user's rights."""
 
 
 class ImageLookedUp(Message, frozen=True):
@@ -163,6 +177,17 @@ class ImageLookedUp(Message, frozen=True):
     lookup_id: Id[str]
     digest: Id[str] = ""
     error: Text = ""
+    is_denied: bool = False
+    """Whether the registry has answered that it has no such image for this login."""
+
+
+class ImageFacts(Value, frozen=True):
+    """What the agent must know about a container's image."""
+
+    check: Check | None = None
+    """The image's HEALTHCHECK, unless the task has turned it off."""
+    unmounted_paths: Few[Text] = ()
+    """The image's VOLUME directories that are in the container's own layer."""
 
 
 class ContainerStarted(Message, frozen=True):
@@ -170,6 +195,7 @@ class ContainerStarted(Message, frozen=True):
 
     container_id: ContainerId
     pid: int
+    image: ImageFacts | None = None
 
 
 class SlowContainer(Value, frozen=True):
@@ -226,6 +252,7 @@ class RecoveredContainer(Value, frozen=True):
     text: str = ""
     limitation: str = ""
     statistics: Statistics | None = None
+    image: ImageFacts | None = None
 
 
 class ContainersRecovered(Message, frozen=True):
@@ -263,6 +290,8 @@ class Usage(Value, frozen=True):
     """The sandbox's size at the last measurement. 0 without a disk limit, because it is then not measured."""
     disk_limit_bytes: int = 0
     """0: none."""
+    orphans_cpu_time_ms: int = 0
+    """Without cgroups: the CPU time of the detached processes whose container is unknown, and may be this one."""
 
 
 class ContainerUsage(Message, frozen=True):
@@ -546,6 +575,8 @@ class StartCheck(Message, frozen=True):
     """A probe passes only at the address where clients arrive, not on loopback."""
     sample: SampleTask | None = None
     """If given, there is a single probe, which answers this order."""
+    start_interval_ms: int = 0
+    """The pause between probes until one has passed; 0: the check's interval."""
 
 
 class StopChecks(Message, frozen=True):

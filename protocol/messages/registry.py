@@ -155,6 +155,17 @@ class PastUseRecord(Record, frozen=True):
     """The jobs for which room was being kept, and which therefore go first."""
 
 
+class GivenPortsRecord(Record, frozen=True):
+    """Key `given-ports/<owner>`: the ports that tasks may know as one service's, and which no other job may have."""
+
+    owner: str
+    """The service, as `ROLE/NAME`."""
+    addresses: tuple[str, ...] = ()
+    """Each is `HOST:PORT`."""
+    agents: tuple[AgentId, ...] = ()
+    """The agents of those tasks."""
+
+
 class EventsRecord(Record, frozen=True):
     """Key `events/<topic>`: the newest events of one topic of the journal, oldest first."""
 
@@ -219,7 +230,8 @@ class KeyRecord(Record, frozen=True):
     expires_us: int = 0
     """0: never."""
     is_expired: bool = False
-    """The key admits nobody. Its record stays, so that the user's jobs keep their credentials until a revocation."""
+    """The key admits nobody. A user's record stays so that her jobs keep their credentials for a while, and a job's
+    so that the job gets another key."""
 
 
 class BannedKeyRecord(Record, frozen=True):
@@ -279,6 +291,7 @@ AnyClusterRecord = (
     | HttpSecretRecord
     | SecretFilesRecord
     | PastUseRecord
+    | GivenPortsRecord
 )
 ClusterRecords = tuple[AnyClusterRecord, ...]
 
@@ -305,6 +318,7 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     PoolRecord: RecordKind("pool", "name"),
     MaintenanceRecord: RecordKind("maintenance"),
     PastUseRecord: RecordKind("past-use"),
+    GivenPortsRecord: RecordKind("given-ports", "owner"),
     EventsRecord: RecordKind("events", "topic"),
     AccessRecord: RecordKind("access"),
     SecretRecord: RecordKind("secret", "path"),
@@ -562,6 +576,12 @@ class SetPastUse(Message, frozen=True):
     firm: tuple[FrameworkId, ...] = ()
 
 
+class SetGivenPorts(Message, frozen=True):
+    """Replaces a GivenPortsRecord. One without addresses is deleted."""
+
+    record: GivenPortsRecord
+
+
 class AppendEvents(Message, frozen=True):
     """Appends the events that are newer than the topic's last one."""
 
@@ -701,6 +721,7 @@ Command = (
     | BanKey
     | AddJobKey
     | SetPastUse
+    | SetGivenPorts
 )
 FIRST_VERSION: dict[type[Message], int] = {
     SetCordon: 3,
@@ -728,6 +749,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     PutPool: 7,
     DropPool: 7,
     SetPoolState: 7,
+    SetGivenPorts: 8,
     SetTeams: 8,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""

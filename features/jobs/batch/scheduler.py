@@ -218,7 +218,7 @@ class Batch(Engine):
         self._proceed()
 
     def _bind_to_homes(self, unbound: BatchSpec) -> None:
-        """Make the state anew from its records, as after a restart, with the homes as constraints. Raises InvalidInput."""
+        """Make the state anew from its records, with the homes as constraints. Raises InvalidInput."""
         homes = mounts.VolumeHomes(self.roles[0], self._homes)
         mounts.place_at_homes(unbound, homes).check()
         self.persist(mounts.HOMES, msgspec.json.encode(homes))

@@ -1,4 +1,4 @@
-"""Containers with roots, volumes and namespaces of their own, by the whole linux containerizer on a real kernel."""
+"""Containers with roots, volumes and namespaces of their own, as an agent without cgroups makes them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ import pytest
 
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.images.unpack import unpack_here
-from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
+from mesos_actor.isolation.linux import container_isolators
+from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
@@ -20,6 +22,7 @@ from mesos_actor.protocol.messages.containers import (
     ContainersRecovered,
     ContainerStarted,
     ForgetContainer,
+    ImageFacts,
     KillContainer,
     LaunchContainer,
     RecoverContainers,
@@ -27,10 +30,11 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri, Volume
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import RealBench
+from tests.isolation.confinement.needs import NEEDS_IMAGES
 from tests.isolation.exec_sessions.port_bench import DESCRIBE, RunningTask
 from tests.isolation.images.image_files import archive, link, member, tar_of, write_layout
 
-pytestmark = pytest.mark.cgroup
+pytestmark = [NEEDS_IMAGES, pytest.mark.slow]
 BUSYBOX = "/usr/bin/busybox"
 TOOLS = ("sh", "id", "ls", "cat", "mount", "sleep", "env", "touch", "hostname", "ps", "mknod", "chroot")
 
@@ -97,11 +101,17 @@ class RootBench(RealBench):
         )
         self.across = f"oci:{layout}"
 
-        def make(path: Path) -> LinuxContainerizer:
+        def make(path: Path) -> ProcessContainerizer:
             config = ContainerizerConfig(
-                work_dir=path, executor_environment=lambda _: {}, volume_roots=(str(self.files),)
+                work_dir=path,
+                executor_environment=lambda _: {},
+                volume_roots=(str(self.files),),
+                settings=ContainerSettings(disk_watch_interval_ms=100),
             )
-            return LinuxContainerizer(config, launcher_idle_s=5, exit_repeat_us=400_000)
+            isolators = container_isolators(config, has_cgroups=False)
+            return ProcessContainerizer(
+                path, launcher_idle_s=5, exit_repeat_us=400_000, isolators=isolators, isolates_all=False
+            )
 
         super().__init__(work_dir, make)
 
@@ -131,24 +141,20 @@ class RootBench(RealBench):
 
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RootBench]:
-    # A helper process for each layer would take seconds here. test_unpack.py shows that both unpack the same.
+    # A helper process for each layer would be slow. test_unpack.py shows that both unpack the same.
     with patch("mesos_actor.isolation.confinement.isolator.unpack_in_helper", unpack_here):
         made = RootBench(tmp_path_factory.mktemp("roots") / "agent")
         yield made
     made.send(RecoverContainers(()))
     made.until(lambda: made.roots() == [], f"nothing is left: {made.roots()}")
-    tree = Path("/sys/fs/cgroup") / tree_name(made.work_dir)
-    made.until(lambda: not any(path.is_dir() for path in tree.iterdir()), "no cgroup is left")
     made.close()
-    tree.rmdir()
 
 
 @pytest.fixture
-def bench(_only_in_the_machine: None, request: pytest.FixtureRequest) -> Iterator[RootBench]:
-    made: RootBench = request.getfixturevalue("machine")
-    yield made
-    print("launcher:", (made.work_dir / "launcher" / "launcher.log").read_text())
-    shutil.rmtree(made.work_dir / "sandboxes", ignore_errors=True)
+def bench(machine: RootBench) -> Iterator[RootBench]:
+    yield machine
+    print("launcher:", (machine.work_dir / "launcher" / "launcher.log").read_text())
+    shutil.rmtree(machine.work_dir / "sandboxes", ignore_errors=True)
 
 
 def test_image_says_what_runs_where_and_as_whom(bench: RootBench) -> None:
@@ -297,7 +303,7 @@ def test_exec_shares_the_image_user_namespaces_and_privileges_of_its_task(bench:
     script = "".join(f'{tool}() {{ busybox {tool} "$@"; }}; ' for tool in ("sort", "grep", "readlink")) + DESCRIBE
     spec = ContainerSpec(image=bench.image, network="own")
     command = Command((f"{script}; sleep 1000",), shell=True, user="ann", container=spec)
-    task = RunningTask(bench, command, "described", has_cgroups=True)
+    task = RunningTask(bench, command, "described")
 
     assert task.run(script) == (task.output, 0)
 
@@ -305,3 +311,40 @@ def test_exec_shares_the_image_user_namespaces_and_privileges_of_its_task(bench:
     bench.send(KillContainer(task.name, 0))
     bench.expect(ContainerExited, task.name)
     bench.send(ForgetContainer(task.name))
+
+
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_writes_to_the_image_count_towards_the_disk_but_the_image_does_not(bench: RootBench, is_copied: bool) -> None:
+    name = ContainerId(f"full-{is_copied}")
+    script = "for file in /tmp/a $MESOS_SANDBOX/b; do head -c 700000 /dev/urandom >$file; done; sleep 1000"
+    command = Command((script,), shell=True, container=ContainerSpec(bench.across if is_copied else bench.image))
+    bench.send(LaunchContainer(name, FrameworkId("c1-0001"), command, Resources.of(disk=1)))
+
+    exited = bench.expect(ContainerExited, name)
+    bench.send(ForgetContainer(name))
+    assert exited.limitation == "disk"
+    assert 1_024 < int(exited.text.partition("in use ")[2].split()[0]) < 1_600
+
+
+def test_the_agent_hears_of_the_images_check_and_data_also_after_its_restart(bench: RootBench, tmp_path: Path) -> None:
+    layers = [bench.base, archive(member("real"), link("linked", "real"))]
+    volumes: dict[str, object] = {path: {} for path in ("/lost", "/linked/below", "/cache/")}
+    healthcheck = {"Test": ["CMD-SHELL", "true"], "Interval": 5 * 10**9}
+    layout = write_layout(tmp_path / "db", layers, packed=False, Volumes=volumes, Healthcheck=healthcheck)
+    mounts = tuple(Volume(str(bench.files / "data"), path) for path in ("/real", "/lost/below"))
+    name = bench.run("sleep 1000", ContainerSpec(f"oci:{layout}", volumes=mounts, ephemeral=("/cache",)))
+
+    image = bench.expect(ContainerStarted, name).image
+    assert image is not None and image.check is not None
+    assert image.unmounted_paths == ("/lost",)
+    assert (image.check.argv, image.check.interval_ms) == (("/bin/sh", "-c", "true"), 5_000)
+
+    bench.restart_agent()
+    bench.send(RecoverContainers((name,)))
+    assert [found.image for found in bench.expect(ContainersRecovered).containers] == [image]
+
+    unchecked = bench.run("true", ContainerSpec(f"oci:{layout}", healthcheck=False, read_only_root=True))
+    assert bench.expect(ContainerStarted, unchecked).image == ImageFacts()
+    bench.send(RecoverContainers(()))
+    bench.expect(ContainersRecovered)
+    bench.until(lambda: bench.roots() == [], "nothing is left")

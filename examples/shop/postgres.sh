@@ -5,6 +5,7 @@ if [ ! -d data/cluster ]; then
   rm -rf data/new
   printenv PGPASSWORD | initdb --username shop --pwfile /dev/stdin --auth scram-sha-256 data/new
   echo "host all all all scram-sha-256" >>data/new/pg_hba.conf
+  echo "host replication all all scram-sha-256" >>data/new/pg_hba.conf  # for the backups
   mv data/new data/cluster
 fi
 exec postgres -D data/cluster -h '*' -k ''

@@ -68,8 +68,13 @@ class Targets:
     def engine_name(self, launch: LaunchContainer) -> str:
         """Return the container's name in Docker Engine; empty if it does not run there."""
         container = launch.command.container
-        # Without cgroups, only the engine can run an image.
-        if container is None or not (container.type == DOCKER or (container.image and not self._has_cgroups)):
+        if container is None:
+            return ""
+
+        # Without cgroups, an agent prefers the engine if it has one. Only the agent's own containers have a context.
+        may_prefer_engine = bool(container.image) and not container.type and not self._has_cgroups
+        is_preferred = may_prefer_engine and not ExecContexts(self._work_dir).has(launch.container_id)
+        if container.type != DOCKER and not is_preferred:
             return ""
         return spec.engine_name(spec.agent_key(str(self._work_dir)), launch.container_id)
 
@@ -95,7 +100,10 @@ class Targets:
         if launch.command.container is not None and not context.confine:
             raise CommandError("the task's container was made by a plug-in")
         # Above the command are a terminal's relay, and the waiter and init of a pid namespace.
-        for _ in range(launch.command.terminal + 2 * ("pid" in context.confine.get("namespaces", ()))):
+        helpers = int(launch.command.terminal)
+        if "pid" in context.confine.get("namespaces", ()):
+            helpers += 1 if context.confine.get("no_init") else 2
+        for _ in range(helpers):
             if not (children := children_of(pid)):
                 raise CommandError(ENDED)
             pid = children[0]

@@ -157,6 +157,8 @@ class Command(Value, frozen=True):
     may use those processors too, and no cgroups are needed. Not in Docker Engine. (Slurm: task/affinity)"""
     rendered_endpoints: Strings = ()
     """Set by the agent: the host and ports of each endpoint that the files of its templates may name."""
+    fixed_ports: Few[int] = ()
+    """The host's ports that the user has named by number. Only these lead into a container from every address."""
 
     @property
     def image(self) -> str:

@@ -22,6 +22,7 @@ from tests.features.jobs.job_cluster import ask
 
 OLD = "sha256:" + "a" * 64
 NEW = "sha256:" + "b" * 64
+DENIED = "404"
 WEB = {"name": "web", "role": "ads", "container": {"image": "app:1"}}
 
 
@@ -39,7 +40,7 @@ class Bench:
     def answer(self, port: Any, message: FindDigest) -> None:
         digest = self.digests.pop(0)
         if digest is not None:
-            port._ends.send(ImageLookedUp(message.launch.container_id, digest, "no route"))
+            port._ends.send(ImageLookedUp(message.launch.container_id, digest, "no route", digest == DENIED))
 
     def ask(self, question: Any) -> Any:
         return asyncio.run(question(self))
@@ -69,6 +70,14 @@ def test_each_tag_of_a_group_is_looked_up_once_by_a_host_that_can(bench: Bench) 
 
     images = [shape.to_command().image for shape in (pinned, *pinned.members())]
     assert images == [f"app:1@{OLD}", f"tool@{NEW}", f"app:1@{OLD}", "app:1", "oci:/app", f"a@{NEW}"]
+
+
+def test_a_tag_is_refused_if_the_registry_denies_it_and_no_host_finds_it(bench: Bench) -> None:
+    bench.digests = [DENIED, OLD, DENIED, "", None]
+    assert bench.pin(WEB)["container"] == {"image": f"app:1@{OLD}"}
+
+    with pytest.raises(InvalidInput, match="the registry denies app:1"):
+        bench.pin(WEB)
 
 
 def test_a_moved_tag_is_told_and_an_outage_changes_nothing(bench: Bench, capsys: pytest.CaptureFixture[str]) -> None:

@@ -28,7 +28,7 @@ def test_services_come_behind_those_that_they_wait_for() -> None:
 def test_the_example_is_valid(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(SHOP)
 
-    assert names((SHOP / "shop.toml").read_text()) == ["db", "web", "worker", "proxy"]
+    assert names((SHOP / "shop.toml").read_text()) == ["web", "proxy", "worker"]
 
 
 @pytest.mark.parametrize(

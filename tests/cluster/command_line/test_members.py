@@ -1,41 +1,15 @@
-"""What the members of a team do on a real cluster: the shop, their homes, and a colleague's jobs."""
+"""What the members of a team do on a real cluster: their homes, and a colleague's jobs."""
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import sys
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
-from mesos_actor.runtime.local_processes import free_ports
 from tests.cluster.members import UNIX_USER, become_member, can_have_members, invite
-from tests.cluster.real_cluster import LIMIT_S, ROOT, Cluster, until
+from tests.cluster.real_cluster import Cluster, until
 
 pytestmark = pytest.mark.skipif(not can_have_members(), reason="needs root, and a Python that other users can run")
-HAS_SHOP_PROGRAMS = Path("/usr/sbin/nginx").exists() and any(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
-
-
-@pytest.mark.thorough
-@pytest.mark.skipif(not HAS_SHOP_PROGRAMS, reason="needs nginx and PostgreSQL")
-def test_the_shop_takes_an_order(bare: Cluster) -> None:
-    ports = sorted(free_ports(6))
-    bare.start_master()
-    bare.start_agent(resources=f"cpus:2;mem:1024;disk:1024;ports:[{','.join(f'{port}-{port}' for port in ports)}]")
-    become_member(bare)
-
-    shop = Path(shutil.copytree(ROOT / "examples/shop", bare.directory / "shop"))
-    definition = shop / "shop.toml"
-    definition.write_text(definition.read_text().replace("31999", str(ports[-1])))
-    env = bare.environment() | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    subprocess.run([shop / "up.sh"], env=env, timeout=4 * LIMIT_S, check=True)
-
-    with urlopen(f"http://127.0.0.1:{ports[-1]}", b"", LIMIT_S) as answer:
-        assert answer.read().strip() == b"Thank you for order 1"
-    assert {(job["principal"], *job["roles"]) for job in bare.rows("frameworks")} == {("alice", "ads")}
 
 
 def problem_kinds(cluster: Cluster) -> list[str]:

@@ -1,0 +1,45 @@
+"""What a service does when a volume is lost."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.features.jobs.service.service_scene import VOLUME, Scene
+
+pytestmark = pytest.mark.slow
+
+
+def test_the_only_copy_starts_empty_only_when_its_owner_says_so() -> None:
+    scene = Scene()
+    scene.apply("db", volume=VOLUME)
+    scene.lose_host_of("db")
+    scene.restart_leader()
+    scene.do("db", "retry")
+    scene.do("db", "restart")
+    scene.do("db", "scale", instances=0)
+    scene.apply("db", volume=VOLUME, instances=1, env={"VERSION": "2"})
+    assert scene.tasks("db") == []
+    assert "db has lost its volume" in scene.problems()
+
+    scene.do("db", "retry", empty=True)
+    assert scene.tasks("db") == ["db.0.2"]
+    assert scene.problems() == ""
+
+    scene.lose_host_of("db")
+    assert scene.tasks("db") == []
+
+
+def test_a_copy_with_peers_starts_empty() -> None:
+    scene = Scene()
+    scene.apply("etcd", volume=VOLUME, instances=2)
+    scene.lose_host_of("etcd")
+
+    assert len(scene.tasks("etcd")) == 2
+
+
+def test_no_empty_volume_can_be_accepted_in_advance() -> None:
+    scene = Scene()
+    scene.apply("db", volume=VOLUME)
+
+    with pytest.raises(AssertionError, match="db has lost no volume"):
+        scene.do("db", "retry", empty=True)

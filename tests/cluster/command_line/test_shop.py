@@ -80,7 +80,7 @@ def test_the_shop_keeps_its_orders_through_the_loss_of_a_host(bare: Cluster, rep
     bare.ok("service", "retry", "db", "--wait")
 
     def has_followed() -> bool:
-        return all(not row["task_id"].endswith(".1") for row in bare.rows("endpoints", "web"))
+        return all(not row["task_id"].endswith(".1") for row in bare.json("endpoints", "web"))
 
     until(has_followed, "new web servers")
     until(lambda: request("/") == "shipped|1", "the restored order")

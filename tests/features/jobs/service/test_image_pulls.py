@@ -32,7 +32,8 @@ class Registry:
 @pytest.fixture
 def registry(monkeypatch: pytest.MonkeyPatch) -> Registry:
     registry = Registry()
-    monkeypatch.setitem(FakeContainerizer._HANDLERS, FindDigest, lambda *pull: registry.pulls.append(pull))
+    handlers: dict[Any, Any] = FakeContainerizer._HANDLERS
+    monkeypatch.setitem(handlers, FindDigest, lambda *pull: registry.pulls.append(pull))
     return registry
 
 

@@ -16,7 +16,7 @@ from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, S
 from ....protocol.priorities import EXCLUSIVE_LABEL
 from ....protocol.resources.bundle import Resources, port_resources
 from ....protocol.validation.time_limits import task_size
-from ..placement import fill, listed
+from ..placement import borrowing_refusal, fill, listed
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from ..specs.dependencies import FINISHED, SAME_INDEX, Dependency
 from ..specs.jobs import TaskSpec
@@ -193,10 +193,7 @@ class Group:
     def _volume_refusal(self, offer: Offer) -> str | None:
         if not self.spec.mounts:
             return "the host is cordoned" if offer.is_cordoned else None
-        for mount in self.spec.volume_mounts(offer.role):
-            if mount.volume_id not in offer.borrowable_volumes:
-                return f"the volume {mount.volume_id} is being moved, or is not there"
-        return None
+        return borrowing_refusal(self.spec.volume_mounts(offer.role), offer)
 
     def _is_too_long_for(self, offer: Offer) -> bool:
         if not offer.max_time_limit_ms:

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any
 from collections.abc import Set as AbstractSet
+from typing import Any
 
 from msgspec.structs import replace
 

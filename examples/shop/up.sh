@@ -26,7 +26,8 @@ if [ -n "${RESTIC_REPOSITORY:-}" ]; then
 fi
 
 mesos-actor apply db.toml --role "$role" --wait
-mesos-actor apply migrate.toml --role "$role" --wait
+migration=$(mesos-actor apply migrate.toml --role "$role")
+mesos-actor wait "$migration"
 mesos-actor apply shop.toml --role "$role" --wait
 if [ -n "${RESTIC_REPOSITORY:-}" ] || has_secret restic-repository; then
   mesos-actor apply backup.toml --role "$role"

@@ -34,9 +34,9 @@ def repository() -> Iterator[str]:
         yield directory
 
 
-def start_host(cluster: Cluster, name: str, room: str, ports: list[int]) -> None:
+def start_host(cluster: Cluster, name: str, room: str, ports: list[int], env: dict[str, str] | None = None) -> None:
     ranges = ",".join(f"{port}-{port}" for port in ports)
-    cluster.start_agent(name, resources=f"{room};ports:[{ranges}]")
+    cluster.start_agent(name, resources=f"{room};ports:[{ranges}]", env=env)
 
 
 def test_the_shop_keeps_its_orders_through_the_loss_of_a_host(bare: Cluster, repository: str) -> None:
@@ -69,14 +69,15 @@ def test_the_shop_keeps_its_orders_through_the_loss_of_a_host(bare: Cluster, rep
     assert {(job["principal"], *job["roles"]) for job in bare.rows("frameworks")} == {("alice", "ads")}
     assert bare.ok("logs", "migrate").count("CREATE TABLE") == 1
 
-    start_host(bare, "h3", "cpus:2;mem:1024;disk:1024", ports[1:3])
+    start_host(bare, "h3", "cpus:2;mem:1024;disk:1024", ports[1:3], operator)
     bare.ok("cron", "trigger", "backup")
     until(lambda: "finished" in bare.ok("cron", "history", "backup"), "the backup")
 
     assert bare.cli("gone", "h1", "--lose", "db.data.0", env=operator).status == 0
     until(lambda: "db has lost its volume" in bare.cli("status").out, "the problem")
     bare.ok("volume", "create", "db.data.0", "--host", "h3", "--role", "ads", "--size", "512MiB")
-    bare.ok("apply", str(shop / "restore.toml"), "--wait")
+    bare.ok("apply", str(shop / "restore.toml"))
+    bare.ok("wait", "restore")
     bare.ok("service", "retry", "db", "--wait")
 
     def has_followed() -> bool:

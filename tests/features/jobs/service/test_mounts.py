@@ -8,6 +8,7 @@ import pytest
 
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.messages.operations import MoveVolume
 from tests.features.jobs.service.service_scene import VOLUME, Scene
 
 pytestmark = pytest.mark.slow
@@ -29,6 +30,19 @@ def test_the_copies_wait_for_the_volume_and_run_on_its_host(own: dict[str, Any])
     scene.do("worker", "restart")
     assert scene.tasks("db") + scene.tasks("worker") == ["db.0.2", "worker.0.2", "worker.1.2", "worker.2.2"]
     assert scene.problems() == ""
+
+
+def test_the_copies_move_with_the_volume() -> None:
+    scene = Scene()
+    scene.apply("db", volume=VOLUME)
+    scene.apply("worker", mounts=MOUNTS)
+    agents = [agent.agent_id for agent in scene.sim.agents]
+    target, _, source = sorted(agents, key=scene.hosts("db").__contains__)
+
+    scene.sim.clients.ask(lambda operation_id: MoveVolume(operation_id, "shop", "db.data.0", source, target))
+    scene.sim.run(60)
+    assert scene.tasks("db") + scene.tasks("worker") == ["db.0.2", "worker.0.2"]
+    assert scene.hosts("db") == scene.hosts("worker") == {target}
 
 
 def test_the_copies_follow_a_volume_that_is_made_anew() -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from mesos_actor import Resources, create_volume, reserve
+from mesos_actor.protocol.messages.operations import ChangeResources
 from tests.features.jobs.service.service_scene import VOLUME, Scene
 
 pytestmark = pytest.mark.slow
@@ -27,6 +29,22 @@ def test_the_only_copy_starts_empty_only_when_its_owner_says_so() -> None:
 
     scene.lose_host_of("db")
     assert scene.tasks("db") == []
+
+
+def test_the_copy_does_not_start_on_a_restore_that_may_be_half_done() -> None:
+    scene = Scene()
+    scene.apply("db", volume=VOLUME)
+    scene.lose_host_of("db")
+
+    agent_id = next(agent.agent_id for agent in scene.sim.agents if agent.up)
+    reserved = reserve(Resources.of(disk=64), "shop")
+    operations = (reserved, create_volume(reserved.result, "db.data.0", path="data"))
+    scene.sim.clients.ask(lambda operation_id: ChangeResources(operation_id, agent_id, operations))
+    scene.sim.run(30)
+    assert scene.tasks("db") == []
+
+    scene.do("db", "retry")
+    assert scene.hosts("db") == {agent_id}
 
 
 def test_a_copy_with_peers_starts_empty() -> None:

@@ -20,6 +20,7 @@ from ...protocol import variables
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, host_of, local
 from ...protocol.messages.agents import AskEndpoints, AskKnownPorts, KnownPorts, ServiceEndpoints
+from ...protocol.messages.bounds import MAX_MANY
 from ...protocol.messages.containers import ContainerFailed, LaunchContainer, RenderTemplates, TemplatesRendered
 from ...protocol.messages.exec_sessions import ExecResult
 from ...protocol.messages.values import Command, Task, Uri
@@ -295,7 +296,8 @@ class Configuration:
         team = self._workload.access.team_in_role(owner, entry.run.role)
         launch = replace(self._sessions.launch_of(entry.run), principal=owner, team_name=team)
         entry.is_rendering = True
-        _set_rendered(ctx, entry, _places_in(lists).union(entry.command.rendered_endpoints))
+        earlier = entry.command.rendered_endpoints if entry.launch is None else ()
+        _set_rendered(ctx, entry, [*earlier, *_places_in(lists)])
         ctx.send(TEMPLATES, RenderTemplates(launch, msgspec.json.encode(facts), entry.launch is None))
 
     @handles(TemplatesRendered, sender=Sender.PORT)
@@ -350,13 +352,14 @@ def _in_variables(task: Task) -> list[str]:
     return list(dict.fromkeys(name for text in texts for name in variables.services_in_variables(text)))
 
 
-def _places_in(lists: dict[str, tuple[Endpoint, ...]]) -> set[str]:
-    return {endpoint.place for endpoints in lists.values() for endpoint in endpoints}
+def _places_in(lists: dict[str, tuple[Endpoint, ...]]) -> list[str]:
+    return [endpoint.place for endpoints in lists.values() for endpoint in endpoints]
 
 
-def _set_rendered(ctx: Context, entry: _Entry, places: set[str]) -> None:
-    if places != set(entry.command.rendered_endpoints):
-        _change(entry, rendered_endpoints=tuple(sorted(places)))
+def _set_rendered(ctx: Context, entry: _Entry, places: list[str]) -> None:
+    rendered = tuple(dict.fromkeys(places))[:MAX_MANY]
+    if rendered != entry.command.rendered_endpoints:
+        _change(entry, rendered_endpoints=rendered)
         if entry.launch is None:  # a held launch is saved when it is released
             entry.run.save(ctx)
 

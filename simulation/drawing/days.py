@@ -32,7 +32,7 @@ STATUS_S = (180, 260, 350)
 """When in a shift the operator looks at `status`."""
 FAILOVER_SHARE = 0.25
 REBOOT_SHARE = 0.12
-COMPANION_SHARE = 0.15
+CLIENT_SHARE = 0.15
 SICKNESS_SHARE = 0.15
 RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
 """A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
@@ -58,7 +58,7 @@ def draw_day(seed: int) -> Trial:
 
     shape, sicknesses = _draw_sickness(random.Random(f"sickness {seed}"), shape)
     work += sicknesses
-    work += _draw_companions(random.Random(f"companions {seed}"), endless)
+    work += _draw_clients(random.Random(f"companions {seed}"), endless)
 
     faults.sort(key=lambda fault: fault.at_us)
     return Trial(
@@ -71,21 +71,14 @@ def draw_day(seed: int) -> Trial:
     )
 
 
-def _draw_companions(rng: random.Random, jobs: list[RunJob]) -> Iterator[RunJob]:
-    """Draw small services that mount the volume of another service, or are given its address."""
+def _draw_clients(rng: random.Random, jobs: list[RunJob]) -> Iterator[RunJob]:
+    """Draw small services that are given the address of another service."""
     for step in jobs:
-        name = step.file["name"]
-        needs = job_files.File()
-        if "volume" in step.file:
-            needs["mounts"] = [f"{name}.data.0:data"]
-        elif step.file.get("ports") == 1:
-            needs["env"] = {"PEER": f"{{{{ service.{name}.address }}}}"}
-
-        if needs and rng.random() < COMPANION_SHARE:
-            file = job_files.File(
-                name=f"{name}-user", command=job_files.command(job_files.ENDLESS_S), cpus=0.25, mem=64, **needs
-            )
-            file["role"] = step.file.get("role", "*")
+        if step.file.get("ports") == 1 and rng.random() < CLIENT_SHARE:
+            name = step.file["name"]
+            file = job_files.File(name=f"{name}-user", role=step.file.get("role", "*"), cpus=0.25, mem=64)
+            file["command"] = job_files.command(job_files.ENDLESS_S)
+            file["env"] = {"PEER": f"{{{{ service.{name}.address }}}}"}
             yield replace(step, at_us=step.at_us + 10 * SECOND_US, file=file)
 
 

@@ -107,6 +107,9 @@ def draw_volumes(rng: random.Random) -> list[AnyStep]:
         for _ in range(rng.randrange(4)):
             at_us = rng.randrange(4 * SECOND_US, 25 * SECOND_US)
             steps.append(workload.MoveVolume(at_us, "store.data.0", rng.choice((0, 1, 1, 1, 2))))
+        if rng.random() < 0.3:
+            file = _service("store-user", 1, role="store", cpus=0.1, mounts=["store.data.0:data"])
+            steps.append(RunJob(rng.randrange(10 * SECOND_US), file, "bo"))
     return steps
 
 

@@ -38,7 +38,7 @@ NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
     BatchSpec: {"notify"},
     TaskSpec: OF_THE_PROCESS | {"item_files", "stdout", "stderr", "warn_signal"},
     # `after` is carried out by `apply`, which sends one service at a time.
-    ServiceSpec: OF_THE_PROCESS | {"labels", "after", "notify"},
+    ServiceSpec: (OF_THE_PROCESS - {"env"}) | {"labels", "after", "notify"},
     UpdateSpec: set(),
     # These say where the number is read. What follows from the number is drawn.
     ScaleTable: {"https", "command", "shell", "json", "metric", "job", "port", "headers", "timeout"},

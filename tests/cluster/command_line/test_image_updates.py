@@ -1,0 +1,71 @@
+"""A member updates a database from a registry that lacks a tag, and then a layer."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.isolation.images.blob import digest_of
+from tests.cluster.members import become_member
+from tests.cluster.real_cluster import Cluster
+from tests.isolation.confinement.needs import BUSYBOX, NEEDS_IMAGES
+from tests.isolation.images.image_files import archive, blobs_of, member
+
+pytestmark = [NEEDS_IMAGES, pytest.mark.slow]
+SERVICE = """
+name = "db"
+command = ["/bin/sleep", "999"]
+volume = { name = "data", size = 8 }
+update = { max_failures = 1, healthy_after = "100ms" }
+container = { image = "IMAGE" }
+"""
+
+
+@pytest.fixture
+def registry(tmp_path: Path) -> Iterator[str]:
+    """The address of a registry of plain files."""
+    handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path / "registry"))
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+def push(repository: Path, tag: str) -> Path:
+    """Returns the file of the image's layer."""
+    layer = archive(member("bin/sleep", BUSYBOX.read_bytes(), mode=0o755), member("version", tag.encode()))
+    manifest, blobs = blobs_of([layer], packed=False)
+    for folder, files in (("blobs", blobs), ("manifests", {tag: manifest, digest_of(manifest): manifest})):
+        (repository / folder).mkdir(parents=True, exist_ok=True)
+        for name, data in files.items():
+            (repository / folder / name).write_bytes(data)
+    return repository / "blobs" / digest_of(layer)
+
+
+def test_the_database_stops_only_for_an_image_that_its_host_has(
+    cluster: Cluster, registry: str, tmp_path: Path
+) -> None:
+    def apply(tag: str, status: int, running: str) -> str:
+        cluster.write_file("db.toml", SERVICE.replace("IMAGE", f"{registry}/db:{tag}"))
+        ended = cluster.cli("apply", "db.toml", "--wait")
+        assert ended.status == status, ended
+        assert [row["task_id"] for row in cluster.json("endpoints", "db")] == [running]
+        return ended.err
+
+    repository = tmp_path / "registry/v2/db"
+    become_member(cluster)
+    push(repository, "1")
+    apply("1", status=0, running="db.0.1")
+
+    assert "the registry denies" in apply("2", status=2, running="db.0.1")
+
+    push(repository, "2").unlink()
+    assert "the image cannot be pulled" in apply("2", status=1, running="db.0.1")
+
+    push(repository, "2")
+    apply("2", status=0, running="db.0.2")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from pathlib import PurePosixPath
+from typing import NamedTuple
 
 from .messages.values import Command
 
@@ -12,6 +13,13 @@ REMEDY = "add a `volume` with that `path`; if the data may be lost, list the pat
 MAX_PATHS = 16
 """Of an image's paths, so many are considered."""
 MAX_PATH_CHARS = 200
+
+
+class ImageSummary(NamedTuple):
+    """What a registry says about an image. `data_paths` are read only for an image that is named by its digest."""
+
+    digest: str
+    data_paths: tuple[str, ...] = ()
 
 
 def unmounted_paths(declared: Iterable[str], command: Command, resolve: Callable[[str], str] = str) -> tuple[str, ...]:

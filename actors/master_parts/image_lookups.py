@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from ...protocol.access import AGENT_USER
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role
+from ...protocol.image_volumes import MAX_PATHS
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import LookUpImage
 from ...protocol.messages.clients import ResolveImage
@@ -24,7 +25,7 @@ from ...protocol.messages.values import ContainerSpec, Demand
 from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.validation.container import container_error
-from ...protocol.validation.image_reference import is_digest, is_in_sandbox, is_movable
+from ...protocol.validation.image_reference import is_digest, is_in_sandbox, is_movable, parse_image_reference
 from ..actor import SECOND_US, Context, handles
 from ..scheduling import Request
 from ..tables.entries import AgentEntry, FrameworkEntry
@@ -47,6 +48,7 @@ class _Lookup(msgspec.Struct):
     began_us: int
     asked_us: int | None = None
     digest: str = ""
+    data_paths: tuple[str, ...] = ()
     error: str = "no host that could run it is connected"
     denial: str = ""
     """It counts only if no other host finds the tag: each agent may have logins of its own."""
@@ -93,7 +95,9 @@ class ImageLookups(TermPart):
             del self._lookups[key]
 
         if lookup.agents:
-            ctx.send(sender, OperationResult(message.operation_id, ok=True, data=lookup.digest.encode()))
+            paths = () if is_movable(lookup.order.container.image) else lookup.data_paths
+            data = "\0".join((lookup.digest, *paths)).encode()
+            ctx.send(sender, OperationResult(message.operation_id, ok=True, data=data))
         elif lookup.denial:
             ctx.send(sender, OperationResult(message.operation_id, ok=True, text=lookup.denial))
         else:
@@ -111,8 +115,8 @@ class ImageLookups(TermPart):
     def _begin(self, ctx: Context, message: ResolveImage) -> _Lookup:
         """Raises InvalidInput."""
         order = self._make_order(ctx.principal, message.role, message.container)
-        if not is_movable(message.container.image):
-            raise InvalidInput("image: names no tag in a registry")
+        if parse_image_reference(message.container.image).is_on_disk:
+            raise InvalidInput("image: is in no registry")
         return _Lookup(order, list(islice(self._suitable_agents(message), MAX_HOSTS)), ctx.now_us)
 
     def _make_order(self, principal: Principal, role: Role, container: ContainerSpec) -> LookUpImage:
@@ -223,6 +227,7 @@ class ImageLookups(TermPart):
 
         if is_digest(message.digest):
             lookup.digest = message.digest
+            lookup.data_paths = message.data_paths[:MAX_PATHS]
         else:
             lookup.give_up_agent(f"on {agent.info.hostname}, {message.error}")
             if message.is_denied:

@@ -133,7 +133,10 @@ def _with_pinned_images(cluster: Connection, spec: ServiceSpec, data: dict[str, 
     def read_current() -> object:
         return [shown.get("spec") for shown in jobs.describe(cluster, _running(cluster, spec))]
 
-    return ImagePins(cluster, spec.role, read_current).pin(data, spec)
+    pins = ImagePins(cluster, spec.role, read_current)
+    pinned = pins.pin(data, spec)
+    pins.warn_of_missing_volumes(spec)
+    return pinned
 
 
 def _with_role(cluster: Connection, service: Definition, role: str) -> Definition:

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
+from ...protocol.image_volumes import ImageSummary
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
     ContainerExited,
@@ -43,7 +44,7 @@ from ...protocol.validation.team_limits import default_pids
 from ..host_paths.slow_starts import SlowStarts
 from ..images.errors import FULL_ERRNOS, ImageDenied, ImageError
 from ..images.logins import login_of
-from ..images.registry import RegistryOptions, look_up_digest
+from ..images.registry import RegistryOptions, look_up_image
 from ..pipeline.command import CommandError
 from ..pipeline.digests import answer_lookup
 from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, recovered_of
@@ -509,7 +510,7 @@ class DockerContainerizer:
     def _on_find_digest(self, message: FindDigest) -> None:
         answer_lookup(message, self._find_digest, self._pull_image, self._calls.threads, self._reporter.send)
 
-    def _find_digest(self, launch: LaunchContainer) -> str:
+    def _find_digest(self, launch: LaunchContainer) -> ImageSummary:
         """The agent asks the registry itself, so that it works alike with every engine."""
         closed_subnet = self._registries.closed_subnet if launch.team_name else ""
         options = msgspec.structs.replace(
@@ -517,7 +518,7 @@ class DockerContainerizer:
         )
         login = login_of(launch, self._options.auth_file)
         try:
-            return look_up_digest(launch.command.image, options, login)
+            return look_up_image(launch.command.image, options, login)
         except ImageDenied as error:
             if error.status != 404 and login is None:  # the engine may have a login that the agent does not know
                 raise ImageError(str(error)) from None

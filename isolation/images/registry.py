@@ -31,6 +31,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import NewConnectionError
 
 from ...protocol.backoff import Backoff
+from ...protocol.image_volumes import ImageSummary
 from ...protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest, parse_image_reference
 from ..outlet import Connect
 from .blob import digest_of, verified
@@ -417,13 +418,17 @@ class RegistrySource:
         return f"Bearer {token}"
 
 
-def look_up_digest(image: str, options: RegistryOptions, login: Login | None) -> str:
-    """Ask the registry once for the digest of the image's tag. Raises ImageError, InvalidInput."""
+def look_up_image(image: str, options: RegistryOptions, login: Login | None) -> ImageSummary:
+    """Ask the registry once for the digest of the image's tag or, if the image names its digest, for its VOLUME paths.
+    Raises ImageError, InvalidInput."""
     options = msgspec.structs.replace(
         options, max_tries=1, timeout_s=LOOKUP_TIMEOUT_S, connect_timeout_s=LOOKUP_CONNECT_TIMEOUT_S
     )
-    with contextlib.closing(RegistrySource(parse_image_reference(image), options, login)) as source:
-        return source.digest()
+    reference = parse_image_reference(image)
+    with contextlib.closing(RegistrySource(reference, options, login)) as source:
+        if reference.digest:
+            return ImageSummary(reference.digest, source.resolve().config.data_paths)
+        return ImageSummary(source.digest())
 
 
 class _BlobStream:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ...protocol.errors import MesosActorError
+from ...protocol.image_volumes import ImageSummary
 from ...protocol.messages.containers import FindDigest, ImageLookedUp, LaunchContainer
 from ..images.errors import ImageDenied
 from .threads import Threads
@@ -15,7 +16,7 @@ MAX_ERROR_CHARS = 1_000
 
 def answer_lookup(
     message: FindDigest,
-    find_digest: Callable[[LaunchContainer], str],
+    find_digest: Callable[[LaunchContainer], ImageSummary],
     pull_image: Callable[[LaunchContainer], None],
     threads: Threads,
     send: Callable[[ImageLookedUp], None],
@@ -28,7 +29,8 @@ def answer_lookup(
             if message.pulls:
                 pull_image(launch)
                 return ImageLookedUp(launch.container_id)
-            return ImageLookedUp(launch.container_id, find_digest(launch))
+            found = find_digest(launch)
+            return ImageLookedUp(launch.container_id, found.digest, data_paths=found.data_paths)
         except (MesosActorError, OSError, ValueError) as error:
             text = str(error)[:MAX_ERROR_CHARS] or type(error).__name__
             return ImageLookedUp(launch.container_id, error=text, is_denied=isinstance(error, ImageDenied))

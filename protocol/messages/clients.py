@@ -112,7 +112,8 @@ class KillByOperator(Message, frozen=True):
 class ResolveImage(Message, frozen=True):
     """Client: which digest does this image's tag name, for a task with this role and these constraints? Answer:
     OperationResult, whose `data` is the digest. If the registry denies the tag, `text` says so instead. While both
-    are empty, repeat the request."""
+    are empty, repeat the request. For an image that is named by its digest, the paths that it declares with VOLUME
+    follow in `data`, each after a NUL."""
 
     operation_id: Id[OperationId]
     role: Id[Role]

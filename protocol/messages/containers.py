@@ -179,6 +179,8 @@ class ImageLookedUp(Message, frozen=True):
     error: Text = ""
     is_denied: bool = False
     """Whether the registry has answered that it has no such image for this login."""
+    data_paths: Few[Id[str]] = ()
+    """For an image that was named by its digest: the paths that it declares with VOLUME."""
 
 
 class ImageFacts(Value, frozen=True):

@@ -82,7 +82,9 @@ def _draw_companions(rng: random.Random, jobs: list[RunJob]) -> Iterator[RunJob]
             needs["env"] = {"PEER": f"{{{{ service.{name}.address }}}}"}
 
         if needs and rng.random() < COMPANION_SHARE:
-            file = job_files.File(name=f"{name}-user", command=job_files.command(job_files.ENDLESS_S), cpus=0.25, mem=64, **needs)
+            file = job_files.File(
+                name=f"{name}-user", command=job_files.command(job_files.ENDLESS_S), cpus=0.25, mem=64, **needs
+            )
             file["role"] = step.file.get("role", "*")
             yield replace(step, at_us=step.at_us + 10 * SECOND_US, file=file)
 

@@ -96,7 +96,9 @@ class NetworkBench(RealBench):
         do(f"ip netns exec outside busybox httpd -p 80 -h {www}")
 
         def make(path: Path) -> LinuxContainerizer:
-            config = ContainerizerConfig(work_dir=path, executor_environment=lambda _: {}, container_subnet=SUBNET)
+            config = ContainerizerConfig(
+                work_dir=path, executor_environment=lambda _: {}, container_subnet=SUBNET, find_address=lambda: HOST
+            )
             return LinuxContainerizer(config, launcher_idle_s=5, exit_repeat_us=400_000)
 
         super().__init__(work_dir, make)
@@ -237,7 +239,7 @@ def test_network_survives_its_agent_and_leftovers_go(bench: NetworkBench) -> Non
 
 def test_teams_reach_only_their_own_containers_and_published_ports(bench: NetworkBench, tmp_path: Path) -> None:
     """A datagram that must not arrive is followed by one that must, so nothing waits for a timeout."""
-    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/24")
+    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/24", find_address=lambda: HOST)
     isolator.start(Log())
     ports = Resources.parse("ports:[31005-31006]")
     launches = [replace(of_team("a", "ads"), resources=ports), of_team("b", "ads"), of_team("c", "lab")]
@@ -301,7 +303,7 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
 
 @pytest.mark.thorough
 def test_a_teams_tracked_connections_open_nothing_of_others(bench: NetworkBench, tmp_path: Path) -> None:
-    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/29")
+    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/29", find_address=lambda: HOST)
     isolator.start(Log())
     with ExitStack() as stack:
 
@@ -352,7 +354,7 @@ def test_a_teams_tracked_connections_open_nothing_of_others(bench: NetworkBench,
 
 def test_a_segments_published_ports_are_closed_to_other_segments(bench: NetworkBench, tmp_path: Path) -> None:
     """`outside` reads the mark of what leaves this host, and sends with it as another host's container would."""
-    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/24")
+    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/24", find_address=lambda: HOST)
     isolator.start(Log())
     with ExitStack() as stack:
         for name, segment, ports in (("ads", 1, "31007-31007"), ("lab", 15, ""), ("db", 0, "31008-31008")):

@@ -127,3 +127,19 @@ def test_a_tag_is_pinned_although_a_message_is_lost(bench: Bench, monkeypatch: p
 
     assert bench.pin(WEB)["container"] == {"image": f"app:1@{OLD}"}
     assert lost
+
+
+@pytest.mark.parametrize(("path", "is_named"), [("/var/lib/database", True), ("/var/lib/db", False), ("/var", False)])
+def test_a_path_of_data_without_a_volume_is_named(
+    bench: Any, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], path: str, is_named: bool
+) -> None:
+    def answer(port: Any, message: FindDigest) -> None:
+        port._ends.send(ImageLookedUp(message.launch.container_id, OLD, data_paths=("/var/lib/db",)))
+
+    monkeypatch.setitem(FakeContainerizer._HANDLERS, FindDigest, answer)
+    data = WEB | {"volume": {"name": "data", "size": "10MiB", "path": path}}
+    pins = image_pins.ImagePins(bench, "ads")
+
+    assert pins.pin(data, service_spec(data))["container"] == {"image": f"app:1@{OLD}"}
+    pins.warn_of_missing_volumes(service_spec(data))
+    assert ("/var/lib/db;" in capsys.readouterr().err) is is_named

@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import sys
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
-from mesos_actor.runtime.local_processes import free_ports
 from tests.cluster.members import UNIX_USER, become_member, can_have_members, invite
-from tests.cluster.real_cluster import LIMIT_S, ROOT, Cluster, until
+from tests.cluster.real_cluster import Cluster, until
 
 pytestmark = pytest.mark.skipif(not can_have_members(), reason="needs root, and a Python that other users can run")
 

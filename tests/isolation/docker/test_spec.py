@@ -298,3 +298,13 @@ def test_a_teams_container_gains_no_privileges() -> None:
     launch = LaunchContainer(A, FrameworkId("f"), command, Resources(), private=True)
 
     assert create_parameters(launch, "app:1", "/s", "key", {})["HostConfig"]["SecurityOpt"] == ["no-new-privileges"]
+
+
+def test_a_team_cannot_choose_a_user_because_the_engines_users_are_the_hosts() -> None:
+    command = Command(("x",), user="999:999", container=ContainerSpec("app:1", user="root", init=True))
+    of_team = LaunchContainer(A, FrameworkId("f"), command, Resources(), private=True, team_name="ads")
+
+    body = parameters(command)
+    assert (body["User"], body["HostConfig"]["Init"]) == ("root", True)
+    with pytest.raises(CommandError, match="as its Unix user"):
+        create_parameters(of_team, "app:1", "/w/sandbox", "key", {})

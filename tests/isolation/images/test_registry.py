@@ -22,7 +22,7 @@ from mesos_actor.isolation.host_paths.rights import Reader, ReadRules
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.logins import Login
 from mesos_actor.isolation.images.manifest import decoded
-from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, look_up_digest
+from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, look_up_image
 from mesos_actor.isolation.images.store import ImageStore, StoredImage, provide
 from mesos_actor.protocol.messages.values import ContainerSpec
 from mesos_actor.protocol.validation.image_reference import ImageReference, parse_image_reference
@@ -462,11 +462,12 @@ def test_a_lookup_logs_in_and_needs_no_get_if_head_tells_the_digest(registry: Re
     digest = sha(registry.tags["v1"])
     registry.token = "token"
     registry.user = USER
-    assert look_up_digest(image, RegistryOptions(), Login(*USER)) == digest
+    assert look_up_image(image, RegistryOptions(), Login(*USER)).digest == digest
+    assert look_up_image(f"{image}@{digest}", RegistryOptions(), Login(*USER)) == (digest, ())
     with pytest.raises(ImageError, match="pull_secret"):
-        look_up_digest(image, RegistryOptions(), None)
+        look_up_image(image, RegistryOptions(), None)
 
     registry.requests.clear()
     handler: Any = registry.server.RequestHandlerClass
     handler.do_HEAD = lambda self: self.tell(200, Docker_Content_Digest=digest)
-    assert (look_up_digest(image, RegistryOptions(), None), registry.requests) == (digest, [])
+    assert (look_up_image(image, RegistryOptions(), None).digest, registry.requests) == (digest, [])

@@ -7,8 +7,6 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.master import Master
-from mesos_actor.features.jobs.specs.services import service_spec
-from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.containers import FindDigest, ImageLookedUp, PullImage
 from mesos_actor.simulation.world.containers import FakeContainerizer
 from tests.features.jobs.service.service_scene import VOLUME, Scene

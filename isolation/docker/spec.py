@@ -148,7 +148,6 @@ ENGINE_FIELDS = frozenset(
         # The agent carries these out, around the engine's container.
         *("uris", "output", "mounts", "secrets", "secret_uses", "ports", "expands", "templates", "given_endpoints"),
         "rendered_endpoints",
-        *("credential", "fresh_container", "results"),
         *("credential", "fresh_container", "results", "fixed_ports"),
         # These have errors of their own: the first two at the launch, and `input` at the first write.
         *("terminal", "group_volumes", "input"),

@@ -11,7 +11,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     container_pids_limit: int = 4_096
     """Default limit on a container's processes and threads; 0: no limit. Only with cgroups."""
     disk_watch_interval_ms: int = 15_000
-    """How often a sandbox's disk limit is checked; only with cgroups (Mesos: --container_disk_watch_interval, 15 s)."""
+    """How often a sandbox's disk limit is checked (Mesos: --container_disk_watch_interval, 15 s)."""
     home_max_bytes: int = 0
     """Disk limit for each home directory that the agent makes for a member of a team. 0: 1/10 of the file system, and
     at most 20 GiB."""

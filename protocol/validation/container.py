@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 
 from ..errors import InvalidInput
-from ..image_volumes import MAX_PATH_CHARS
-from ..messages.bounds import MAX_FEW
+from ..messages.bounds import MAX_FEW, MAX_PATH_CHARS
 from ..messages.values import ContainerSpec, Volume
 from ..resources.text import shown
 from .capabilities import remaining

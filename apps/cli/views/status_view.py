@@ -6,7 +6,6 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from ....actors.problems.problem import counted
 from ....runtime.connection import Connection
 from ...terminal.cells import age, printable, usage
 from ...terminal.listing import watchable
@@ -108,7 +107,8 @@ def summary_lines(status: StatusRow, style: Style, warnings: Sequence[str] = ())
         bar = f"{style.bar(fraction, BAR_LENGTH)} " if style.width >= 3 * BAR_LENGTH else ""
         yield f"{printable(name):<{indent}}{bar}{usage(name, used.get(name, 0), total[name])} used ({fraction:.0%})"
     if count := status["agents_without_cgroups"]:
-        yield wrapped("limits", f"{counted(count, 'host has', 'hosts have')} no cgroups, and so {WITHOUT_CGROUPS}")
+        hosts = "1 host has" if count == 1 else f"{count:,} hosts have"
+        yield wrapped("limits", f"{hosts} no cgroups, and so {WITHOUT_CGROUPS}")
     yield from (wrapped("warning", text) for text in warnings)
 
 

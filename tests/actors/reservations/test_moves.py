@@ -76,11 +76,13 @@ def test_one_copy_is_in_use_after_any_power_cut_and_the_order_can_be_repeated(
 ) -> None:
     sim = database()
     move_until(sim, phase)
-    for name, host in {"source": sim.agents[0].host, "target": sim.agents[1].host, "leader": sim.master.host}.items():
+    hosts = {"source": sim.agents[0].host, "target": sim.agents[1].host, "leader": sim.master}
+    for name, host in hosts.items():
         if victim in (name, "all"):
             host.crash(machine=True)
     sim.run(down_s)
-    sim.calm()
+    for host in hosts.values():
+        host.start()
 
     found = layout(sim, 70)
     assert sorted(found) == [EMPTY, HERE]

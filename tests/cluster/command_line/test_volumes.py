@@ -37,6 +37,35 @@ def test_data_outlives_tasks_frameworks_and_the_agent_until_it_is_destroyed(clus
     assert cluster.rows("resources", reserved="true") == []
 
 
+def test_a_service_moves_to_a_host_behind_nat_and_back_but_not_against_its_constraints(cluster: Cluster) -> None:
+    file = cluster.directory / "db.toml"
+    file.write_text(
+        'name = "db"\nshell = "echo row >>data/rows; exec sleep 999"\nconstraints = ["hostname!=small"]\n'
+        'volume = { name = "data", size = "10MiB" }\n'
+    )
+    cluster.ok("service", "apply", str(file), "--wait")
+    resources = "cpus:2;mem:512;disk:100"
+    cluster.start_agent("hidden", "--advertise", "hidden.invalid", resources=resources)
+    cluster.start_agent("small", resources=resources)
+
+    def await_rows(host: str, count: int) -> None:
+        def is_there() -> bool:
+            files = (cluster.directory / host).glob("**/volumes/roles/db/*/rows")
+            return [path.read_text() for path in files] == ["row\n" * count]
+
+        until(is_there, f"{host} has {count} rows")
+
+    await_rows("h1", 1)
+    assert "its constraint hostname!=small" in cluster.cli("volume", "move", "db.data.0", "--to", "small").err
+    assert "db.data.0: on hidden" in cluster.ok("volume", "move", "db.data.0", "--to", "hidden")
+    await_rows("hidden", 2)
+
+    assert "volume move db.data.0 --role db --to HOST" in cluster.cli("drain", "hidden").err
+    cluster.ok("volume", "move", "db.data.0", "--to", "h1")
+    await_rows("h1", 3)
+    cluster.ok("drain", "hidden", "--mark-gone", "--watch")
+
+
 def test_the_etcd_example_is_a_valid_service() -> None:
     written = tomllib.loads((ROOT / "examples/etcd/etcd.toml").read_text())
 

@@ -58,7 +58,7 @@ def draw_day(seed: int) -> Trial:
 
     shape, sicknesses = _draw_sickness(random.Random(f"sickness {seed}"), shape)
     work += sicknesses
-    work += _draw_clients(random.Random(f"companions {seed}"), endless)
+    work += _draw_clients(random.Random(f"clients {seed}"), endless)
 
     faults.sort(key=lambda fault: fault.at_us)
     return Trial(

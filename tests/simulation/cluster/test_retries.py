@@ -35,7 +35,6 @@ NOT_IN_A_CALM_RUN = {
     ),
     **dict.fromkeys(("RegistrationPart", "RegistrationPartReceived"), "lost in the tests of large registrations"),
     **dict.fromkeys(("ResolveImage", "LookUpImage"), "lost in the tests of image pins"),
-    "PullImage": "lost in the tests of image pulls",
     "ApplyTeams": "repeated in the tests of teams",
     **dict.fromkeys(("ApplyPool", "RemovePool"), "repeated in the tests of pools"),
     **dict.fromkeys(("Vacate", "Vacated"), "lost in the tests of results"),

@@ -2,7 +2,8 @@
 
 Three masters and three agents are started with `mesos-actor start`, as on six hosts (here they share a file system).
 A service, a batch, a scheduler written for Apache Mesos, a Slurm script and a Python program use them, while an update
-fails, the leading master is killed, and two users compete for room. The exit status is 0 only if all results are right.
+fails, the leading master is killed, two users compete for room, and a service crashes on the full cluster.
+The exit status is 0 only if all results are right.
 """
 
 from __future__ import annotations
@@ -176,14 +177,27 @@ class Tour:
             self.type(f"$(mesos-actor invite user {name}) --key-dir {name}")
 
         self.type("mesos-actor submit --key-dir alice --name alices --time-limit 1m --instances 1000 -- sleep 2")
-        self.cluster.until(lambda: self.count_cpus("alice") > 2 * AGENT_CPUS)
+        self.cluster.until(lambda: self.count_cpus("alice") >= 2 * AGENT_CPUS)
         self.type("mesos-actor submit --key-dir bob --name bobs --time-limit 1m --instances 25 -- sleep 2")
         self.cluster.until(lambda: self.count_cpus("bob") >= AGENT_CPUS)
         self.type("mesos-actor shares")
 
         self.type("mesos-actor wait --key-dir bob bobs && mesos-actor why --key-dir alice alices")
         check(self.count_cpus("alice") > 0, "Bob's batch has finished while Alice's, which came first, goes on")
+
+    def crash_a_service(self) -> None:
+        self.chapter("A service crashes on the full cluster, and gets its room back")
+        self.type("mesos-actor hosts")
+        before = self.list_ready_copies()
+        self.type("mesos-actor exec web.0 -- sh -c 'kill -9 $(cat pid)' || true")  # the session may die with the copy
+        self.cluster.until(lambda: self.list_ready_copies() - before)
+        self.type("mesos-actor endpoints web")
+        is_back = len(self.list_ready_copies()) == len(before)
+        check(is_back and self.count_cpus("alice") > 0, "the copy is back, ahead of Alice's waiting tasks")
         self.type("mesos-actor cancel --key-dir alice alices")
+
+    def list_ready_copies(self) -> set[str]:
+        return {row["task_id"] for row in json.loads(self.output("mesos-actor", "endpoints", "web", "--json"))}
 
     def count_cpus(self, user: str) -> float:
         shares = json.loads(self.output("mesos-actor", "shares", "--json"))
@@ -253,6 +267,7 @@ def show(cluster: LocalCluster, clients: str, page: bool) -> None:
             tour.update_a_service()
             tour.share_and_fail_over()
             tour.share_between_users()
+            tour.crash_a_service()
             tour.run_a_slurm_script()
             tour.run_python()
             tour.look_back()

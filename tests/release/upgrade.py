@@ -23,6 +23,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 from pathlib import Path
 from typing import Any
 
@@ -125,6 +126,7 @@ class Site(ClusterProcesses):
         self.m1 = next(iter(self.masters.values()))
         self.command = LocalProcess("command", directory, self.old.program, self.environment(), apart=True)
         self.count = self.actor_pid = 0
+        self.invitation = self.http_secret = ""
 
     def environment(self) -> dict[str, str]:
         env = super().environment() | {"MESOS_ACTOR_MASTERS": ",".join(self.masters), "PYTHONPATH": ""}
@@ -142,7 +144,7 @@ class Site(ClusterProcesses):
     def form(self) -> None:
         self.m1.execute(*self.m1.program, "init")
         for port, master in zip(self.ports, self.masters.values(), strict=True):
-            master.start(f'as = "master"\nport = {port}', "--initialize")
+            master.start(f'as = "master"\nport = {port}\nhttp = "on"', "--initialize")
         isolation = '"cgroups"\nconfine_all = true' if self.has_cgroups else '"process"'
         resources = "cpus:6;mem:1500" if self.has_cgroups else "cpus:4;mem:1500"  # a single host holds all the work
         for agent in self.agents:
@@ -244,8 +246,49 @@ class Site(ClusterProcesses):
         if self.has_cgroups:
             assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in self.pids}) == count
             assert len({Path(f"/proc/{pid}/ns/mnt").readlink() for pid in self.pids}) == count
+        self.admit_people()
+        self.fill_volume()
         self.fill_queue()
         self.check(old)
+
+    def admit_people(self) -> None:
+        """Ann joins, Bob keeps his invitation for later, and a program gets an HTTP secret."""
+        old = self.old
+        self.join(old, "ann", old.ok("invite", "user", "ann"))
+        self.invitation = old.ok("invite", "user", "bob", "--expires", "1d")
+        self.http_secret = old.execute(*old.program, "init", "--http", "robot").strip()
+
+    def join(self, laptop: Host, name: str, invitation: str) -> None:
+        laptop.ok(*shlex.split(invitation)[1:], "--key-dir", f"{name}-keys")
+
+    def check_keys(self, laptop: Host) -> None:
+        assert laptop.ok("run", "--key-dir", "ann-keys", *SMALL, "--", "echo new work") == "new work\n"
+        headers = {"Authorization": f"Bearer {self.http_secret}"}
+        request = urllib.request.Request(f"http://127.0.0.1:{self.ports[0]}/master/state-summary", headers=headers)
+        with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
+            assert len(json.load(answer)["slaves"]) == len(self.agents)
+
+    def fill_volume(self) -> None:
+        """Each start of this service adds a line to a file in its volume, and prints the file."""
+        store = {
+            "name": "store",
+            "role": "data",
+            "cpus": 0.1,
+            "mem": 32,
+            "volume": {"name": "data", "size": "16MiB"},
+            "shell": "echo started >>data/starts; cat data/starts; exec sleep 99999",
+        }
+        self.old.ok("service", "apply", "-", "--wait", given=json.dumps(store))
+
+    def check_volume(self) -> None:
+        """The store has not been restarted so far, and its next start finds the data."""
+
+        def count_starts() -> int:
+            return self.new.ok("logs", "--stdout", "store.0").count("started")
+
+        assert count_starts() == 1
+        self.new.ok("service", "restart", "store", "--wait")
+        until(lambda: count_starts() == 2, "the store has found its data", PATIENCE_S)
 
     def fill_queue(self) -> None:
         for name in QUEUED:
@@ -277,7 +320,7 @@ class Site(ClusterProcesses):
         assert self.waiters() == self.pids, f"{self.waiters()} were {self.pids}"
         until(lambda: self.tasks() == self.containers, f"the leader knows {self.containers}", PATIENCE_S)
         assert not [row for row in self.m1.rows("tasks") if row["framework_name"] in QUEUED], "there is no room yet"
-        assert laptop.ok("run", *SMALL, "--", "echo new work") == "new work\n"
+        self.check_keys(laptop)
 
         count, pid = map(int, laptop.execute(laptop.program[0], "-c", COUNTER, str(PATIENCE_S)).split())
         self.count, self.actor_pid = self.count + 1, self.actor_pid or pid
@@ -319,6 +362,9 @@ class Site(ClusterProcesses):
         # `run` is a client of the old release, so it has ended. The output of its task is still there.
         assert not self.command.is_alive() and self.names_both_releases(self.command.tail()), self.command.tail()
         assert new.ok("logs", "--stdout", "command") == "begun\nended\n"
+        self.check_volume()
+        self.join(new, "bob", self.invitation)
+        new.ok("jobs", "--key-dir", "bob-keys")
         self.empty_queue()
         assert [log.name for log in self.directory.glob("*.log") if "Traceback" in log.read_text()] == []
 
@@ -358,7 +404,7 @@ def rehearse(releases: Path, *, has_cgroups: bool) -> None:
         shutil.rmtree(site.directory)
     kind = "containers with cgroups" if has_cgroups else "processes"
     kept = f"{len(QUEUED)} waiting jobs kept their order; {len(site.pids)} {kind} and an actor kept their pids"
-    print(f"From {site.old.version} to {site.new.version}: {kept}.")
+    print(f"From {site.old.version} to {site.new.version}: the volume and all keys stayed; {kept}.")
 
 
 def main() -> int:

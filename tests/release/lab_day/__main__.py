@@ -1,14 +1,17 @@
 """A lab's day: six members of two teams keep separate hosts full with every kind of work, while hosts fail.
 
-Every result is checked, no job may starve, and the teams must get their shares. The tasks mostly sleep, since all hosts
-share this machine. They run as their teams' Unix users, without cgroups.
+The tasks of job files append to a ledger, and the simulator's judge holds that ledger against the promises
+(docs/reference/promises.md). Results must be right too, and the teams must get their shares. The tasks mostly sleep,
+since all hosts share this machine. They run as their teams' Unix users, without cgroups.
 """
 
 from __future__ import annotations
 
 import argparse
 import itertools
+import json
 import os
+import pickle
 import shutil
 import subprocess
 import sys
@@ -18,17 +21,24 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import msgspec
+
+from mesos_actor.simulation.judge.facts import Facts
+from mesos_actor.simulation.judge.record import Problem, Record, StatusAnswer
+from mesos_actor.simulation.judge.verdict import judge
 from tests.cluster.separate_hosts import Network, why_impossible
 from tests.release.lab_day.diary import Claim, Diary, Job, Mark, Sample
 from tests.release.lab_day.incidents import INCIDENTS
+from tests.release.lab_day.ledger import HistoryRow, add_history, read_ledger
 from tests.release.lab_day.picture import draw
 from tests.release.lab_day.premises import HOST_CPUS, TEAMS, Premises
-from tests.release.lab_day.work import ROUTINES, Routine, Shop
+from tests.release.lab_day.work import ROUTINES, Routine, Shop, open_workplace
 
 HERE = Path(__file__).resolve().parent
 EXAMPLES = HERE.parents[2] / "examples"
-BORROWED_FILES = ("data/sum_clicks.py", "shop/shop.py", "shop/schema.sql", "shop/postgres.sh")
 SAMPLE_S = 5
+MIN_PAUSE_S = 30
+"""Between two incidents, however short the day is."""
 MIN_WEB_COPIES = 2
 """As in shop.toml. One more may be a replacement, and says nothing about scaling."""
 CANNOT_RUN_HERE = 3
@@ -39,13 +49,10 @@ class Day:
         self.diary = Diary()
         self._premises = premises
         self._shop = Shop(premises.members["finn"])
-        self._routines = (*ROUTINES, Routine("finn", "orders", self._shop.place_order, pause_s=5))
+        self._routines = (*ROUTINES, Routine("finn", "orders", self._shop.place_order, pause_s=5, is_request=True))
         self._numbers = itertools.count(1)
         self._is_evening = threading.Event()
-        self._morning_s = time.monotonic()
-
-    def _now_s(self) -> float:
-        return time.monotonic() - self._morning_s
+        self._now_s = premises.now_s
 
     def _say(self, text: str) -> None:
         print(f"{self._now_s():5.0f} s  {text}", flush=True)
@@ -53,7 +60,7 @@ class Day:
     def play(self, length_s: float) -> None:
         """Return when the jobs that were submitted within `length_s` have ended."""
         self._shop.open()
-        self._morning_s = time.monotonic()
+        open_workplace(self._premises.members["cy"])
         routines = [routine for routine in self._routines for _ in range(routine.at_once)]
 
         with ThreadPoolExecutor(len(routines) + 1) as threads:
@@ -72,8 +79,10 @@ class Day:
         for number, incident in enumerate(INCIDENTS, start=1):
             self._sleep_until(length_s * number / (len(INCIDENTS) + 1))
             self._say(incident.title.replace("\n", " "))
-            self.diary.marks.append(Mark(self._now_s(), incident.title))
+            start_s = self._now_s()
             incident.cause(self._premises)
+            self.diary.marks.append(Mark(start_s, incident.title, self._now_s(), incident.interrupts))
+            time.sleep(MIN_PAUSE_S)
         self._sleep_until(length_s)
 
     def _sleep_until(self, at_s: float) -> None:
@@ -91,7 +100,7 @@ class Day:
 
             job = Job(routine.kind, submitted_s, self._now_s() - submitted_s, error)
             self.diary.jobs.append(job)
-            if error or routine in ROUTINES:
+            if error or not routine.is_request:
                 self._say(f"{routine.member}'s {name} after {job.took_s:.0f} s: {error[-2000:] or 'right'}")
             self._is_evening.wait(routine.pause_s)
 
@@ -106,10 +115,14 @@ class Day:
             total_cpus = HOST_CPUS * sum("unreachable" not in row["state"] for row in operator.rows("agents"))
             self.diary.samples.append(Sample(self._now_s(), total_cpus, cpus, do_all_wait))
 
-    def judge(self) -> list[Claim]:
+            status = operator.attempt("mesos-actor status --json --timeout 3m")  # which fails if there are problems
+            problems = msgspec.convert(json.loads(status.stdout)["problems"], tuple[Problem, ...])
+            self._premises.record.answers.append(StatusAnswer(self._now_s(), problems))
+
+    def check_results(self) -> list[Claim]:
         lost_orders = self._shop.count_lost_orders()
         copies = sorted(self._shop.copies_seen)
-        rented = self._premises.rented_hosts
+        rented = len(self._premises.rented_names)
         crashed = [host.name for host in self._premises.network.hosts.values() if "Traceback" in host.log.read_text()]
         return [
             *(self.diary.judge_jobs(routine.kind) for routine in self._routines),
@@ -121,10 +134,29 @@ class Day:
         ]
 
 
+def complete_record(premises: Premises) -> Record:
+    record = premises.record
+    record.end_s = premises.now_s()
+    record.processes = read_ledger(premises.ledger.read_text().splitlines(), record)
+    history = msgspec.convert(premises.operator.rows("history --limit 0"), list[HistoryRow])
+    add_history(record, history, premises.rented_names)
+    return record
+
+
+def check_promises(record: Record) -> list[Claim]:
+    breaches = judge(record)
+    facts = Facts(record)
+    steps = list(facts.steps())
+    calm_share = sum(facts.is_calm(*step) for step in steps) / len(steps)
+    text = f"{len(breaches)} promises broken to {len(record.jobs)} jobs with {len(facts.instance_of)} processes"
+    summary = Claim(not breaches and bool(facts.instance_of), f"{text}; waits judged for {calm_share:.0%} of the day")
+    return [summary, *(Claim(holds=False, text=str(breach)) for breach in breaches)]
+
+
 def fill_shared_directory(directory: Path) -> None:
     shutil.copytree(HERE / "files", directory, dirs_exist_ok=True)
-    for name in BORROWED_FILES:
-        shutil.copy(EXAMPLES / name, directory)
+    shutil.copy(EXAMPLES / "data/sum_clicks.py", directory)
+    (directory / "nfs").mkdir()
     subprocess.run(["mpicc", "-o", "sum_ranks", "sum_ranks.c"], cwd=directory, check=True)
 
     directory.chmod(0o755)
@@ -154,8 +186,10 @@ def run_day(premises: Premises, length_s: float, output: Path) -> list[Claim]:
             is_over.set()
     pool.result()
 
+    record = complete_record(premises)
+    (output / "record.pickle").write_bytes(pickle.dumps(record))  # to look into a breach without another day
     draw(day.diary, output / "day.png")
-    return day.judge()
+    return [*check_promises(record), *day.check_results()]
 
 
 def main() -> int:

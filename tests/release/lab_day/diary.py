@@ -1,4 +1,7 @@
-"""What was seen during the day, and the verdict on it. Times are seconds since the morning."""
+"""What was seen during the day, and the verdict on what the judge cannot see: results, answers and shares.
+
+Times are those of the record.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from mesos_actor.simulation.judge.facts import PATIENCE_S
 from tests.release.lab_day.premises import TEAMS
 
 WINDOW_S = 300
@@ -34,6 +38,12 @@ class Job(NamedTuple):
 class Mark(NamedTuple):
     at_s: float
     title: str
+    end_s: float
+    interrupts: tuple[str, ...]
+
+    def excuses(self, job: Job) -> bool:
+        """Whether the request has failed during this incident, or in the time that the promises allow afterwards."""
+        return job.kind in self.interrupts and self.at_s <= job.submitted_s + job.took_s <= self.end_s + PATIENCE_S
 
 
 class Claim(NamedTuple):
@@ -57,7 +67,11 @@ class Diary:
         jobs = [job for job in self.jobs if job.kind == kind]
         correct = sum(not job.error for job in jobs)
         longest_s = max((job.took_s for job in jobs), default=0)
-        return Claim(0 < correct == len(jobs), f"{kind} {correct} of {len(jobs)} (at most {longest_s:.0f} s)")
+        excused = sum(any(mark.excuses(job) for mark in self.marks) for job in jobs if job.error)
+        text = f"{kind} {correct} of {len(jobs)} (at most {longest_s:.0f} s)"
+        if excused:
+            text += f", {excused} interrupted by incidents"
+        return Claim(0 < correct == len(jobs) - excused, text)
 
     def judge_shares(self) -> Iterator[Claim]:
         contested = [sample for sample in self.samples if sample.do_all_teams_wait]

@@ -20,9 +20,9 @@ class Layer(NamedTuple):
 
 LAYERS = (
     Layer("finn", "orders", "bio: database and web", "#003F63"),
-    Layer("eve", "calls", "bio: Python calls", "#0072B2"),
+    Layer("eve", "calls", "bio: Python calls and training", "#0072B2"),
     Layer("dee", "array", "bio: arrays", "#8FCDF0"),
-    Layer("cy", "spark", "ads: Spark", "#7A3500"),
+    Layer("cy", "spark", "ads: Spark and ssh", "#7A3500"),
     Layer("ben", "mpi", "ads: MPI by sbatch", "#D55E00"),
     Layer("ada", "files", "ads: arrays", "#F5C767"),
 )
@@ -53,11 +53,11 @@ def _draw_cpus(axes: Axes, diary: Diary) -> None:
     axes.step(minutes, totals, where="post", color="black", linewidth=1, label="all hosts, with the pool's")
     axes.set(ylabel="cpus", xmargin=0)
     for mark in diary.marks:
-        axes.text(mark.at_s / 60, 1.02, mark.title, ha="center", fontsize=9, transform=axes.get_xaxis_transform())
+        axes.text(mark.at_s / 60, 1.02, mark.title, ha="center", fontsize=8, transform=axes.get_xaxis_transform())
 
 
 def _draw_jobs(axes: Axes, diary: Diary) -> None:
     colours = {layer.kind: layer.colour for layer in LAYERS}
-    for job in diary.jobs:
+    for job in (job for job in diary.jobs if job.kind in colours):
         axes.plot(job.submitted_s / 60, job.took_s, "X" if job.error else ".", color=colours[job.kind])
     axes.set(xlabel="minutes", ylabel="from submission\nto result, s", xmargin=0)

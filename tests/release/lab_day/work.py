@@ -1,14 +1,18 @@
-"""What the members do, again and again. Each function runs one job with a new `name`, and asserts its result."""
+"""What the members do, again and again. Each function runs one job or request with a new `name`.
+
+The judge decides when and how often a task may run. The functions assert only what no ledger shows: the results.
+"""
 
 from __future__ import annotations
 
 import json
 import math
 import time
-from collections import defaultdict
+import tomllib
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from tests.cluster.separate_hosts import wait_until
 from tests.release.lab_day.premises import STEADY_HOST, VANISHING_HOST, Person
 
 INSTANCES = 40
@@ -17,15 +21,26 @@ SPARK_PARTS = 12
 MPI_RANKS = 6
 CALLS = 60
 WAVE_S = 480
+SESSION_S = 90
+
+
+def _batch(name: str, line: str, **keys: Any) -> dict[str, Any]:
+    return {"name": name, "task": [{"name": "t", "command": ["sh", "-c", line], "time_limit": "1m", **keys}]}
+
+
+def _run_batch(member: Person, file: dict[str, Any]) -> None:
+    ended = member.wait(member.apply(file))
+    assert ended.returncode == 0, f"status {ended.returncode}: {ended.stderr}"
 
 
 def run_array_with_files(member: Person, name: str) -> None:
     """Its files come back to the laptop. Those that a vanished host had are made again."""
-    line = "'sleep 8; echo $(({} * {})) >{}.txt'"
-    options = f"--name {name} --time-limit 1m --each --output-file {{}}.txt --shell"
-    job = member.run(f"mkdir ~/{name}; cd ~/{name}; mesos-actor submit {options} -- {line} ::: $(seq {INSTANCES})")
+    numbers = [str(number) for number in range(1, INSTANCES + 1)]
+    file = _batch(name, "sleep 8; echo $(({} * {})) >{}.txt", each=numbers, output_files=["{}.txt"])
+    batch = member.apply(file, f"~/{name}")
+    job = batch.ids[0]
 
-    ended = member.attempt(f"cd ~/{name}; mesos-actor wait {job}")
+    ended = member.wait(batch, f"~/{name}")
     if ended.returncode == RESULTS_LOST:
         _check_only_vanished_files_are_missing(member, name, job)
         member.run(f"while mesos-actor hosts | grep -qw {VANISHING_HOST}; do sleep 5; done")
@@ -44,18 +59,31 @@ def _check_only_vanished_files_are_missing(member: Person, name: str, job: str) 
 
 
 def run_array(member: Person, name: str) -> None:
-    """Each instance takes effect once, unless its host vanishes before it can report that."""
-    effects = member.directory / "results" / name
-    line = f"'sleep $((MESOS_ACTOR_INDEX % 3 * 8)); echo $MESOS_ACTOR_INDEX $(hostname) >>{effects}'"
-    job = member.run(f"mesos-actor submit --name {name} --time-limit 1m --instances {INSTANCES} --shell -- {line}")
-    member.run(f"mesos-actor wait {job}")
+    _run_batch(member, _batch(name, "exec sleep $((MESOS_ACTOR_INDEX % 3 * 8))", instances=INSTANCES))
 
-    hosts_by_index = defaultdict(list)
-    for index, host in map(str.split, effects.read_text().splitlines()):
-        hosts_by_index[int(index)].append(host)
-    assert sorted(hosts_by_index) == list(range(INSTANCES)), f"only these ran: {sorted(hosts_by_index)}"
-    for hosts in hosts_by_index.values():
-        assert set(hosts[:-1]) <= {VANISHING_HOST}, f"an instance ran on {hosts}"
+
+def run_training(member: Person, name: str) -> None:
+    """A gang that runs for so long that it meets every incident."""
+    _run_batch(member, _batch(name, "exec sleep 150", instances=2, gang=True, time_limit="3m"))
+
+
+def open_workplace(member: Person) -> None:
+    """Submit the jobs that `hold_session` and `list_queue` rely on."""
+    member.run("sbatch --hold -J held --wrap true")
+    member.run("mesos-actor ssh-config >~/ssh_config")
+    member.apply(_batch("dev", "exec sleep infinity", time_limit="2h", constraints=[f"hostname=={STEADY_HOST}"]))
+
+
+def hold_session(member: Person, _name: str) -> None:
+    """Types a line every second into a session, and must get each back."""
+    typing = f"for line in $(seq {SESSION_S}); do echo $line; sleep 1; done"
+    output = member.run(f"{typing} | ssh -F ~/ssh_config dev.mesos cat")
+    assert output.split() == [str(line) for line in range(1, SESSION_S + 1)], output
+
+
+def list_queue(member: Person, _name: str) -> None:
+    output = member.run("squeue --noheader --format %j")
+    assert "held" in output.split(), output
 
 
 def run_mpi(member: Person, name: str) -> None:
@@ -85,7 +113,9 @@ class Routine(NamedTuple):
     kind: str
     run: Callable[[Person, str], None]
     at_once: int = 1
-    pause_s: float = 0
+    pause_s: float = 1
+    is_request: bool = False
+    """Whether it submits no job, and is reported only when it fails."""
 
 
 ROUTINES = (
@@ -94,6 +124,9 @@ ROUTINES = (
     Routine("cy", "spark", run_spark, pause_s=90),
     Routine("dee", "array", run_array, at_once=3),
     Routine("eve", "calls", run_calls, pause_s=15),
+    Routine("eve", "training", run_training),
+    Routine("cy", "squeue", list_queue, pause_s=2, is_request=True),
+    Routine("cy", "ssh", hold_session, is_request=True),
 )
 
 
@@ -110,7 +143,13 @@ class Shop:
     def open(self) -> None:
         self._set_visitors()
         self._owner.run("head -c 18 /dev/urandom | base64 -w0 | mesos-actor secret set db-password")
-        self._owner.run('sed -i "s,SHARED,$PWD," shop.toml; mesos-actor service apply shop.toml --wait')
+        directory = self._owner.directory
+        text = (directory / "shop.toml").read_text().replace("SHARED", str(directory))
+        for file in tomllib.loads(text)["service"]:
+            self._owner.apply(file)
+        wait_until(
+            lambda: self._owner.attempt("mesos-actor endpoints web | grep :3").stdout, "the shop is open", 180, 2
+        )
 
     def _set_visitors(self) -> None:
         phase = math.tau * (time.monotonic() - self._opened_s) / WAVE_S

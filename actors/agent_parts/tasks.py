@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from ...protocol.arrays import indexes_in, queued_ids, task_ids
 from ...protocol.environment import is_offered_pmi
 from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error, run_id
-from ...protocol.image_volumes import describe_unmounted
 from ...protocol.messages.agents import RunTasks, Vacate
 from ...protocol.messages.containers import (
     ContainerExited,
@@ -34,6 +33,7 @@ from ...protocol.ownership import DRAIN, TRUSTED
 from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
+from ...protocol.validation.image_volumes import describe_unmounted
 from ..actor import Context, handles
 from ..composition import timer
 from ..settings import AgentSettings

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from ...protocol.access import AGENT_USER
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role
-from ...protocol.image_volumes import MAX_PATHS
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import LookUpImage
 from ...protocol.messages.clients import ResolveImage
@@ -26,6 +25,7 @@ from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.validation.container import container_error
 from ...protocol.validation.image_reference import is_digest, is_in_sandbox, is_movable, parse_image_reference
+from ...protocol.validation.image_volumes import MAX_PATHS
 from ..actor import SECOND_US, Context, handles
 from ..scheduling import Request
 from ..tables.entries import AgentEntry, FrameworkEntry

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from ...protocol.image_volumes import NO_VOLUME, REMEDY
 from ...protocol.task_state import TaskState
+from ...protocol.validation.image_volumes import NO_VOLUME, REMEDY
 from ..tables.entries import FrameworkEntry
 from .problem import MAX_NAMED, Problem, quoted, sentence
 

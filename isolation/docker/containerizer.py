@@ -23,7 +23,6 @@ from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
-from ...protocol.image_volumes import ImageSummary
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
     ContainerExited,
@@ -40,6 +39,7 @@ from ...protocol.messages.containers import (
     WriteFile,
 )
 from ...protocol.ports import Outlet, TimerHandle
+from ...protocol.validation.image_volumes import ImageSummary
 from ...protocol.validation.team_limits import default_pids
 from ..host_paths.slow_starts import SlowStarts
 from ..images.errors import FULL_ERRNOS, ImageDenied, ImageError

@@ -24,9 +24,9 @@ from typing import TypeVar
 
 import msgspec
 
-from ...protocol.image_volumes import MAX_PATH_CHARS, MAX_PATHS
 from ...protocol.messages.values import COMMAND, Check, Command
 from ...protocol.validation.checks import MAX_CHECK_MS, MIN_INTERVAL_MS, check_error
+from ...protocol.validation.image_volumes import MAX_PATH_CHARS, MAX_PATHS
 from ..pipeline.command import CommandError
 from .blob import checked_digest
 from .errors import ImageError

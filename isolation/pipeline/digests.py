@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ...protocol.errors import MesosActorError
-from ...protocol.image_volumes import ImageSummary
 from ...protocol.messages.containers import FindDigest, ImageLookedUp, LaunchContainer
+from ...protocol.validation.image_volumes import ImageSummary
 from ..images.errors import ImageDenied
 from .threads import Threads
 

@@ -18,6 +18,7 @@ MODULES = sorted(ISOLATION.rglob("*.py"))
 
 RESOLVERS = {"open_inside", "make_inside", "open_through", "Tree", "open_at"}
 CALLERS = {
+    "images/volume_seed.py": {"open_inside"},
     "reuse/task_mounts.py": {"open_inside"},
     "launcher/shortcut.py": {"open_inside"},
     "launcher/output_files.py": {"open_inside"},
@@ -99,8 +100,12 @@ JOINS = {
     "pipeline/command.directory_of": "entered or checked as the task's user, or entered in its own root",
     "disk/fullness.next_look_s": "a division of numbers",
     "images/registry.digest": "a URL, no path",
+    "images/rootfs.subtree": "a directory of a stored layer, which `_found` has reached without a link",
+    "images/volume_seed._copy": "such a directory, and a fixed name below a descriptor",
+    "disk/isolator._record_layer": "a name for a message, which is never opened",
+    "pipeline/paths.writable_layer_of": "fixed names below the result of directory_name",
     "docker/spec.engine_name": "an engine's name, no path",
-    "docker/spec.create_parameters": "a port and its protocol, no path",
+    "docker/spec._port_bindings": "a port and its protocol, no path",
     "docker/container_thread._image": "an image's reference, no path",
     "docker/container_thread._copy_from_start": "stdout or stderr, without following a link",
     "inside._opened_up": "a number in /proc",

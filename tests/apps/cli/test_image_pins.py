@@ -136,7 +136,8 @@ def test_a_path_of_data_without_a_volume_is_named(
     def answer(port: Any, message: FindDigest) -> None:
         port._ends.send(ImageLookedUp(message.launch.container_id, OLD, data_paths=("/var/lib/db",)))
 
-    monkeypatch.setitem(FakeContainerizer._HANDLERS, FindDigest, answer)
+    handlers: dict[Any, Any] = FakeContainerizer._HANDLERS
+    monkeypatch.setitem(handlers, FindDigest, answer)
     data = WEB | {"volume": {"name": "data", "size": "10MiB", "path": path}}
     pins = image_pins.ImagePins(bench, "ads")
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from pathlib import PurePosixPath
 from typing import NamedTuple
 
-from .messages.values import Command
+from ..messages.values import Command
 
 NO_VOLUME = "no volume is mounted where the image keeps its data"
 REMEDY = "add a `volume` with that `path`; if the data may be lost, list the path in `container.ephemeral`"
@@ -32,8 +31,12 @@ def unmounted_paths(declared: Iterable[str], command: Command, resolve: Callable
     mounted = [mount.path for mount in command.mounts]
     mounted += [volume.path for volume in command.group_volumes]
     mounted += [volume.container_path for volume in container.volumes]
-    covered = [resolve(path) for path in (*mounted, *container.ephemeral) if path.startswith("/")]
-    return tuple(path for path in declared if not any(map(PurePosixPath(resolve(path)).is_relative_to, covered)))
+    covered = tuple(_as_prefix(resolve(path)) for path in (*mounted, *container.ephemeral) if path.startswith("/"))
+    return tuple(path for path in declared if not _as_prefix(resolve(path)).startswith(covered))
+
+
+def _as_prefix(path: str) -> str:
+    return "".join(f"{part}/" for part in path.split("/") if part not in ("", "."))
 
 
 def describe_unmounted(paths: Iterable[str]) -> str:

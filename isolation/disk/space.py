@@ -9,7 +9,6 @@ written.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -28,6 +27,7 @@ from ...protocol.messages.containers import (
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.senders import Sender, may_send
 from ...runtime.storage.reserve import Reserve, is_full, remedy
+from ..confinement import syscalls
 from ..inside import closed_after
 from ..pipeline.paths import sandbox_of
 from .fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
@@ -42,9 +42,7 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((MeasureSandboxes, LookA
 def sync_file_system(path: Path) -> None:
     """Call syncfs(2) once instead of waiting for an fsync of thousands of files. Raises OSError."""
     with closed_after(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)) as descriptor:
-        if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number), str(path))
+        syscalls.sync_file_system(descriptor)
 
 
 def space_of(path: Path) -> Space:

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ....actors.constraints import Operator, Site, parse_constraint
-from ....protocol.errors import InvalidInput, Unavailable
+from ....protocol.errors import InvalidInput
 from ....protocol.messages.operations import MoveVolume
 from ....protocol.resources.bundle import MIB
 from ....protocol.rows.hosts import HostRow
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import Activity, activity
 from ..events import poll
-from ..output import Row, note, printable
+from ..output import Row, fail, note, printable
 from ..submission import jobs
 
 
 def move_volume(cluster: Connection, volume: Row, target: HostRow) -> None:
-    """Return when the volume is on `target`. Raises InvalidInput if the move is refused, Unavailable if it fails."""
+    """Return when the volume is on `target`. Raises InvalidInput if the move is refused; exits if it fails."""
     name = volume["volume_id"]
     if volume["agent_id"] != target["agent_id"]:
         _check_constraints(cluster, volume, target)
@@ -73,7 +73,7 @@ class _Progress:
         new = own.get(self._target["agent_id"], {})
         old = own.get(self._before["agent_id"], {})
         if "held" in (old.get("state"), new.get("state")) or not (old or new):
-            raise Unavailable(f"a host was removed during the move of {self._name}; see: mesos-actor status")
+            fail(f"a host was removed during the move of {self._name}; see: mesos-actor status")
         if "resource" in new:
             return self._show_arrival(new)
 
@@ -83,7 +83,7 @@ class _Progress:
             self._show_copy(old)
         else:
             why = old.get("move_note", "the move was interrupted")
-            raise Unavailable(printable(f"{self._name} stays on {old['hostname']}, and can be moved again: {why}"))
+            fail(printable(f"{self._name} stays on {old['hostname']}, and can be moved again: {why}"))
         return ""
 
     def _show_copy(self, row: Row) -> None:

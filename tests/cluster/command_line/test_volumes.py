@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import signal
 import tomllib
 from pathlib import Path
@@ -57,6 +58,12 @@ def test_a_service_moves_to_a_host_behind_nat_and_back_but_not_against_its_const
 
     await_rows("h1", 1)
     assert "its constraint hostname!=small" in cluster.cli("volume", "move", "db.data.0", "--to", "small").err
+    (volume,) = (cluster.directory / "h1").glob("**/volumes/roles/db/*")
+    volume.joinpath(*"d" * 300).mkdir(parents=True)
+    assert "stays on h1" in cluster.cli("volume", "move", "db.data.0", "--to", "hidden").err
+    shutil.rmtree(volume / "d")
+    until(lambda: len(cluster.rows("resources", reserved="true")) == 1, "the partial copy is deleted")
+
     assert "db.data.0: on hidden" in cluster.ok("volume", "move", "db.data.0", "--to", "hidden")
     await_rows("hidden", 2)
 

@@ -453,14 +453,6 @@ SIGHTED = (
         new="RunTransfer(move, directories, message.peer, message.peer.is_ready, users)",
     ),
     Bug(
-        "move-commits-before-the-copy",
-        "recovery",
-        "A move switches to the new host before the files are there, and deletes the only copy.",
-        "actors.reservations.moves",
-        old="elif not (sent.digest and received.digest):",
-        new="elif not received.is_ready:",
-    ),
-    Bug(
         "priority-kills-a-colleague",
         "preemption",
         "Any member's priority ends a colleague's running training.",

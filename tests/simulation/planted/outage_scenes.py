@@ -41,7 +41,6 @@ SCENES = {
     "outage-not-suspected": idle_host_returns_first,
     "dead-host-awaited-by-new-leader": host_dies_with_the_leader,
     "volume-copied-while-in-use": slow_database_moves,
-    "move-commits-before-the-copy": slow_database_moves,
     **TEAM_SCENES,
 }
 

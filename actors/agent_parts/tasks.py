@@ -33,7 +33,7 @@ from ...protocol.ownership import DRAIN, TRUSTED
 from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
-from ...protocol.validation.image_volumes import describe_unmounted
+from ...protocol.validation.mounts import describe_unmounted
 from ..actor import Context, handles
 from ..composition import timer
 from ..settings import AgentSettings

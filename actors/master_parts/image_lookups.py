@@ -25,7 +25,7 @@ from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.validation.container import container_error
 from ...protocol.validation.image_reference import is_digest, is_in_sandbox, is_movable, parse_image_reference
-from ...protocol.validation.image_volumes import MAX_PATHS
+from ...protocol.validation.mounts import MAX_DATA_PATHS
 from ..actor import SECOND_US, Context, handles
 from ..scheduling import Request
 from ..tables.entries import AgentEntry, FrameworkEntry
@@ -227,7 +227,7 @@ class ImageLookups(TermPart):
 
         if is_digest(message.digest):
             lookup.digest = message.digest
-            lookup.data_paths = message.data_paths[:MAX_PATHS]
+            lookup.data_paths = message.data_paths[:MAX_DATA_PATHS]
         else:
             lookup.give_up_agent(f"on {agent.info.hostname}, {message.error}")
             if message.is_denied:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from ...protocol.task_state import TaskState
-from ...protocol.validation.image_volumes import NO_VOLUME, REMEDY
+from ...protocol.validation.mounts import NO_VOLUME, NO_VOLUME_REMEDY
 from ..tables.entries import FrameworkEntry
 from .problem import MAX_NAMED, Problem, quoted, sentence
 
@@ -21,7 +21,7 @@ def of_image_volumes(service: FrameworkEntry) -> Iterator[Problem]:
                     severity="warning",
                     title=f"{service.info.name} loses data whenever a copy restarts",
                     text=sentence(quoted(message)),
-                    remedy=sentence(REMEDY),
+                    remedy=sentence(NO_VOLUME_REMEDY),
                     since_us=time_us,
                     framework_id=service.framework_id,
                     task_id=task.task_id,

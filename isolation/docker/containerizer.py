@@ -39,7 +39,7 @@ from ...protocol.messages.containers import (
     WriteFile,
 )
 from ...protocol.ports import Outlet, TimerHandle
-from ...protocol.validation.image_volumes import ImageSummary
+from ...protocol.validation.image_reference import ImageSummary
 from ...protocol.validation.team_limits import default_pids
 from ..host_paths.slow_starts import SlowStarts
 from ..images.errors import FULL_ERRNOS, ImageDenied, ImageError

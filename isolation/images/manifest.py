@@ -26,7 +26,7 @@ import msgspec
 
 from ...protocol.messages.values import COMMAND, Check, Command
 from ...protocol.validation.checks import MAX_CHECK_MS, MIN_INTERVAL_MS, check_error
-from ...protocol.validation.image_volumes import MAX_PATH_CHARS, MAX_PATHS
+from ...protocol.validation.mounts import MAX_DATA_PATH_CHARS, MAX_DATA_PATHS
 from ..pipeline.command import CommandError
 from .blob import checked_digest
 from .errors import ImageError
@@ -115,7 +115,7 @@ class ImageConfig(msgspec.Struct, frozen=True):
     @property
     def data_paths(self) -> tuple[str, ...]:
         """The first of its `volumes`, absolute, and short enough for a message."""
-        return tuple(_absolute(path)[:MAX_PATH_CHARS] for path in self.volumes[:MAX_PATHS])
+        return tuple(_absolute(path)[:MAX_DATA_PATH_CHARS] for path in self.volumes[:MAX_DATA_PATHS])
 
 
 class _Settings(msgspec.Struct, frozen=True, rename="pascal"):

@@ -31,8 +31,13 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import NewConnectionError
 
 from ...protocol.backoff import Backoff
-from ...protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest, parse_image_reference
-from ...protocol.validation.image_volumes import ImageSummary
+from ...protocol.validation.image_reference import (
+    DEFAULT_REGISTRY,
+    ImageReference,
+    ImageSummary,
+    is_digest,
+    parse_image_reference,
+)
 from ..outlet import Connect
 from .blob import digest_of, verified
 from .errors import ImageDenied, ImageError, from_os_error

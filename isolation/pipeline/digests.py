@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from ...protocol.errors import MesosActorError
 from ...protocol.messages.containers import FindDigest, ImageLookedUp, LaunchContainer
-from ...protocol.validation.image_volumes import ImageSummary
+from ...protocol.validation.image_reference import ImageSummary
 from ..images.errors import ImageDenied
 from .threads import Threads
 

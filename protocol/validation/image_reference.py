@@ -17,6 +17,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from ..errors import InvalidInput
 from ..messages.base import Value
@@ -156,3 +157,10 @@ def is_in_sandbox(image: str) -> bool:
     """Whether a valid image is a file or directory of the task's own sandbox."""
     reference = parse_image_reference(image)
     return reference.is_on_disk and not reference.path.startswith("/")
+
+
+class ImageSummary(NamedTuple):
+    """What a registry says about an image. `data_paths` are read only for an image that is named by its digest."""
+
+    digest: str
+    data_paths: tuple[str, ...] = ()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise
 
 from ..messages.values import Command, VolumeMount
@@ -55,3 +55,36 @@ def mounts_error(command: Command, resources: Resources) -> str | None:
         if not command.image and (mount.read_only or "/" in mount.path):
             return f"without an image, the path {shown(mount.path)} must be a name in the sandbox, and be writable"
     return None
+
+
+# -- the directories that an image declares with VOLUME ---------------------------------------------------------------
+
+NO_VOLUME = "no volume is mounted where the image keeps its data"
+NO_VOLUME_REMEDY = "add a `volume` with that `path`; if the data may be lost, list the path in `container.ephemeral`"
+MAX_DATA_PATHS = 16
+"""Of an image's paths, so many are considered."""
+MAX_DATA_PATH_CHARS = 200
+
+
+def unmounted_paths(declared: Iterable[str], command: Command, resolve: Callable[[str], str] = str) -> tuple[str, ...]:
+    """Return those of the `declared` paths that the command writes to its container's own layer, unless it calls them
+    ephemeral. `resolve` follows the image's links in a path."""
+    container = command.container
+    if container is None or container.read_only_root:
+        return ()
+
+    mounted = [mount.path for mount in command.mounts]
+    mounted += [volume.path for volume in command.group_volumes]
+    mounted += [volume.container_path for volume in container.volumes]
+    covered = tuple(_as_prefix(resolve(path)) for path in (*mounted, *container.ephemeral) if path.startswith("/"))
+    return tuple(path for path in declared if not _as_prefix(resolve(path)).startswith(covered))
+
+
+def _as_prefix(path: str) -> str:
+    return "".join(f"{part}/" for part in path.split("/") if part not in ("", "."))
+
+
+def describe_unmounted(paths: Iterable[str]) -> str:
+    """Return the warning for the result of `unmounted_paths`; empty if there are none."""
+    listed = ", ".join(paths)
+    return f"{NO_VOLUME}: {listed}" if listed else ""

@@ -43,7 +43,8 @@ class _Watch(msgspec.Struct):
 
     heard_us: int
     """When the other side last reported, or this side changed its phase."""
-    has_stopped_users: bool = False
+    has_stopped_users: bool = True
+    """A leader that has taken the move over must assume so."""
 
 
 class VolumeMoves(TermPart):
@@ -137,6 +138,7 @@ class VolumeMoves(TermPart):
         except InvalidInput as error:
             raise InvalidInput(f"{target.info.hostname} cannot take '{volume.volume_id}': {error}") from None
         _set_note(source, move, "")
+        self._watches.setdefault(source, {})[move_id] = _Watch(ctx.now_us, has_stopped_users=False)
         return replace(move, phase="sending")
 
     def _plan_creation(self, source: AgentEntry, target: AgentEntry, volumes: Sequence[Resource]) -> plans.Plan:

@@ -104,7 +104,7 @@ def draw_volumes(rng: random.Random) -> list[AnyStep]:
     if rng.random() < 0.6:
         file = _service("store", rng.randrange(1, 4), volume={"name": "data", "size": 64})
         steps.append(RunJob(rng.randrange(3 * SECOND_US), file, "bo"))
-        for _ in range(rng.randrange(4)):
+        for _ in range(rng.randrange(1, 5)):
             at_us = rng.randrange(4 * SECOND_US, 25 * SECOND_US)
             steps.append(workload.MoveVolume(at_us, "store.data.0", rng.choice((0, 1, 1, 1, 2))))
     return steps

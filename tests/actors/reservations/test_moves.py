@@ -151,7 +151,7 @@ def test_a_move_protects_its_volumes_and_a_late_duplicate_does_not_undo_its_canc
 
 def test_a_member_moves_only_her_teams_volumes_and_stops_only_what_she_may_kill() -> None:
     sim = database()
-    teams = (rule("@db", members="ann bob", users=":own", roles="db"), rule("eve", users=":own", roles="ads"))
+    teams = (rule("@db", members="ann bob", users=":agent", roles="db"), rule("eve", users=":own", roles="ads"))
     order(sim, lambda name: ChangeAccess(name, teams))
 
     assert "may not use the role" in ask(sim, "eve", move_order(sim, 0, 1)).text

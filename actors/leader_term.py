@@ -45,9 +45,9 @@ from .master_parts.resource_operations import ResourceOperations
 from .master_parts.sessions import Sessions
 from .master_parts.tasks import Tasks
 from .master_parts.term_metrics import TermMetrics
+from .master_parts.volume_moves import VolumeMoves
 from .problems.reports import ProgressReports
 from .registry_client import COLLECT_INTERVAL_US, RegistryClient
-from .reservations.moves import VolumeMoves
 from .scheduling import SchedulerCore
 from .settings import MasterSettings
 from .sharing.ended_copies import EndedCopies

@@ -24,9 +24,9 @@ from ..actor import SECOND_US
 from ..conditions import lasting
 from ..inspection.consumption import limit_in_the_way
 from ..inspection.queries import Candidate, Sources, View, may_see_losses, number_place, status_row
-from ..reservations.move_rules import is_held, peer_of
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.losses import at_stake
+from ..tables.move_rules import is_held, peer_of
 from ..tables.namesakes import find_superseded, find_unlisted
 from ..tables.suspects import Suspect
 from ..wall_clock import MIN_STEP_US

@@ -24,7 +24,8 @@ def find_account(name: str, ranges: IdRanges | None) -> Account | None:
     """Return a user's ids on this host, with its range if `ranges` is given; None if the host has no such user."""
     user, _, group = name.partition(":")
     if user.isdecimal() and group.isdecimal():
-        user_id, group_id = int(user), int(group)
+        user_id = int(user)
+        group_id = int(group)
     else:
         try:
             owner = owner_of(user)
@@ -32,7 +33,8 @@ def find_account(name: str, ranges: IdRanges | None) -> Account | None:
             return None
         if owner is None:
             return Account(name, os.geteuid(), os.getegid())
-        user_id, group_id = owner.user_id, owner.group_id
+        user_id = owner.user_id
+        group_id = owner.group_id
     return Account(name, user_id, group_id, ranges.first_id_of(user_id) if ranges and user_id else 0)
 
 

@@ -33,7 +33,7 @@ ByteCount = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class VolumeMove(Value, frozen=True):
-    """One agent's record of a move of volumes. actors/reservations/move_rules.py has the rules."""
+    """One agent's record of a move of volumes. actors/tables/move_rules.py has the rules."""
 
     move_id: Id[str]
     role: Id[str]

@@ -1,5 +1,5 @@
 """The leader's part in moving volumes: checks the order, stops the users, and takes both agents through the phases of
-move_rules.py. The files go from agent to agent (isolation/transfer); the leader only passes each side's report on.
+tables/move_rules.py. The files go from agent to agent (isolation/transfer); the leader only passes reports on.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
-from ..master_parts.kills import Kills
-from ..master_parts.resource_operations import ResourceOperations, order_error
+from ..reservations import plans
+from ..reservations.ledger import MAX_MOVES, Ledger
 from ..tables.entries import AgentEntry, TaskEntry, users_of
+from ..tables.move_rules import End, Peer, is_held, next_step, peer_of
 from ..tables.term_tables import TermPart, TermTables
-from . import plans
-from .ledger import MAX_MOVES, Ledger
-from .move_rules import End, Peer, is_held, next_step, peer_of
+from .kills import Kills
+from .resource_operations import ResourceOperations, order_error
 
 TIMER = "volume-moves"
 PASS_US = 100_000

@@ -22,7 +22,7 @@ import enum
 from msgspec.structs import replace
 
 from ...protocol.messages.operations import MovePhase, VolumeMove
-from ..tables.cluster_state import ClusterState
+from .cluster_state import ClusterState
 
 
 class Peer(enum.Enum):

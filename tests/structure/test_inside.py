@@ -21,6 +21,7 @@ CALLERS = {
     "images/volume_seed.py": {"open_inside"},
     "reuse/task_mounts.py": {"open_inside"},
     "launcher/shortcut.py": {"open_inside"},
+    "transfer/writing.py": {"open_inside"},
     "launcher/output_files.py": {"open_inside"},
     "confinement/entry.py": {"open_inside"},  # the working directory
     "privacy/hiding.py": {"make_inside", "open_inside"},  # the temporary directories in a sandbox
@@ -73,6 +74,7 @@ OWN_NAMES_ONLY = {
 JOINS = {
     "confinement/id_ranges.first_id_of": "a number, in the agent's own directory",
     "devices/cdi.read_gpus": "the host's directories of CDI files",
+    "transfer/reading._walk": "the path is only sent and shown; each entry is opened by its name in its directory",
     "allotment._cgroups": "the kernel names the agent's own cgroups",
     "launcher/shortcut._open_existing": "the number of a descriptor that `open_inside` has returned",
     "empty_sandboxes._locate": "the names are only hashed, and the file is named by a number",

@@ -6,6 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from .. import replaced_release as replaced_release  # for its effect, before any other module of ours
 from ..ids import (
     AgentId,
     ClusterId,

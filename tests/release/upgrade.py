@@ -52,6 +52,17 @@ class Counter(Actor):
 with Cluster(timeout_s=float(sys.argv[1])) as cluster:
     print(*cluster.spawn(Counter, name="counter", detached=True).ask("add").result())
 """
+YOUNG_CLIENT = """
+import msgspec
+from mesos_actor.protocol.messages.exec_sessions import ExecResult
+from mesos_actor.runtime import client
+from mesos_actor.transport import codec
+
+frame = codec.Frame(codec.PROTOCOL_VERSION, "node", 1, 1, "", [codec.Envelope("to", "from", "", ExecResult("o", "s"))])
+input("loaded\\n")
+assert all(codec.read_frame(msgspec.msgpack.encode(frame)) == (frame, []) for _ in range(200))
+"""
+"""Like an `srun` that began just before the upgrade, it has not loaded all of its modules by then."""
 
 
 def waiting(job: str) -> str:
@@ -379,10 +390,21 @@ def install_releases(directory: Path, base: str) -> None:
         (directory / release / "version").write_text(wheel.name.split("-")[1])
 
 
+def upgrade_under_young_client(site: Site) -> None:
+    host = Host(site, "young", "old")
+    command = [host.program[0], "-I", "-c", YOUNG_CLIENT]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client:
+        assert client.stdout is not None and client.stdout.readline() == b"loaded\n"
+        host.install("new")
+        client.communicate(b"\n")
+    assert client.returncode == 0
+
+
 def rehearse(releases: Path, *, has_cgroups: bool) -> None:
     """Raises AssertionError, and then leaves the cluster's directory."""
     site = Site(Path(tempfile.mkdtemp(prefix="upgrade-", dir="/var/tmp")), releases, has_cgroups=has_cgroups)
     try:
+        upgrade_under_young_client(site)
         site.form()
         tell("the cluster is up")
         site.start_work()

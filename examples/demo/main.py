@@ -190,7 +190,7 @@ class Tour:
         self.type("mesos-actor hosts")
         before = self.list_ready_copies()
         self.type("mesos-actor exec web.0 -- sh -c 'kill -9 $(cat pid)' || true")  # the session may die with the copy
-        self.cluster.until(lambda: self.list_ready_copies() - before)
+        self.cluster.until(lambda: bool(self.list_ready_copies() - before))
         self.type("mesos-actor endpoints web")
         is_back = len(self.list_ready_copies()) == len(before)
         check(is_back and self.count_cpus("alice") > 0, "the copy is back, ahead of Alice's waiting tasks")

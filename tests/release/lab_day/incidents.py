@@ -111,9 +111,7 @@ def hang_a_mount(premises: Premises) -> None:
     path = premises.shared / "nfs"
     mount = f"mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0,allow_other none {path}"
     wait = "touch hangs; while [ -e hangs ]; do sleep 1; done"
-    hang = (
-        f"exec 3<>/dev/fuse; {mount}; {wait}; exec 3>&-; umount -lc {path}"
-    )
+    hang = f"exec 3<>/dev/fuse; {mount}; {wait}; exec 3>&-; umount -lc {path}"
     hosts = [premises.network.hosts[name] for name in premises.list_live_hosts() if name in AGENTS]
     for host in hosts:
         host.spawn("sh", "-ec", hang)

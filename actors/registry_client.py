@@ -57,7 +57,7 @@ DEPOSED = "This master no longer leads: whether that was written is not known; a
 # join that operation and are answered when it completes.
 
 
-class Request(msgspec.Struct, frozen=True):
+class PendingRequest(msgspec.Struct, frozen=True):
     """A message that waits for an operation, and who sent it."""
 
     sender: Address
@@ -79,7 +79,7 @@ class Operation(msgspec.Struct, eq=False):
     """As in Propose."""
     audit: AppendAudit | None = None
     """As in Propose."""
-    requests: list[Request] = []
+    requests: list[PendingRequest] = []
 
 
 class Pending:
@@ -130,7 +130,7 @@ class Pending:
         self._by_subject[subject] = operation
         return operation
 
-    def join(self, operation: Operation, request: Request) -> None:
+    def join(self, operation: Operation, request: PendingRequest) -> None:
         """Add a request to the operation, replacing an earlier one from the same sender."""
         kind = type(request.message)
         kept = [r for r in operation.requests if r.sender != request.sender or type(r.message) is not kind]
@@ -205,7 +205,7 @@ class RegistryClient(TermPart):
         """The handlers of commits and refusals; set once all parts of the term exist."""
         self.commit_listeners: list[Callable[[Context, Command, ClusterRecords], None]] = []
         """Called with each committed command and the records that it changed."""
-        self.audit_of: Callable[[Request], AppendAudit | None] = lambda _: None
+        self.audit_of: Callable[[PendingRequest], AppendAudit | None] = lambda _: None
         """Returns the audit line of a request that is an order; set by the auditor."""
         self._deposed = deposed
 
@@ -213,7 +213,12 @@ class RegistryClient(TermPart):
         self.pending.limit = settings.max_pending_operations
 
     def propose(
-        self, ctx: Context, subject: Hashable, command: Command, request: Request | None = None, request_id: str = ""
+        self,
+        ctx: Context,
+        subject: Hashable,
+        command: Command,
+        request: PendingRequest | None = None,
+        request_id: str = "",
     ) -> bool:
         """Propose `command` on behalf of the sender of `request`. If `subject` already has a pending operation,
         `request` joins that instead. Returns False if the table is full: the requester gets a refusal, and callers
@@ -329,6 +334,6 @@ class RegistryClient(TermPart):
             ctx.log("records_collected", count=len(committed.removed))
 
 
-def request_of(ctx: Context, sender: Address, message: Message) -> Request:
+def request_of(ctx: Context, sender: Address, message: Message) -> PendingRequest:
     """Wrap a message as a request that can wait for an operation."""
-    return Request(sender, Principal(ctx.principal), message)
+    return PendingRequest(sender, Principal(ctx.principal), message)

@@ -11,7 +11,7 @@ from .jobs.hosting.sampling import Sampling
 from .jobs.hosting.takeover import Takeovers
 from .optional import has_feature
 from .pools.autoscaler import Autoscaler
-from .results.archivist import Archivist
+from .results.access import ResultsAccess
 from .results.workdirs import Workdirs
 
 
@@ -24,7 +24,7 @@ def _master_extensions() -> tuple[type, ...]:
         Parents,
         Sampling,
         Autoscaler,
-        Archivist,
+        ResultsAccess,
         Workdirs,
         Recorder,
     ]

@@ -30,7 +30,7 @@ def size_of(record: msgspec.Struct | None) -> int:
     return 0 if record is None else len(ENCODER.encode(record))
 
 
-class Account(Struct, eq=False):
+class RegistryUsage(Struct, eq=False):
     """The registry usage of one principal."""
 
     live: int = 0
@@ -51,7 +51,7 @@ class Accounts:
     """The accounts of all principals. Call `add` and `remove` for every change to a framework record."""
 
     def __init__(self) -> None:
-        self.of: dict[Principal, Account] = {}
+        self.of: dict[Principal, RegistryUsage] = {}
         self.batches = 0
         self.live_bytes = 0
         self.removed_bytes = 0
@@ -66,7 +66,7 @@ class Accounts:
         size = size_of(record)
         account = self.of.get(record.info.principal)
         if account is None:
-            account = self.of[record.info.principal] = Account()
+            account = self.of[record.info.principal] = RegistryUsage()
         if record.removed:
             insort(account.removed, (record.since_us, record.framework_id))
             account.removed_bytes += size

@@ -9,7 +9,7 @@ from ..protocol.ids import OperationId, Term
 from ..protocol.messages.raft import Appended, AppendEntries, ChunkTaken, TakeOver
 from ..protocol.messages.registry import ReplaceMember
 from .member_changes import LedReplica, MemberChanges
-from .progress import EncodedSnapshot, Progress
+from .progress import EncodedSnapshot, FollowerProgress
 from .state_machine import Proposal, encode_proposal
 
 TRANSFER_S = 2.0
@@ -57,7 +57,7 @@ class Leadership:
         """The number of the latest broadcast."""
         self._announced_index = 0
         """The commit index in that broadcast."""
-        self.progress: dict[str, Progress] = {}
+        self.progress: dict[str, FollowerProgress] = {}
         self._reads: list[_Read] = []
         self._transfer: _Transfer | None = None
         self._replacement: _Replacement | None = None
@@ -116,7 +116,7 @@ class Leadership:
         replica = self._replica
         self._term = replica.engine.term
         self.first_index = replica.journal.last_index
-        self.progress = {peer: Progress(self.first_index, replica.now_s) for peer in replica.members.others}
+        self.progress = {peer: FollowerProgress(self.first_index, replica.now_s) for peer in replica.members.others}
         self._end()
 
     def _end(self) -> None:
@@ -131,7 +131,7 @@ class Leadership:
         self.progress = {peer: progress for peer, progress in self.progress.items() if peer in others}
 
     @property
-    def voters(self) -> dict[str, Progress]:
+    def voters(self) -> dict[str, FollowerProgress]:
         """`progress` without a master that is being added."""
         return {peer: progress for peer, progress in self.progress.items() if peer in self._replica.members.others}
 
@@ -141,7 +141,7 @@ class Leadership:
             for peer, progress in self.progress.items():
                 self._send_entries(peer, progress)
 
-    def _send_entries(self, peer: str, progress: Progress) -> None:
+    def _send_entries(self, peer: str, progress: FollowerProgress) -> None:
         journal = self._replica.journal
         for _ in range(MAX_BATCHES_AT_ONCE):
             before = progress.next_index
@@ -152,7 +152,7 @@ class Leadership:
                 return
             self._replica.send(peer, message)
 
-    def _next_entries(self, progress: Progress, is_idle: bool = False) -> AppendEntries:
+    def _next_entries(self, progress: FollowerProgress, is_idle: bool = False) -> AppendEntries:
         replica = self._replica
         return progress.entries(
             replica.journal, replica.origin, replica.engine.commit_index, self.round, replica.now_us, is_idle
@@ -201,7 +201,7 @@ class Leadership:
             progress.offset_bytes = message.received_bytes
             self._send(peer)
 
-    def _answered(self, peer: str, storage_id: str, round_: int) -> Progress | None:
+    def _answered(self, peer: str, storage_id: str, round_: int) -> FollowerProgress | None:
         """Record a reply and return the follower's progress; None if we do not replicate to that disk."""
         replica = self._replica
         progress = self.progress.get(peer)
@@ -318,7 +318,7 @@ class Leadership:
         enough = (answered + 1) * 2 > len(self.progress) + 1
         return enough and self.progress[waiting.name].match_index >= waiting.wanted_index
 
-    def _abandon_replacement(self) -> Progress:
+    def _abandon_replacement(self) -> FollowerProgress:
         """Abandon the replacement: the new disk is gone, or the old one is back."""
         waiting = self._replacement
         assert waiting is not None and not waiting.proposed
@@ -326,9 +326,9 @@ class Leadership:
         self._asking.pop(waiting.name, None)
         return self._reset_progress(waiting.name, counts=True)
 
-    def _reset_progress(self, name: str, counts: bool) -> Progress:
+    def _reset_progress(self, name: str, counts: bool) -> FollowerProgress:
         """Reset a master's progress, discarding the acknowledgements of its other disk."""
-        self.progress[name] = progress = Progress(
+        self.progress[name] = progress = FollowerProgress(
             self._replica.journal.last_index + 1, self._replica.now_s, counts=counts
         )
         self._replica.engine.matched(name, 0)

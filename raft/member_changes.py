@@ -18,8 +18,8 @@ from ..protocol.messages.raft import CHANGING, MAX_REPLICAS, UNCHANGED, WAITING,
 from ..protocol.messages.registry import FIRST_VERSION, ChangeMembers
 from .log import ALONE, Journal
 from .membership import Membership
-from .progress import EncodedSnapshot, Progress
-from .pysyncobj_core import Engine
+from .progress import EncodedSnapshot, FollowerProgress
+from .pysyncobj_core import RaftEngine
 from .state_machine import Proposal, RegistryStateMachine, encode_proposal
 
 PATIENCE_S = 3.0
@@ -40,7 +40,7 @@ class LedReplica(Protocol):
     journal: Journal
     machine: RegistryStateMachine
     members: Membership
-    engine: Engine
+    engine: RaftEngine
     now_s: float
     snapshot_index: int
 
@@ -58,7 +58,7 @@ class LedReplica(Protocol):
 class Replication(Protocol):
     """The part of Leadership (leader.py) that a change uses."""
 
-    progress: dict[str, Progress]
+    progress: dict[str, FollowerProgress]
     round: int
 
     @property
@@ -113,7 +113,7 @@ class MemberChanges:
         if len(self._greeted) > MAX_JOINING:
             del self._greeted[next(iter(self._greeted))]
 
-    def on_answer(self, progress: Progress, storage_id: str, round_: int) -> Progress | None:
+    def on_answer(self, progress: FollowerProgress, storage_id: str, round_: int) -> FollowerProgress | None:
         """Note a reply of the master that is being added, and return its progress; None if it is of another disk."""
         if self._change is None or storage_id != self._change.storage_id:
             return None
@@ -186,7 +186,9 @@ class MemberChanges:
             change.storage_id = joining[name]
             change.began_s = replica.now_s
             change.has_answered = False
-            self._replication.progress[name] = Progress(replica.journal.last_index + 1, replica.now_s, counts=False)
+            self._replication.progress[name] = FollowerProgress(
+                replica.journal.last_index + 1, replica.now_s, counts=False
+            )
             self._replication.broadcast()
         progress = self._replication.progress[name]
         wanted_index, change.wanted_index = change.wanted_index, replica.engine.commit_index

@@ -62,7 +62,7 @@ class EncodedSnapshot(Struct, eq=False):
     data: bytes
 
 
-class Progress(Struct, eq=False):
+class FollowerProgress(Struct, eq=False):
     """One follower. `match_index`: its last durable matching entry. `next_index`: the next to send, optimistically."""
 
     next_index: int
@@ -142,11 +142,11 @@ class MasterConditions:
         """The latest disk problem of each master; empty if it has none."""
         self._reported_disks: dict[str, str] = {}
 
-    def changes(self, others: Mapping[str, Progress], now_s: float) -> list[ReportCondition]:
+    def changes(self, others: Mapping[str, FollowerProgress], now_s: float) -> list[ReportCondition]:
         """Return the conditions that have begun, changed or ended since the last call."""
         return [*self._clocks(others), *self._absences(others, now_s), *self._disks()]
 
-    def changed_followers(self, others: Mapping[str, Progress]) -> Followers | None:
+    def changed_followers(self, others: Mapping[str, FollowerProgress]) -> Followers | None:
         """Return the masters that answer, unless they are those of the last call. Call it after `changes`."""
         followers = [name for name in others if name not in self._silent]
         if followers == self._followers:
@@ -164,7 +164,7 @@ class MasterConditions:
         self.disk_problems[name] = ""
         return [ReportCondition(f"clock of {name}", "")] if self._ahead_s.pop(name, 0) else []
 
-    def _clocks(self, others: Mapping[str, Progress]) -> Iterator[ReportCondition]:
+    def _clocks(self, others: Mapping[str, FollowerProgress]) -> Iterator[ReportCondition]:
         for name, progress in others.items():
             reported = self._ahead_s.get(name, 0)
             apart_us = progress.clock.apart_us
@@ -176,7 +176,7 @@ class MasterConditions:
             text = f"the clock of master {name} is {how}: set it (NTP), then start that master anew"
             yield ReportCondition(f"clock of {name}", text if seconds else "")
 
-    def _absences(self, others: Mapping[str, Progress], now_s: float) -> Iterator[ReportCondition]:
+    def _absences(self, others: Mapping[str, FollowerProgress], now_s: float) -> Iterator[ReportCondition]:
         silent = {name for name, progress in others.items() if now_s - progress.answered_s > SILENT_S}
         if silent == self._silent:
             return

@@ -128,7 +128,7 @@ def load(source: Path | None = None) -> ModuleType:
 
 
 _CLOCK = [0.0]
-"""The time in seconds of the replica that is being called; every call of an Engine sets it first."""
+"""The time in seconds of the replica that is being called; every call of a RaftEngine sets it first."""
 
 
 class _NoPoller:
@@ -218,13 +218,13 @@ class _Core(_SyncObj):  # type: ignore[misc]
         return False  # the owner applies, in bounded pieces
 
     def _checkCommandsToApply(self) -> None:
-        """Commands go into the log by `Engine.append`."""
+        """Commands go into the log by `RaftEngine.append`."""
 
     def _SyncObj__tryLogCompaction(self) -> None:
         """The owner takes snapshots."""
 
 
-class Engine:
+class RaftEngine:
     """A replica's term, vote, role and commit index. Times are seconds of the owner's monotonic clock.
 
     `tick` must be called only while everything in the journal is synced: it counts this replica's own copy.

@@ -42,7 +42,7 @@ from ..protocol.messages.values import FrameworkInfo
 from ..protocol.ownership import BANNED, LOCAL
 from ..protocol.passed_variables import is_passed
 from ..protocol.validation.access import make_teams
-from .accounts import Account, Accounts, size_of
+from .accounts import Accounts, RegistryUsage, size_of
 
 VERSION = 8
 """The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer
@@ -265,7 +265,7 @@ class RegistryState:
         """The error text for a full registry."""
         return f"The registry holds {self.size_bytes} bytes, the most that it may; cancel jobs or remove agents"
 
-    def team_accounts(self, principal: Principal) -> list[Account]:
+    def team_accounts(self, principal: Principal) -> list[RegistryUsage]:
         """The accounts that count towards the principal's limits: its own and those of its teammates."""
         return [self.accounts.of[name] for name in self.access.teammates(principal) if name in self.accounts.of]
 

@@ -40,8 +40,8 @@ from ..protocol.messages.raft import (
 from .leader import Leadership
 from .log import Identity, Journal
 from .membership import Membership
-from .progress import SILENT_S, EncodedSnapshot, Progress
-from .pysyncobj_core import Engine, Timing, Unrest
+from .progress import SILENT_S, EncodedSnapshot, FollowerProgress
+from .pysyncobj_core import RaftEngine, Timing, Unrest
 from .segment import REPAIR
 from .snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
 from .state_machine import RegistryStateMachine, Result, decode_image
@@ -58,7 +58,7 @@ class Rest(Struct, eq=False):
     leader: str
     last_entry: tuple[int, int]
     """Its index and term. It is committed."""
-    followers: tuple[Progress, ...]
+    followers: tuple[FollowerProgress, ...]
     """Empty unless this replica leads."""
     admitted: dict[str, Origin] = {}
     """Member -> the origin of its last message, which has passed the checks of `receive`."""
@@ -91,7 +91,7 @@ class Replica:
         self._snapshots = snapshots
         self._timing = timing
         self._rng = rng
-        self.engine = Engine(identity.member, self.members.others, journal, self, timing, rng, now_s)
+        self.engine = RaftEngine(identity.member, self.members.others, journal, self, timing, rng, now_s)
         self.applied_bytes = 0
         """The size of the entries that were applied since the last `take_snapshot`."""
         self.leadership = Leadership(self)

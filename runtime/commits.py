@@ -41,7 +41,7 @@ QUICK_SYNC_S = 0.002
 thread and the loop again added 0.3 ms to each commit (benchmarks/cluster/latency.py)."""
 
 
-class Group(Struct, eq=False):
+class CommitGroup(Struct, eq=False):
     """The actors whose Persists share one commit, and the Sends that wait for that commit."""
 
     cells: set[Cell] = set()
@@ -56,8 +56,8 @@ class CommittingLoop(MessageLoop):
     def __init__(self, store: Store | None, log: Log, supervisor: Supervisor, settings: RuntimeSettings) -> None:
         super().__init__(log, supervisor, settings)
         self._store = store
-        self._open = Group()
-        self._syncing = Group()
+        self._open = CommitGroup()
+        self._syncing = CommitGroup()
         threaded = settings.commit_thread and isinstance(store, SqliteStore)
         self._thread = ThreadPoolExecutor(1, "commit") if threaded else None
         #: the commit of `_syncing` on the thread
@@ -121,7 +121,7 @@ class CommittingLoop(MessageLoop):
 
     def _begin(self) -> None:
         self._syncing = self._open
-        self._open = Group()
+        self._open = CommitGroup()
         if self._thread is None or self._stopping or (self._last_sync_s < QUICK_SYNC_S and not self._inbox):
             self._complete()
             return
@@ -140,7 +140,7 @@ class CommittingLoop(MessageLoop):
         """Wait until `_syncing` is durable and release its Sends. Raises StorageError; the Sends are then dropped."""
         assert self._store is not None
         sync, self._sync = self._sync, None
-        group, self._syncing = self._syncing, Group()
+        group, self._syncing = self._syncing, CommitGroup()
         try:
             if sync is None:
                 self._timed(self._store.commit)
@@ -161,7 +161,7 @@ class CommittingLoop(MessageLoop):
         for cell, cause, to, message in group.held:
             self._route(cell, cause, to, message)
 
-    def _wait_for_room(self, group: Group, error: DiskFull) -> None:
+    def _wait_for_room(self, group: CommitGroup, error: DiskFull) -> None:
         """Reopen a group that the disk refused, and schedule a retry. Raises `error` above `max_held`."""
         group.cells |= self._open.cells
         group.held += self._open.held

@@ -52,7 +52,7 @@ from .zmq_links import (
     SENDS_TOO_MUCH,
     TOO_MANY,
     Connection,
-    Link,
+    PeerLink,
     TransportState,
     empty_frame,
     is_dialable,
@@ -140,9 +140,9 @@ class ZmqTransport:
         self._deliver = on_deliver
         self._mint = EpochMint()
         #: Links with an outbound connection, by node.
-        self._dialled: dict[Node, Link] = {}
+        self._dialled: dict[Node, PeerLink] = {}
         self._first_dialled = Node("")
-        self._dirty: list[Link] = []
+        self._dirty: list[PeerLink] = []
         #: In a client: the listeners of release 0.3.0, each with the sentence that says so.
         self._old_listeners: dict[Node, str] = {}
         #: Connections on which no frame was sent yet; see `_sweep`.
@@ -339,7 +339,7 @@ class ZmqTransport:
         else:
             link.watched = True
 
-    def _open(self, node: Node) -> Link | None:
+    def _open(self, node: Node) -> PeerLink | None:
         """Dial a new link to `node`. If that is impossible, count the drop and return None."""
         if node in ("", self.node):
             return None
@@ -350,7 +350,7 @@ class ZmqTransport:
             self._state.count("dropped.max-dialled", node=node)
             return None
         self._follow_keys()
-        link = Link(node, self._name_for(node), node, monotonic_us())
+        link = PeerLink(node, self._name_for(node), node, monotonic_us())
         link.may_be_agent = self._ring is not None
         if (via := self.routes.usual(node)) is not None and not self._dial(link, via):
             return None
@@ -368,7 +368,7 @@ class ZmqTransport:
         self._first_dialled = self._first_dialled or node
         return self.node if node == self._first_dialled else Node(f"{self.node}{zlib.crc32(node.encode()):08x}")
 
-    def _end_link(self, link: Link, reason: str, linger_ms: int = 0) -> None:
+    def _end_link(self, link: PeerLink, reason: str, linger_ms: int = 0) -> None:
         """End the epoch: notify both sides and drop queued messages. The next use begins a new epoch."""
         if self._closed or self._links.get(link.node) is not link:
             return
@@ -400,7 +400,7 @@ class ZmqTransport:
         self._old_listeners[node] = text
         self._loop.call_later(_OLD_LISTENER_S, self._old_listeners.pop, node, None)
 
-    def _close_dialled(self, link: Link, linger_ms: int) -> None:
+    def _close_dialled(self, link: PeerLink, linger_ms: int) -> None:
         self._dialled.pop(link.node, None)
         if link.search is not None:
             link.search.cancel()
@@ -426,7 +426,7 @@ class ZmqTransport:
 
     # -- outbound connections ------------------------------------------------------------------------------------------
 
-    def _handshakes_for(self, link: Link) -> list[Handshake]:
+    def _handshakes_for(self, link: PeerLink) -> list[Handshake]:
         """The ways to dial the link's node. A master dials only those agents whose keys it admits."""
         if self._ring is None:
             return []
@@ -435,10 +435,10 @@ class ZmqTransport:
             may_be_agent = self._authenticator.is_admitted(agent_at(link.node))
         return self._ring.handshakes(link.node, may_be_agent)
 
-    def _start_search(self, link: Link) -> None:
+    def _start_search(self, link: PeerLink) -> None:
         link.search = None if link.path is not None else self._loop.create_task(self._search(link))
 
-    async def _search(self, link: Link) -> None:
+    async def _search(self, link: PeerLink) -> None:
         """While the peer takes no connection, look for another address of its name, or a master that relays."""
         if link.dialled is None:
             await addresses_of(split(link.node)[0], HEAD_START_S)
@@ -456,7 +456,7 @@ class ZmqTransport:
                 if not self._dial(link, via):
                     self._end_link(link, "cannot-connect")
 
-    def _dial(self, link: Link, via: Route, handshake: Handshake | None = None) -> bool:
+    def _dial(self, link: PeerLink, via: Route, handshake: Handshake | None = None) -> bool:
         """Give the link a new outbound connection, by default with the first key. If that is impossible, count the drop
         and return False."""
         try:
@@ -476,7 +476,7 @@ class ZmqTransport:
             return False
         return True
 
-    def _try_next_key(self, link: Link, dialled: Dialled) -> None:
+    def _try_next_key(self, link: PeerLink, dialled: Dialled) -> None:
         """After a failed handshake, dial with the next key. The last is retried once, after ZeroMQ's pause."""
         if self._ring is not None and self._ring.refresh():
             self._loop.call_soon(self._review_keys)
@@ -668,7 +668,7 @@ class ZmqTransport:
             account = node if is_trusted(connection.principal) else connection.principal
             if self._receiver.unreported.get(node, account) != account:
                 return "claimed"  # our actors have not yet seen the previous owner's link end
-            link = self._links[node] = Link(node, self.node, account, connection.born_us)
+            link = self._links[node] = PeerLink(node, self.node, account, connection.born_us)
         if link.path is None:
             self._close_dialled(link, 0)  # our outbound connection is not up yet; send on the inbound one
             link.path = connection
@@ -804,7 +804,7 @@ class ZmqTransport:
             self._on_ended(connection)
 
 
-def _stands(link: Link) -> bool:
+def _stands(link: PeerLink) -> bool:
     """Whether the link is up or about to be. A peer that is slow to shake hands would be no faster by another route."""
     if link.path is not None or link.dialled is None:
         return link.path is not None

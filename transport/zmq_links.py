@@ -68,7 +68,7 @@ class Connection(Struct, eq=False):
     born_us: int = 0
     read_bytes: int = 0
     """The frames that were read from ZeroMQ, with their framing."""
-    link: Link | None = None
+    link: PeerLink | None = None
     """None if the connection was refused, replaced or lost; further frames are dropped."""
     refusal: Refused | None = None
     """The answer to each of its messages, if the peer runs another release (releases.py) or is a removed host."""
@@ -154,7 +154,7 @@ class Connections:
         return closed
 
 
-class Link(Struct, eq=False):
+class PeerLink(Struct, eq=False):
     """One epoch with one peer, from its first use until one of its connections breaks.
 
     Frames are sent on `path`, the first connection that was established, inbound or outbound. Frames received on either
@@ -230,9 +230,9 @@ class TransportState(Struct, eq=False):
     settings: TransportSettings
     loop: asyncio.AbstractEventLoop
     report: Report
-    end_link: Callable[[Link, str], None]
+    end_link: Callable[[PeerLink, str], None]
     """Ends a link, with the reason."""
-    links: dict[Node, Link] = {}
+    links: dict[Node, PeerLink] = {}
     connections: Connections = field(default_factory=Connections)
     listener: Listener | None = None
     counters: Counter[str] = field(default_factory=Counter)

@@ -40,7 +40,7 @@ from .link import FrameVerdict
 from .releases import refuse_frame
 from .security import CLUSTER
 from .transport import Deliver, LinkLost, Transport
-from .zmq_links import FRAME_TOO_FULL, SENDS_TOO_MUCH, Connection, Link, TransportState, monotonic_us
+from .zmq_links import FRAME_TOO_FULL, SENDS_TOO_MUCH, Connection, PeerLink, TransportState, monotonic_us
 from .zmq_sending import Sender
 from .zmq_sockets import FRAMING_BYTES, NO_WAIT, Dialled, is_readable
 
@@ -289,7 +289,7 @@ class Receiver:
             return None
 
     def _accept_frame(
-        self, link: Link, source: Dialled | Connection, frame: Frame | Bulk, bad: list[Unreadable], size_bytes: int
+        self, link: PeerLink, source: Dialled | Connection, frame: Frame | Bulk, bad: list[Unreadable], size_bytes: int
     ) -> int:
         """Deliver or queue `frame` if it is in sequence. Returns the approximate work done, in messages."""
         fresh = source.incoming.epoch is None
@@ -379,7 +379,7 @@ class Receiver:
             if self.intake.turns and not self._closed:
                 self._deliver_soon()
 
-    def _enqueue(self, link: Link, source: Dialled | Connection, frame: Frame | Bulk, size_bytes: int) -> None:
+    def _enqueue(self, link: PeerLink, source: Dialled | Connection, frame: Frame | Bulk, size_bytes: int) -> None:
         """Queue the messages of `frame`. Those from trusted peers to urgent ports are delivered at once."""
         envelopes: Sequence[Envelope | msgspec.Raw] = frame.envelopes
         principal = source.principal

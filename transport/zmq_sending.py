@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 import zmq
 
 from ..protocol.ownership import EXECUTOR_PRINCIPAL
-from .zmq_links import DOES_NOT_READ, Connection, Link, TransportState, monotonic_us
+from .zmq_links import DOES_NOT_READ, Connection, PeerLink, TransportState, monotonic_us
 from .zmq_sockets import MORE, NO_WAIT, Dialled, is_readable
 
 RETRY_S = 0.005
@@ -33,16 +33,16 @@ class Sender:
         self._counters = state.counters
         self._on_ended = on_ended
         #: Links whose socket was full, in order.
-        self.blocked: dict[Link, None] = {}
+        self.blocked: dict[PeerLink, None] = {}
         self._retry: asyncio.TimerHandle | None = None
         self._router_used = False
         self._unread_counted_us = 0
         #: The frames that ZeroMQ has taken for clients. It limits their number for each connection, not their size, so
         #: a client that reads slowly on many connections could keep gigabytes there without ever blocking a link.
-        self._unsent: dict[Link, deque[tuple[zmq.MessageTracker, int]]] = {}
+        self._unsent: dict[PeerLink, deque[tuple[zmq.MessageTracker, int]]] = {}
         self._uncounted_bytes = 0
 
-    def forget(self, link: Link) -> None:
+    def forget(self, link: PeerLink) -> None:
         """Stop sending on a link that has ended."""
         self.blocked.pop(link, None)
         self._unsent.pop(link, None)
@@ -57,7 +57,7 @@ class Sender:
         if self._retry is not None:
             self._retry.cancel()
 
-    def transmit(self, link: Link) -> None:
+    def transmit(self, link: PeerLink) -> None:
         """Send the link's queued frames until its socket is full. Call `after_sending` afterwards."""
         path = link.path
         while path is not None and (frame := link.next_frame()) is not None:
@@ -82,7 +82,7 @@ class Sender:
                 counters["messages_sent"] += count
                 link.used_us = monotonic_us()
 
-    def _send_counted(self, link: Link, path: Connection, data: bytes) -> None:
+    def _send_counted(self, link: PeerLink, path: Connection, data: bytes) -> None:
         """Send a frame to a client. Frames are written in order, so a tracked one stands for those before it."""
         size_bytes = link.untracked_bytes + len(data)
         if size_bytes < MIN_TRACKED_BYTES:
@@ -133,9 +133,9 @@ class Sender:
             self._disconnect_slow_readers(queued_bytes, self._state.settings.max_unread_bytes)
         self.after_sending()
 
-    def _disconnect_slow_readers(self, sizes_bytes: Mapping[Link, int], max_bytes: int) -> None:
+    def _disconnect_slow_readers(self, sizes_bytes: Mapping[PeerLink, int], max_bytes: int) -> None:
         """Disconnect clients that do not read their replies, so that their many connections cannot fill our memory."""
-        unread: dict[str, list[Link]] = {}
+        unread: dict[str, list[PeerLink]] = {}
         for link in sizes_bytes:
             if link.route is not None and link.route.is_client:
                 is_executor = link.route.principal.startswith(EXECUTOR_PRINCIPAL)
@@ -150,7 +150,7 @@ class Sender:
                 self._state.count("cut_off", node=link.node, account=account, unread_bytes=sizes_bytes[link])
                 self._state.end_link(link, DOES_NOT_READ)
 
-    def _count_unsent(self) -> dict[Link, int]:
+    def _count_unsent(self) -> dict[PeerLink, int]:
         """Return the unwritten bytes of each link that has any. pyzmq reports a written frame a little late."""
         self._uncounted_bytes = 0
         for link, frames in list(self._unsent.items()):

@@ -24,7 +24,7 @@ from ...protocol.ownership import LOCAL, TRUSTED
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..registry_client import Operation, RegistryClient, Request
+from ..registry_client import Operation, PendingRequest, RegistryClient
 from ..settings import MasterSettings
 from ..tables.entries import AgentEntry
 from ..tables.term_tables import TermPart, TermTables
@@ -58,7 +58,7 @@ class Auditor(TermPart):
         self._count = 0
         registry.audit_of = self._audit_of
 
-    def _audit_of(self, request: Request) -> AppendAudit | None:
+    def _audit_of(self, request: PendingRequest) -> AppendAudit | None:
         known = self.open.get((request.sender, getattr(request.message, "operation_id", OperationId(""))))
         return AppendAudit(known[1].principal, (known[1],)) if known is not None and self._is_replicated else None
 

@@ -42,7 +42,7 @@ from ...protocol.ownership import TRUSTED
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, recovers, timer
-from ..registry_client import Operation, RegistryClient, Request, request_of
+from ..registry_client import Operation, PendingRequest, RegistryClient, request_of
 from ..tables.term_tables import TermPart, TermTables
 from .authorizer import MAX_PUSHED_BYTES
 
@@ -56,7 +56,7 @@ NO_PAGE = "The leading master serves no HTTP; leave out --link, or have the mast
 
 
 class _Unanswered(NamedTuple):
-    request: Request
+    request: PendingRequest
     position: int
     """In the log of changes, after the request's secret."""
     deadline_us: int

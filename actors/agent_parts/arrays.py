@@ -98,17 +98,17 @@ class Array:
         ctx.persist(self.key, replace(self._record, open=still_open, finished=arrays.ranges_of(finished), ends=ends))
 
 
-Keeper = str | Array
+RecordHolder = str | Array
 """Where an ended task is stored: the key of its stream's record, or its array."""
 
 
-def delete_ended(ctx: Context, keepers: Iterable[Keeper]) -> None:
+def delete_ended(ctx: Context, holders: Iterable[RecordHolder]) -> None:
     """Delete what is stored of ended tasks that the agent no longer remembers."""
-    for keeper in keepers:
-        if isinstance(keeper, Array):
-            keeper.evict(ctx)
+    for holder in holders:
+        if isinstance(holder, Array):
+            holder.evict(ctx)
         else:
-            ctx.persist(keeper, None)
+            ctx.persist(holder, None)
 
 
 def with_stand_ins(records: Mapping[str, Record], agent_id: AgentId) -> tuple[dict[str, Record], list[Array]]:

@@ -25,7 +25,7 @@ from ...protocol.messages.values import OutputLimit, TaskReport
 from ...protocol.task_state import Reason, TaskState
 from ..actor import SECOND_US, Context
 from ..settings import AgentSettings
-from .arrays import Array, Keeper, delete_ended, with_stand_ins
+from .arrays import Array, RecordHolder, delete_ended, with_stand_ins
 from .executors import Executors
 from .launches import CONTAINERIZER, TaskOutcome, absent_outcome
 from .status_updates import StatusUpdates
@@ -94,7 +94,9 @@ class Recovery:
                 self._load_task(ctx, record)
         for framework in list(self._workload.frameworks.values()):
             self._reports.forget_if_empty(ctx, framework)
-        known: list[tuple[Keeper, TaskReport]] = [(key, stream.ended) for key, stream in ended.items() if stream.ended]
+        known: list[tuple[RecordHolder, TaskReport]] = [
+            (key, stream.ended) for key, stream in ended.items() if stream.ended
+        ]
         for array in arrays:
             self._join_array(array)
             known += [(array, array.report(index)) for index in sorted(array.ends.keys() - array.open)]

@@ -365,12 +365,12 @@ class StatusUpdates:
             ctx.persist(stream.record_key, self.streams.save(stream))
 
         # The record that keeps the end: the array's for a quick instance, and otherwise the stream's.
-        keeper: Array | str = stream.record_key
+        holder: Array | str = stream.record_key
         if run.array is not None:
             run.array.close(ctx, (run.index,))
             if run.index in run.array.ends:
-                keeper = run.array
-        delete_ended(ctx, self._workload.ended.add(keeper, stream.ended))
+                holder = run.array
+        delete_ended(ctx, self._workload.ended.add(holder, stream.ended))
         self.forget_if_empty(ctx, framework)
 
     def _forget_and_report(self, ctx: Context, framework: HostedFramework, run: TaskRun) -> None:

@@ -56,7 +56,7 @@ from ..settings import AgentSettings
 from ..task_history import brief
 from ..task_summary import TaskSummary
 from .agent_access import ports_of, with_team_defaults
-from .arrays import Array, Keeper
+from .arrays import Array, RecordHolder
 from .launches import TaskOutcome
 from .update_streams import Stream
 
@@ -76,14 +76,14 @@ def acknowledged_streams(records: Mapping[str, Record]) -> dict[str, StreamRecor
 
 
 class EndedTasks:
-    """At most `limit` tasks, each with the keeper of its record. The oldest are evicted in batches of a tenth of the
+    """At most `limit` tasks, each with the holder of its record. The oldest are evicted in batches of a tenth of the
     limit: deleting one per ended task would make up a quarter of the agent's writes. The top-level role
     with most tasks loses them."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
-        #: sequence number, in order of end time -> (keeper, task), oldest first
-        self._tasks: dict[int, tuple[Keeper, TaskReport]] = {}
+        #: sequence number, in order of end time -> (holder, task), oldest first
+        self._tasks: dict[int, tuple[RecordHolder, TaskReport]] = {}
         self._newest = 0
 
     def __len__(self) -> int:
@@ -96,8 +96,8 @@ class EndedTasks:
     def __reversed__(self) -> Iterator[TaskReport]:
         return (task for _, task in reversed(self._tasks.values()))
 
-    def add(self, key: Keeper, task: TaskReport) -> list[Keeper]:
-        """Add an ended task. Returns the keepers of the evicted records, usually none."""
+    def add(self, key: RecordHolder, task: TaskReport) -> list[RecordHolder]:
+        """Add an ended task. Returns the holders of the evicted records, usually none."""
         ended_us = task.history[-1][0] if task.history else 0
         self._newest = max(self._newest + 1, ended_us)
         self._tasks[self._newest] = (key, task)
@@ -108,13 +108,13 @@ class EndedTasks:
         count = len(self._tasks) - self.limit + self.limit // 10
         return [self._tasks.pop(numbers[at])[0] for at in sorted(evicted(teams, count))]
 
-    def restore(self, records: Iterable[tuple[Keeper, TaskReport]]) -> list[Keeper]:
-        """Load the persisted tasks. Returns the keepers of the records beyond the limit."""
+    def restore(self, records: Iterable[tuple[RecordHolder, TaskReport]]) -> list[RecordHolder]:
+        """Load the persisted tasks. Returns the holders of the records beyond the limit."""
         by_end = sorted(records, key=lambda pair: pair[1].history[-1:])
         return [gone for key, task in by_end for gone in self.add(key, task)]
 
-    def forget(self, containers: Collection[ContainerId]) -> list[Keeper]:
-        """Remove the tasks whose sandboxes were deleted. Returns the keepers of their records."""
+    def forget(self, containers: Collection[ContainerId]) -> list[RecordHolder]:
+        """Remove the tasks whose sandboxes were deleted. Returns the holders of their records."""
         gone = set(containers)
         numbers = [number for number, (_, task) in self._tasks.items() if task.container_id in gone]
         return [self._tasks.pop(number)[0] for number in numbers]
@@ -460,8 +460,8 @@ class Workload:
     def sandboxes_in_use(self) -> tuple[ContainerId, ...]:
         """The containers that run, or whose sandboxes hold the group volumes of a running task."""
         runs = (entry for entry in self.containers.values() if isinstance(entry, TaskRun) and entry.group_container)
-        keepers = (run.group_container for run in runs if run.task.command and run.task.command.group_volumes)
-        return tuple(dict.fromkeys((*self.containers, *keepers)))
+        holders = (run.group_container for run in runs if run.task.command and run.task.command.group_volumes)
+        return tuple(dict.fromkeys((*self.containers, *holders)))
 
     def slow_starts(self, reported: Iterable[SlowContainer]) -> tuple[SlowStart, ...]:
         """Return the tasks of these containers by framework and cause, in the order of `reported`."""

@@ -11,7 +11,7 @@ from ...protocol.messages.values import Status
 from ...protocol.task_state import Reason, Source, TaskState
 from ..actor import SECOND_US, Context
 from ..composition import timer
-from .link import Link
+from .link import LeaderLink
 from .subscription import Subscription
 from .tracked_tasks import TrackedTasks
 
@@ -40,7 +40,7 @@ class Absence:
     """Times the absence of the leader. `end` ends the run, with a reason."""
 
     def __init__(
-        self, link: Link, subscription: Subscription, known: TrackedTasks, end: Callable[[Context, str], None]
+        self, link: LeaderLink, subscription: Subscription, known: TrackedTasks, end: Callable[[Context, str], None]
     ) -> None:
         self._link = link
         self._subscription = subscription

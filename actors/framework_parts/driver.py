@@ -44,7 +44,7 @@ from ..callbacks import CallbackActor, CallbackHost
 from ..composition import Composition, timer
 from ..framework import Framework
 from .absence import Absence
-from .link import Link
+from .link import LeaderLink
 from .offer_book import OfferBook
 from .requests import Requests
 from .subscription import SUBSCRIPTION, RoleRequests, Subscription, new_operation_id
@@ -95,7 +95,7 @@ class FrameworkActor(CallbackActor):
         self.kept: dict[str, bytes] = {}
         self.is_check_scheduled = False
         """Whether the timer for the timeout check is set."""
-        link = Link(self, framework)
+        link = LeaderLink(self, framework)
         self.link = link
         self.requests = Requests(link)
         self.roles = RoleRequests(link)

@@ -13,7 +13,7 @@ from ..callbacks import CallbackActor
 from ..framework import Framework
 
 
-class Link:
+class LeaderLink:
     """Connects the author's framework to the leading master."""
 
     def __init__(self, actor: CallbackActor, author: Framework) -> None:

@@ -16,7 +16,7 @@ from ...protocol.messages.values import Filters, Launch, Offer, Status
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ..actor import Context, handles
-from .link import Link
+from .link import LeaderLink
 from .requests import Requests
 from .tracked_tasks import TrackedTasks
 
@@ -30,7 +30,7 @@ _REASONS = {"FINISHED": "", "ERROR": "invalid", "DROPPED": "dropped"}
 class OfferBook:
     """The framework's outstanding offers."""
 
-    def __init__(self, link: Link, requests: Requests, known: TrackedTasks) -> None:
+    def __init__(self, link: LeaderLink, requests: Requests, known: TrackedTasks) -> None:
         self.link = link
         self.requests = requests
         self.known = known

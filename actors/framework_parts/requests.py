@@ -25,7 +25,7 @@ from ...protocol.messages.scheduler import (
 from ...protocol.messages.values import Status
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
-from .link import Link
+from .link import LeaderLink
 
 MAX_INSTRUCTIONS = 1_000
 MAX_ANSWERS_BYTES = 16 << 20
@@ -68,7 +68,7 @@ class RecentInstructions:
 class Requests:
     """The pending operations and file reads."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: LeaderLink) -> None:
         self.link = link
         self.instructions = RecentInstructions()
         #: Pending operation -> time of the request.

@@ -16,7 +16,7 @@ from ...protocol.messages.values import Demand, FrameworkInfo, KeptRoom
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
 from ..leader_search import LeaderSearch
-from .link import Link
+from .link import LeaderLink
 
 CHANGE_REPEAT_US = 2 * SECOND_US
 CHANGE_REPEAT_MAX_US = 60 * SECOND_US
@@ -36,7 +36,7 @@ def new_operation_id(ctx: Context) -> OperationId:
 class RoleRequests:
     """The role states and demands that the author requested, and which of them are unconfirmed."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: LeaderLink) -> None:
         self.link = link
         self.default_role = Role("*")
         self.suppressed: dict[Role, None] = {}
@@ -137,7 +137,7 @@ class RoleRequests:
 class Subscription:
     """The state of the leader search and of the latest Subscribe."""
 
-    def __init__(self, link: Link, roles: RoleRequests, masters: Sequence[Address]) -> None:
+    def __init__(self, link: LeaderLink, roles: RoleRequests, masters: Sequence[Address]) -> None:
         self.link = link
         self.roles = roles
         self.search = LeaderSearch(masters)

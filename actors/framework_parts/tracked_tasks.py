@@ -28,7 +28,7 @@ from ...protocol.validation.task_queue import array_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
 from ..framework import KnownTask
-from .link import Link
+from .link import LeaderLink
 from .requests import Requests
 from .update_dedup import Deliveries
 
@@ -64,7 +64,9 @@ class Gangs:
     """The gangs that have a task which has not ended. `kill` kills one task, and `is_asked_about` tells whether the
     leader still owes the answer to a task's reconciliation."""
 
-    def __init__(self, link: Link, kill: Callable[[TaskId], None], is_asked_about: Callable[[TaskId], bool]) -> None:
+    def __init__(
+        self, link: LeaderLink, kill: Callable[[TaskId], None], is_asked_about: Callable[[TaskId], bool]
+    ) -> None:
         self._link = link
         self._kill = kill
         self._is_asked_about = is_asked_about
@@ -134,7 +136,7 @@ class TrackedTasks:
     update, and retry with back-off until none remain. A master does not reply while it waits for an agent to return.
     """
 
-    def __init__(self, link: Link, requests: Requests) -> None:
+    def __init__(self, link: LeaderLink, requests: Requests) -> None:
         self.link = link
         self.requests = requests
         self.tasks: dict[TaskId, KnownTask] = {}

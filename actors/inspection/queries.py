@@ -134,10 +134,10 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
     last = ""
     scanned = 0
     size = 0
-    for place, build, work in candidates:
+    for position, build, work in candidates:
         if len(rows) >= limit or scanned >= MAX_SCAN or size >= MAX_PAGE_BYTES:
             return QueryResult(query.operation_id, tuple(rows), last)
-        last = place
+        last = position
         scanned += work
         row = view.viewer.visible(build()) if build is not None else None
         if row is not None and all(_text(row.get(key)) == value for key, value in fields.items()):
@@ -172,7 +172,7 @@ def _text(value: object) -> str | None:
 # Parsers of a page's start position, from the previous page's `next`. They raise ValueError if it is invalid.
 
 
-def number_place(after: str) -> int:
+def number_position(after: str) -> int:
     return int(after) if after else -1
 
 
@@ -180,11 +180,11 @@ def _offer_place(after: str) -> int:
     return int(after.rpartition("-O")[2]) if after else -1
 
 
-def _task_place(after: str) -> tuple[int, ...]:
-    place = tuple(map(int, after.split("."))) if after else (0, 0, 0, -1)
-    if len(place) != 4:
+def _task_position(after: str) -> tuple[int, ...]:
+    position = tuple(map(int, after.split("."))) if after else (0, 0, 0, -1)
+    if len(position) != 4:
         raise ValueError(after)
-    return place
+    return position
 
 
 # -- agents ---------------------------------------------------------------------------------------------------------
@@ -481,11 +481,11 @@ def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iter
                 first = bisect_right(tasks, start[3], key=_NUMBER_OF) if (*here, group) == start[:3] else 0
                 for at in range(first, len(tasks)):
                     task = tasks[at]
-                    place = f"{section}.{framework.number}.{group}.{task.number}"
+                    position = f"{section}.{framework.number}.{group}.{task.number}"
                     if all(str(read(task)) == value for read, value in wanted):
-                        yield place, partial(task_row, view, task), 1
+                        yield position, partial(task_row, view, task), 1
                     else:
-                        yield place, None, 1
+                        yield position, None, 1
 
 
 def task_groups(framework: FrameworkEntry, task_id: str | None) -> Iterator[Sequence[TaskEntry]]:
@@ -546,18 +546,18 @@ def _offers(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
 
 
 SOURCES: Sources = {
-    "agents": (_agents, number_place),
-    "agents/kinds": (_kinds_of_agents, number_place),
-    "agents/named": (_named_agents, number_place),
-    "frameworks": (_frameworks, number_place),
-    "tasks": (_tasks, _task_place),
+    "agents": (_agents, number_position),
+    "agents/kinds": (_kinds_of_agents, number_position),
+    "agents/named": (_named_agents, number_position),
+    "frameworks": (_frameworks, number_position),
+    "tasks": (_tasks, _task_position),
     "offers": (_offers, _offer_place),
     "endpoints": (
         lambda view, match, at: endpoints.candidates(view.viewer, view.cluster, view.term, match, at, view.now_us),
         endpoints.position,
     ),
     "roles": (_roles, str),
-    "access": (_access, number_place),
+    "access": (_access, number_position),
 }
 """Query name -> (function that yields its rows from a position on, parser of that position)."""
 

@@ -33,7 +33,7 @@ from ..scheduling import (
     end_of,
 )
 from .demand import demand_rows
-from .queries import Candidate, Sources, View, number_place
+from .queries import Candidate, Sources, View, number_position
 
 if TYPE_CHECKING:
     from ...protocol.rows.queue import QueueRow, ShareRow, WaitReason
@@ -277,8 +277,8 @@ def _with_roles(role: str, principal: str) -> list[UsageKey]:
 
 
 SOURCES: Sources = {
-    "queue": (_queue, number_place),
-    "timeline": (_timeline, number_place),
-    "shares": (_shares, number_place),
-    "demand": (demand_rows, number_place),
+    "queue": (_queue, number_position),
+    "timeline": (_timeline, number_position),
+    "shares": (_shares, number_position),
+    "demand": (demand_rows, number_position),
 }

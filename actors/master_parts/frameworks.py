@@ -42,7 +42,7 @@ from ...protocol.validation import rules as validation
 from ..access.principal_limits import items_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..registry_client import Operation, RegistryClient, Request, request_of
+from ..registry_client import Operation, PendingRequest, RegistryClient, request_of
 from ..tables.entries import FrameworkEntry
 from ..tables.term_tables import TermPart, TermTables
 from .membership.restores import Restores
@@ -131,7 +131,7 @@ class Frameworks(TermPart):
             request = request_of(ctx, sender, message)
             self._subscribe(ctx, replace(request, principal=_owner(request, message)), message)
 
-    def _subscribe(self, ctx: Context, request: Request, message: Subscribe) -> None:
+    def _subscribe(self, ctx: Context, request: PendingRequest, message: Subscribe) -> None:
         owner = request.principal
         subject = ("subscribe", owner, message.operation_id or request.sender)
         problem = validation.framework_error(message.info, message.suppressed_roles, owner)
@@ -209,7 +209,7 @@ class Frameworks(TermPart):
         shown = "jobs besides batches" if what == "frameworks" else what
         return f"This cluster has {count} {shown}, its limit (max_{what}): cancel one, or raise the limit"
 
-    def _subscribe_again(self, ctx: Context, request: Request, message: Subscribe) -> None:
+    def _subscribe_again(self, ctx: Context, request: PendingRequest, message: Subscribe) -> None:
         """Resubscribe an existing framework. A changed deadline or info is written to the registry first."""
         framework = self.cluster.frameworks.get(message.framework_id)
         if self.portions.is_removed(message.framework_id):
@@ -236,7 +236,7 @@ class Frameworks(TermPart):
             return
         self._update(ctx, request, message, framework)
 
-    def _update(self, ctx: Context, request: Request, message: Subscribe, framework: FrameworkEntry) -> None:
+    def _update(self, ctx: Context, request: PendingRequest, message: Subscribe, framework: FrameworkEntry) -> None:
         # As in Mesos, the user cannot change. Neither can the principal.
         info = replace(message.info, user=framework.info.user, principal=framework.info.principal)
         if names_no_role(info) and self._keeps_default_role(framework):
@@ -468,7 +468,7 @@ class Frameworks(TermPart):
             text = self.cluster.access.refusal_text(ctx.principal, framework.info, "kill")
             self.replies.refuse(ctx, sender, message, "unauthorized", text)
 
-    def _tear_down(self, ctx: Context, request: Request, message: Teardown) -> None:
+    def _tear_down(self, ctx: Context, request: PendingRequest, message: Teardown) -> None:
         """Propose the framework's removal on behalf of an authorized requester."""
         if self.portions.is_removed(message.framework_id):
             self._refuse_removed(ctx, request)
@@ -561,7 +561,7 @@ class Frameworks(TermPart):
         ctx.log("framework_removed", framework=framework_id, outcome=record.outcome)
         return ctx
 
-    def _refuse_removed(self, ctx: Context, request: Request, text: str = "Framework has been removed") -> None:
+    def _refuse_removed(self, ctx: Context, request: PendingRequest, text: str = "Framework has been removed") -> None:
         """Refuse a request because the framework was removed."""
         if isinstance(request.message, Subscribe) and self.portions.has_expired(request.message.framework_id):
             text = EXPIRED
@@ -583,7 +583,7 @@ def _is_hosted(framework: FrameworkEntry) -> bool:
     return framework.job is not None and framework.job.is_complete
 
 
-def _owner(request: Request, message: Subscribe) -> Principal:
+def _owner(request: PendingRequest, message: Subscribe) -> Principal:
     """The framework's owner: the requester. A holder of the cluster key, such as a gateway, may name another owner."""
     asked = message.info.principal
     return asked if asked and request.principal in TRUSTED else request.principal
@@ -599,7 +599,7 @@ def _replacement(framework: FrameworkEntry, message: Subscribe) -> str:
     return "moved" if message.driver and message.driver == framework.driver else "failed-over"
 
 
-def _unknown_subject(request: Request, framework_id: FrameworkId) -> Hashable:
+def _unknown_subject(request: PendingRequest, framework_id: FrameworkId) -> Hashable:
     """The subject of a write about a framework that this master does not know. It differs per principal, so that
     another principal's refusal is not sent to the framework's owner, whose subscription may be in flight."""
     return ("unknown-framework", framework_id, request.principal)

@@ -301,7 +301,7 @@ class Launches(TermPart):
         framework: FrameworkEntry,
         operations: Sequence[Launch],
         budget: int,
-        place: _Grant | _Rejection,
+        target: _Grant | _Rejection,
     ) -> tuple[Launch, ...]:
         """Launch or refuse the first `budget` tasks, and reply to every completed operation. Returns the operations
         left for a later turn."""
@@ -309,51 +309,56 @@ class Launches(TermPart):
             if launch.preceded_by is not None:
                 if not budget:
                     return tuple(operations[position:])
-                self._apply_resource_operation(ctx, framework, place, launch.preceded_by)
+                self._apply_resource_operation(ctx, framework, target, launch.preceded_by)
                 budget = max(0, budget - OPERATION_COST)
             if launch.queued_indexes and not budget:
                 return (replace(launch, preceded_by=None), *operations[position + 1 :])
 
             tasks = _next_portion(launch, budget)
             budget = max(0, budget - len(tasks) - ranges.size(launch.queued_indexes))
-            outcome = self._launch_or_drop(ctx, framework, place, launch, tasks)
+            outcome = self._launch_or_drop(ctx, framework, target, launch, tasks)
             if len(tasks) < len(launch.tasks):
                 rest = PartialLaunch.of(launch, len(tasks), outcome.refused, outcome.problem)
                 return (rest, *operations[position + 1 :])
 
             if launch.operation_id:
-                ctx.send(framework.address, _operation_result(launch, place, outcome))
+                ctx.send(framework.address, _operation_result(launch, target, outcome))
         return ()
 
     def _launch_or_drop(
-        self, ctx: Context, framework: FrameworkEntry, place: _Grant | _Rejection, launch: Launch, tasks: Sequence[Task]
+        self,
+        ctx: Context,
+        framework: FrameworkEntry,
+        target: _Grant | _Rejection,
+        launch: Launch,
+        tasks: Sequence[Task],
     ) -> _Outcome:
         """Carry out the launch's `tasks` and its `queued_indexes`."""
-        if isinstance(place, _Rejection):
-            self._drop_array(ctx, framework, place, launch, launch.queued_indexes)
-            return self._drop(ctx, framework, place, tasks)
+        if isinstance(target, _Rejection):
+            self._drop_array(ctx, framework, target, launch, launch.queued_indexes)
+            return self._drop(ctx, framework, target, tasks)
 
         framework.uses_bridge = framework.uses_bridge or self._needs_bridge(framework, tasks)
-        if framework.uses_bridge and place.agent.agent_id in self.cluster.firewalled:
+        if framework.uses_bridge and target.agent.agent_id in self.cluster.firewalled:
             # No demand names a network, so the job's first launch shows it. The job is not offered such a host again.
-            rejection = _Rejection(place.agent.agent_id, Reason.CONTAINER_LAUNCH_FAILED, BEHIND_FIREWALL)
+            rejection = _Rejection(target.agent.agent_id, Reason.CONTAINER_LAUNCH_FAILED, BEHIND_FIREWALL)
             return self._launch_or_drop(ctx, framework, rejection, launch, tasks)
 
         group_problem = None
         if _is_group(tasks):
-            group_problem = self._group_error(framework, place, launch)
+            group_problem = self._group_error(framework, target, launch)
 
-        place.array = launch if launch.queued_indexes else None
-        place.queued_indexes = ()
+        target.array = launch if launch.queued_indexes else None
+        target.queued_indexes = ()
         if framework.usage is not None or self.cluster.access.enforced:
-            outcome = self._launch_unless_preempted(ctx, framework, place, tasks, group_problem)
+            outcome = self._launch_unless_preempted(ctx, framework, target, tasks, group_problem)
         else:
-            outcome = self._launch(ctx, framework, place, tasks, group_problem)
+            outcome = self._launch(ctx, framework, target, tasks, group_problem)
 
-        unqueued = ranges.subtract(launch.queued_indexes, place.queued_indexes)
+        unqueued = ranges.subtract(launch.queued_indexes, target.queued_indexes)
         if unqueued:
             text = "The task was not queued: another of its launch was refused, or its id or its owner's share is taken"
-            self._drop_array(ctx, framework, _Rejection(place.agent.agent_id, DROP_REASON, text), launch, unqueued)
+            self._drop_array(ctx, framework, _Rejection(target.agent.agent_id, DROP_REASON, text), launch, unqueued)
         return outcome
 
     def _needs_bridge(self, framework: FrameworkEntry, tasks: Sequence[Task]) -> bool:
@@ -397,19 +402,19 @@ class Launches(TermPart):
         return ranges.lowest(launch.queued_indexes, room) or ()
 
     def _apply_resource_operation(
-        self, ctx: Context, framework: FrameworkEntry, place: _Grant | _Rejection, operation: ResourceOperation
+        self, ctx: Context, framework: FrameworkEntry, target: _Grant | _Rejection, operation: ResourceOperation
     ) -> None:
         """Apply a resource operation to what is left of the offers."""
-        if isinstance(place, _Rejection):
-            text = place.text.replace("Task launched", "Operation attempted")
+        if isinstance(target, _Rejection):
+            text = target.text.replace("Task launched", "Operation attempted")
             self.operations.refuse(ctx, framework, operation, text)
             return
 
-        conversion = self.operations.on_offer(ctx, framework, place.agent, place.role, place.rest, operation)
+        conversion = self.operations.on_offer(ctx, framework, target.agent, target.role, target.rest, operation)
         if conversion:
             consumed, result = conversion
-            place.offered = place.offered - consumed + result
-            place.rest = place.rest - consumed + result
+            target.offered = target.offered - consumed + result
+            target.rest = target.rest - consumed + result
 
     def _group_error(self, framework: FrameworkEntry, grant: _Grant, launch: Launch) -> str | None:
         if isinstance(launch, PartialLaunch) and launch.text:
@@ -705,10 +710,10 @@ def _next_portion(launch: Launch, budget: int) -> Sequence[Task]:
     return tasks[: whole_queues(tasks, budget)]
 
 
-def _operation_result(launch: Launch, place: _Grant | _Rejection, outcome: _Outcome) -> OperationResult:
+def _operation_result(launch: Launch, target: _Grant | _Rejection, outcome: _Outcome) -> OperationResult:
     """Return the answer to a whole launch, given the outcome of its last portion."""
     text = outcome.problem
-    if isinstance(place, _Grant):
+    if isinstance(target, _Grant):
         text = PartialLaunch.of(launch, len(launch.tasks), outcome.refused, outcome.problem).text
 
     if text:

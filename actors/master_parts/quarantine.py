@@ -17,7 +17,16 @@ from ...protocol.messages.values import Condition
 from ..actor import SECOND_US, Context
 from ..composition import timer
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..tables.suspects import MAX_STREAK, Blame, Failure, Suspect, hosts_at_fault, quick_failure_us, successes, worked
+from ..tables.suspects import (
+    MAX_STREAK,
+    Blame,
+    QuickFailure,
+    Suspect,
+    hosts_at_fault,
+    quick_failure_us,
+    successes,
+    worked,
+)
 from ..tables.term_tables import TermPart, TermTables
 from .offers import Offers
 
@@ -59,7 +68,7 @@ class Quarantine(TermPart):
         self.offers = offers
         self._tallies: dict[FrameworkId, _Tally] = {}
         #: frameworks with a long streak that have yet to be judged, each with its latest failure
-        self._open: dict[FrameworkId, Failure] = {}
+        self._open: dict[FrameworkId, QuickFailure] = {}
 
     # -- evidence
 
@@ -72,7 +81,7 @@ class Quarantine(TermPart):
         tally = self._tallies.setdefault(task.framework_id, _Tally())
         if len(suspect.streak) >= MAX_STREAK and (evicted := self._uncount(suspect.streak.popleft())):
             evicted.total -= 1
-        suspect.streak.append(Failure(task, framework, duration_us))
+        suspect.streak.append(QuickFailure(task, framework, duration_us))
         suspect.last_us = tally.last_us = ctx.now_us
         tally.total += 1
         tally.streaks[task.agent_id] += 1
@@ -99,7 +108,7 @@ class Quarantine(TermPart):
             for failure in later:
                 self._tallies.setdefault(failure.task.framework_id, _Tally()).streaks[task.agent_id] += 1
 
-    def _uncount(self, failure: Failure) -> _Tally | None:
+    def _uncount(self, failure: QuickFailure) -> _Tally | None:
         tally = self._tallies.get(failure.task.framework_id)
         agent_id = failure.task.agent_id
         if tally is not None:
@@ -131,7 +140,7 @@ class Quarantine(TermPart):
         if self._open:
             self.timers.arm(ctx, "judge", JUDGE_INTERVAL_US)
 
-    def _judge(self, ctx: Context, failure: Failure, tally: _Tally) -> int:
+    def _judge(self, ctx: Context, failure: QuickFailure, tally: _Tally) -> int:
         """Blame or clear the agents with the framework's long streaks. Returns how long more evidence is awaited."""
         framework_id = failure.task.framework_id
         long = [agent_id for agent_id, length in tally.streaks.items() if length >= self.settings.quarantine_failures]

@@ -24,7 +24,7 @@ from ..composition import timer
 from ..reservations import plans
 from ..reservations.ledger import MAX_MOVES, Ledger
 from ..tables.entries import AgentEntry, TaskEntry, users_of
-from ..tables.move_rules import End, Peer, is_held, next_step, peer_of
+from ..tables.move_rules import MoveEnd, Peer, is_held, next_step, peer_of
 from ..tables.term_tables import TermPart, TermTables
 from .kills import Kills
 from .resource_operations import ResourceOperations, order_error
@@ -259,14 +259,14 @@ class VolumeMoves(TermPart):
     def _cancel(self, ctx: Context, source: AgentEntry, move: VolumeMove, why: str) -> None:
         ctx.warn("volume_move_failed", role=move.role, volumes=" ".join(move.volume_ids), text=why)
         _set_note(source, move, why)
-        self._take_step(ctx, source, move, End.KEEP)
+        self._take_step(ctx, source, move, MoveEnd.KEEP)
 
-    def _take_step(self, ctx: Context, agent: AgentEntry, move: VolumeMove, step: MovePhase | End) -> None:
+    def _take_step(self, ctx: Context, agent: AgentEntry, move: VolumeMove, step: MovePhase | MoveEnd) -> None:
         moves = _without(agent, move)
         plan: plans.Plan = []
-        if step is End.DELETE:
+        if step is MoveEnd.DELETE:
             plan = [operation for volume in _ledger(agent).volumes_of(move) for operation in plans.destruction(volume)]
-        elif step is not End.KEEP:
+        elif step is not MoveEnd.KEEP:
             moves.append(replace(move, phase=step))
 
         try:

@@ -23,7 +23,7 @@ from ...protocol.task_state import NEVER_RAN, TaskState
 from ..actor import SECOND_US
 from ..conditions import lasting
 from ..inspection.consumption import limit_in_the_way
-from ..inspection.queries import Candidate, Sources, View, may_see_losses, number_place, status_row
+from ..inspection.queries import Candidate, Sources, View, may_see_losses, number_position, status_row
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.losses import at_stake
 from ..tables.move_rules import is_held, peer_of
@@ -821,8 +821,8 @@ def _status(view: View, _match: Mapping[str, str], after: int) -> Iterable[Candi
 
 
 SOURCES: Sources = {
-    "status": (_status, number_place),
-    "problems": (_problems, number_place),
-    "fit": (fit_rows, number_place),
-    "memory-share": (memory_share_rows, number_place),
+    "status": (_status, number_position),
+    "problems": (_problems, number_position),
+    "fit": (fit_rows, number_position),
+    "memory-share": (memory_share_rows, number_position),
 }

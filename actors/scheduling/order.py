@@ -10,7 +10,7 @@ from itertools import chain, takewhile
 from operator import add, is_not
 
 from .queue.nodes import Group, JobQueue, Node, QueueEntry, RoleNode, SortKey
-from .queue.quota_book import Account
+from .queue.quota_book import QuotaAccount
 from .quota_rules import OwedRoles, counts_towards_guarantee
 from .state import SchedulingState
 from .vectors import Vector
@@ -33,7 +33,7 @@ class FrozenQueue:
 
         self._replacing = list(state.replacing)
         self._preferred = list(state.preferred())
-        self._owed: dict[RoleNode, Account] = {}
+        self._owed: dict[RoleNode, QuotaAccount] = {}
         if state.book is not None:
             for role in OwedRoles(state.book, state.tree).roles():
                 self._owed[role] = state.book.account_of(role.path)

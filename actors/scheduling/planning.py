@@ -25,7 +25,7 @@ from .host import Host
 from .plans import PlannedStart
 from .queue.demand import UNLIMITED_BATCH_US, PendingDemand
 from .queue.nodes import QueueEntry
-from .queue.quota_book import UNLIMITED, Account
+from .queue.quota_book import UNLIMITED, QuotaAccount
 from .request import NEVER_US, Need
 from .room import Load, Room
 from .snapshot import Search, Snapshot
@@ -75,7 +75,7 @@ class Planner:
         self._overdue = overdue
         self._unwanted: dict[frozenset[int], list[Host]] = {}
         """By `_special_kinds`, the hosts that no planned job of that sort could use."""
-        self._full_accounts: set[Account | None] = set()
+        self._full_accounts: set[QuotaAccount | None] = set()
         self.plans: list[PlannedStart] = []
 
     def may_plan(self, job: QueueEntry) -> bool:
@@ -276,7 +276,7 @@ class _StartFinder:
     # -- quotas
 
     def _within_quota(
-        self, account: Account, plan: PlannedStart, hosts_free_us: int, active_hosts: Sequence[Host]
+        self, account: QuotaAccount, plan: PlannedStart, hosts_free_us: int, active_hosts: Sequence[Host]
     ) -> PlannedStart | None:
         """Complete a plan whose hosts are free at `hosts_free_us`. If the quotas have room only later, no host is kept:
         a role at its limit must not take even more from the others."""

@@ -10,7 +10,7 @@ from ...protocol.resources.details import REVOCABLE
 from ...protocol.resources.text import scalar_text
 from .host import Bundle, Host, with_amounts
 from .queue.nodes import QueueEntry, RoleNode
-from .queue.quota_book import Account, Charges, Meter, QuotaBook
+from .queue.quota_book import Charges, Meter, QuotaAccount, QuotaBook
 from .queue.role_tree import RoleTree
 from .vectors import Kinds, Vector
 
@@ -34,7 +34,7 @@ def idle_charges(book: QuotaBook, host: Host, kinds: Kinds) -> Charges:
     )
 
 
-def within_quota(account: Account, bundle: Bundle, kinds: Kinds, *, borrows: bool) -> Bundle | None:
+def within_quota(account: QuotaAccount, bundle: Bundle, kinds: Kinds, *, borrows: bool) -> Bundle | None:
     """The part of `bundle` for which the account has room: `bundle` itself if that is all, None if it is useless."""
     resources, vector = bundle
     is_reserved = vector[0] and vector[1] and resources.entries[0].role == account.role != "*"
@@ -74,7 +74,7 @@ def is_useless(bundle: Bundle, withheld: Iterable[int]) -> bool:
     return any(not bundle[1][resource_index] for resource_index in withheld) and not bundle[0].revocable()
 
 
-def quota_text(book: QuotaBook, account: Account, pending: Vector) -> str:
+def quota_text(book: QuotaBook, account: QuotaAccount, pending: Vector) -> str:
     """Which limit or headroom leaves the account less than `pending`, in words."""
     names = {resource_index: name for name, resource_index in book.indexes.items()}
     for allowance in account.allowances:
@@ -102,7 +102,7 @@ def quota_text(book: QuotaBook, account: Account, pending: Vector) -> str:
     return f"free {name} {KEPT_FOR} {kept}" + (" and others" if len(others) > 3 else "")
 
 
-def _paused_text(account: Account) -> str:
+def _paused_text(account: QuotaAccount) -> str:
     return f"role '{account.role}' has a limit, and not all agents have told the new leader what it consumes"
 
 
@@ -117,7 +117,7 @@ def _room_millionths(meter: Meter, pending: Vector) -> int:
     return meter.room() * 1_000_000 // amount if amount else 1 << 100
 
 
-def counts_towards_guarantee(account: Account, job: QueueEntry) -> bool:
+def counts_towards_guarantee(account: QuotaAccount, job: QueueEntry) -> bool:
     """Whether the job may want a guaranteed kind. Unused GPUs must not put a role's other work first for ever."""
     if job.pending is None:
         return True
@@ -130,7 +130,7 @@ class OwedRoles:
 
     def __init__(self, book: QuotaBook, tree: RoleTree) -> None:
         self._tree = tree
-        self.order: list[tuple[int, str, RoleNode, Account]] = sorted(
+        self.order: list[tuple[int, str, RoleNode, QuotaAccount]] = sorted(
             (node.sort_key[0], node.path, node, account)
             for account in book.guaranteed
             if (node := tree.roles.get(account.role)) is not None and node.sort_key is not None and account.is_owed()

@@ -26,7 +26,7 @@ from .plans import PlannedStart
 from .queue.demand import ConstraintBudget, Preferences
 from .queue.filters import FilterBook
 from .queue.nodes import FrameworkState, QueueEntry, Waiting
-from .queue.quota_book import UNLIMITED, Account, QuotaBook
+from .queue.quota_book import UNLIMITED, QuotaAccount, QuotaBook
 from .queue.role_tree import MILLIONTHS, RoleTree
 from .quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from .readings import HostReadings
@@ -351,7 +351,7 @@ class SchedulingState:
             return True
         return not all(room[resource_index] for resource_index in ESSENTIAL)
 
-    def offer_for(self, job: QueueEntry, host: Host, account: Account | None = None) -> Bundle | Withheld:
+    def offer_for(self, job: QueueEntry, host: Host, account: QuotaAccount | None = None) -> Bundle | Withheld:
         """Return all that `job` may be offered of the host now, or why that is nothing.
 
         `account` replaces the job's own, while the parts of a gang are tried out.

@@ -25,7 +25,7 @@ from .facts import Occupant
 from .fit import fit, orders_to_try
 from .host import Host
 from .queue.nodes import QueueEntry
-from .queue.quota_book import UNLIMITED, Account
+from .queue.quota_book import UNLIMITED, QuotaAccount
 from .request import NEVER_US, Need, Peers, Window
 from .room import Load, Room
 from .snapshot import Search, Snapshot
@@ -142,7 +142,7 @@ class Timeline:
         self._profiles: dict[Host, dict[Hashable, Profile]] = {}
         """On a host with reservations or a claim, jobs see different profiles."""
         self._bookings: dict[Host, list[Booking]] = {}
-        self._quotas: dict[Account, Profile] = {}
+        self._quotas: dict[QuotaAccount, Profile] = {}
 
     # -- profiles
 
@@ -200,7 +200,7 @@ class Timeline:
                 self._quotas[account] = self._make_quota_profile(account, self._quota_hosts)
         return [self._quotas[account] for account in accounts]
 
-    def _make_quota_profile(self, account: Account, hosts: Sequence[Host]) -> Profile:
+    def _make_quota_profile(self, account: QuotaAccount, hosts: Sequence[Host]) -> Profile:
         is_root = not account.role
         free = [UNLIMITED for _ in self._snapshot.state.kinds.zero]
         for meter in account.meters:

@@ -47,14 +47,14 @@ _REASONS = {
 """Each completes "for a task that"."""
 
 
-class Owner(NamedTuple):
+class BackoffKey(NamedTuple):
     """Who pauses after a preemption that was of no use."""
 
     principal: str
     role: str
 
     @classmethod
-    def of(cls, job: QueueEntry) -> Owner:
+    def of(cls, job: QueueEntry) -> BackoffKey:
         return cls(job.preferences.principal, job.role)
 
 
@@ -224,7 +224,7 @@ class Preemptor(TermPart):
         self._state = tables.scheduling.state
         self._evictions = Evictions(tables, offers, kills)
         self.preemptions: dict[QueueEntry, Preemption] = {}
-        self.pauses: dict[Owner, Pause] = {}
+        self.pauses: dict[BackoffKey, Pause] = {}
         #: waiting job -> when to plan a preemption for it again
         self._retries_us: dict[QueueEntry, int] = {}
         #: preemptions that are over, but whose victims have not all ended: their longest grace period still holds
@@ -254,7 +254,7 @@ class Preemptor(TermPart):
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
     def _forget_old_pauses(self, ctx: Context) -> None:
-        busy = {Owner.of(job) for job in self.preemptions}
+        busy = {BackoffKey.of(job) for job in self.preemptions}
         for owner, pause in list(self.pauses.items()):
             if owner not in busy and ctx.now_us >= pause.until_us + MAX_PAUSE_US:
                 del self.pauses[owner]
@@ -271,7 +271,7 @@ class Preemptor(TermPart):
         for job, retry_us in sorted(self._retries_us.items(), key=itemgetter(1)):
             if retry_us > ctx.now_us or not search.has_work_left:
                 break
-            if job not in self._state.waiting or ctx.now_us < self.pauses.get(Owner.of(job), Pause()).until_us:
+            if job not in self._state.waiting or ctx.now_us < self.pauses.get(BackoffKey.of(job), Pause()).until_us:
                 continue
 
             plan = None if self._is_reclaiming_for_queue(job) else search.reclaim(job)
@@ -358,7 +358,7 @@ class Preemptor(TermPart):
 
     def _pause_if_useless(self, ctx: Context, preemption: Preemption) -> None:
         """The owner must pause if the job has launched nothing."""
-        owner = Owner.of(preemption.job)
+        owner = BackoffKey.of(preemption.job)
         failures = self.pauses.pop(owner, Pause()).failures
         if preemption.job.accepts == preemption.accepts:
             pause_us = min(MAX_PAUSE_US, SECOND_US << min(failures, 20))

@@ -18,7 +18,7 @@ from ...protocol.validation.access import make_teams, quota_changes, teams_error
 from ..access.authorizer import Authorizer
 from ..actor import Context, handles
 from ..composition import after_commit
-from ..inspection.queries import Candidate, View, number_place
+from ..inspection.queries import Candidate, View, number_position
 from ..master_parts.operators import Operators
 from ..problems.obstacles import Obstacle, limit_obstacle
 from ..registry_client import Operation, request_of
@@ -43,7 +43,7 @@ class TeamOrders(TermPart):
         self._quotas = quotas
         self._time_limits = time_limits
         self._operators = operators
-        operators.sources["teams"] = (_list_teams, number_place)
+        operators.sources["teams"] = (_list_teams, number_position)
 
     @handles(ApplyTeams, sender=Sender.OPERATOR)
     def on_apply_teams(self, ctx: Context, sender: Address, message: ApplyTeams) -> None:

@@ -19,7 +19,7 @@ from ...protocol.senders import Sender
 from ...protocol.validation.time_limits import exceeds, excess_text
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
-from ..inspection.queries import Candidate, View, number_place
+from ..inspection.queries import Candidate, View, number_position
 from ..master_parts.offers import Offers
 from ..master_parts.operators import Operators
 from ..registry_client import Operation, RegistryClient, request_of
@@ -38,7 +38,7 @@ class TimeLimits(TermPart):
         self.registry = registry
         self.offers = offers
         operators.sources["time-limits"] = (_list_limits, str)
-        operators.sources[TimeRequest.QUERY] = (_judge_request, number_place)
+        operators.sources[TimeRequest.QUERY] = (_judge_request, number_position)
 
     @recovers(TimeLimitsRecord)
     def recover(self, _ctx: Context, record: TimeLimitsRecord) -> None:

@@ -35,30 +35,30 @@ class Peer(enum.Enum):
     """It has the volumes, and no record of the move."""
 
 
-class End(enum.Enum):
+class MoveEnd(enum.Enum):
     """How an agent leaves a move."""
 
     KEEP = enum.auto()
     DELETE = enum.auto()
 
 
-_STEPS: dict[tuple[MovePhase, MovePhase | Peer], MovePhase | End] = {
+_STEPS: dict[tuple[MovePhase, MovePhase | Peer], MovePhase | MoveEnd] = {
     ("sending", "received"): "sent",
     ("received", "sent"): "arrived",
-    ("sent", "arrived"): End.DELETE,
-    ("arrived", Peer.LOST): End.KEEP,
+    ("sent", "arrived"): MoveEnd.DELETE,
+    ("arrived", Peer.LOST): MoveEnd.KEEP,
     # The source has cancelled, or one side has never begun, or is gone.
-    ("sending", Peer.LOST): End.KEEP,
-    ("sending", Peer.KEEPS_VOLUMES): End.KEEP,
-    ("receiving", Peer.LOST): End.DELETE,
-    ("receiving", Peer.KEEPS_VOLUMES): End.DELETE,
-    ("received", Peer.KEEPS_VOLUMES): End.DELETE,
+    ("sending", Peer.LOST): MoveEnd.KEEP,
+    ("sending", Peer.KEEPS_VOLUMES): MoveEnd.KEEP,
+    ("receiving", Peer.LOST): MoveEnd.DELETE,
+    ("receiving", Peer.KEEPS_VOLUMES): MoveEnd.DELETE,
+    ("received", Peer.KEEPS_VOLUMES): MoveEnd.DELETE,
     # A volume of that name was made anew on the source.
-    ("arrived", Peer.KEEPS_VOLUMES): End.KEEP,
+    ("arrived", Peer.KEEPS_VOLUMES): MoveEnd.KEEP,
 }
 
 
-def next_step(phase: MovePhase, peer: MovePhase | Peer) -> MovePhase | End | None:
+def next_step(phase: MovePhase, peer: MovePhase | Peer) -> MovePhase | MoveEnd | None:
     """Return what an agent does next, given what both have on their disks; None if that alone decides nothing."""
     return _STEPS.get((phase, peer))
 

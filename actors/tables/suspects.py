@@ -36,7 +36,7 @@ _OWN_FAULTS = frozenset(
 )
 
 
-class Failure(NamedTuple):
+class QuickFailure(NamedTuple):
     """A task that failed quickly. The framework's entry stays useful after the framework's removal."""
 
     task: TaskEntry
@@ -49,7 +49,7 @@ class Blame:
     """The finding that one framework's tasks fail because of a host. Until `until_us` the host is withheld from it."""
 
     framework: FrameworkEntry
-    failure: Failure
+    failure: QuickFailure
     count: int
     since_us: int
     until_us: int
@@ -59,7 +59,7 @@ class Blame:
 class Suspect:
     """An agent's streak: its quick failures since the last task that worked there, oldest first."""
 
-    streak: deque[Failure] = field(default_factory=deque)
+    streak: deque[QuickFailure] = field(default_factory=deque)
     last_us: int = 0
     blames: dict[FrameworkId, Blame] = field(default_factory=dict)
     """Includes those whose time is over, until a task works there."""
@@ -96,7 +96,7 @@ def worked(tasks: Iterable[TaskEntry], outlive_us: int, now_us: int) -> Iterator
             yield task
 
 
-def successes(like: Failure, outlive_us: int, now_us: int) -> list[TaskEntry]:
+def successes(like: QuickFailure, outlive_us: int, now_us: int) -> list[TaskEntry]:
     """Return the framework's recent tasks that worked and have the failed task's size, and so are likely its kind."""
     framework = like.framework
     size = like.task.resources.scalars()

@@ -34,28 +34,32 @@ SAFE_NAME = re.compile(r"\w[\w.@+/-]*", re.ASCII)
 """Other users choose names, and the shell puts them on the command line unquoted. So other names are not offered."""
 
 
-class Source(NamedTuple, Generic[RowT]):
+class CompletionSource(NamedTuple, Generic[RowT]):
     """A query, and the names in one of its rows."""
 
     query: str
     names: Callable[[RowT], Iterable[str]]
 
 
-def _jobs(kind: str) -> Source:
+def _jobs(kind: str) -> CompletionSource:
     def names(row: JobRow) -> list[str]:
         return [row["name"]] if row["state"] != "removed" and row["labels"].get("mesos-actor/kind") == kind else []
 
-    return Source("frameworks", names)
+    return CompletionSource("frameworks", names)
 
 
-TASKS: Source[TaskRow] = Source("tasks", lambda row: [row["task_id"]])
-HOSTS: Source[HostRow] = Source("agents", lambda row: [row["hostname"]] if row["state"] != "gone" else [])
-FRAMEWORK_IDS: Source[JobRow] = Source("frameworks", lambda row: [row["framework_id"]])
-FRAMEWORK_NAMES: Source[JobRow] = Source("frameworks", lambda row: [row["name"]] if row["state"] != "removed" else [])
-ALL_NAMES: Source[JobRow] = Source("frameworks", lambda row: [row["name"]])
-AGENT_IDS: Source[HostRow] = Source("agents", lambda row: [row["agent_id"]])
-ROLES: Source[RoleRow] = Source("roles", lambda row: [row["role"]])
-SOURCES: dict[str, tuple[Source, ...]] = {
+TASKS: CompletionSource[TaskRow] = CompletionSource("tasks", lambda row: [row["task_id"]])
+HOSTS: CompletionSource[HostRow] = CompletionSource(
+    "agents", lambda row: [row["hostname"]] if row["state"] != "gone" else []
+)
+FRAMEWORK_IDS: CompletionSource[JobRow] = CompletionSource("frameworks", lambda row: [row["framework_id"]])
+FRAMEWORK_NAMES: CompletionSource[JobRow] = CompletionSource(
+    "frameworks", lambda row: [row["name"]] if row["state"] != "removed" else []
+)
+ALL_NAMES: CompletionSource[JobRow] = CompletionSource("frameworks", lambda row: [row["name"]])
+AGENT_IDS: CompletionSource[HostRow] = CompletionSource("agents", lambda row: [row["agent_id"]])
+ROLES: CompletionSource[RoleRow] = CompletionSource("roles", lambda row: [row["role"]])
+SOURCES: dict[str, tuple[CompletionSource, ...]] = {
     "task": (TASKS,),
     "task_id": (TASKS,),
     "host": (HOSTS,),
@@ -111,7 +115,7 @@ def add_completion(command: Any, top: str = "") -> None:
         add_completion(inner, top or name)
 
 
-def _complete(sources: tuple[Source, ...], given: dict[str, Any], begun: str) -> list[CompletionItem]:
+def _complete(sources: tuple[CompletionSource, ...], given: dict[str, Any], begun: str) -> list[CompletionItem]:
     import asyncio
 
     from ...runtime.client import Client

@@ -39,7 +39,7 @@ from ...runtime.loop_signals import loop_signals
 from ..terminal.cells import printable
 from ..terminal.parameters import Argument, Option
 from .file_transfer import Filter, output_filter
-from .names import Target, chosen_tasks, find_job, find_task, label, resolve, tasks_of
+from .names import JobTarget, chosen_tasks, find_job, find_task, label, resolve, tasks_of
 from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName, number_option
 from .output import note
 
@@ -166,7 +166,7 @@ async def _wait_for_task(client: Client, name: str) -> TaskRow:
     raise Unavailable("ssh has ended")
 
 
-async def _waiting_reason(client: Client, target: Target) -> str:
+async def _waiting_reason(client: Client, target: JobTarget) -> str:
     """Raises NotFound if the target is an instance that has ended or does not exist."""
     from .views.why_view import waiting_reason
 
@@ -182,14 +182,14 @@ async def _waiting_reason(client: Client, target: Target) -> str:
     return waiting_reason(rows)
 
 
-async def _running_tasks(client: Client, target: Target, purpose: str) -> list[TaskRow]:
+async def _running_tasks(client: Client, target: JobTarget, purpose: str) -> list[TaskRow]:
     """Return the running tasks of the target's job or copy. Raises Unavailable if there are none now, and NotFound if
     the job has ended."""
     job = await find_job(client, target.job["framework_id"])
     if has_ended(job):
         raise NotFound(f"{label(job)} is {state_of(job)}, so there is nothing to {purpose}")
 
-    tasks = await tasks_of(client, Target(job, instance_of(target.part)), most=None)
+    tasks = await tasks_of(client, JobTarget(job, instance_of(target.part)), most=None)
     running = [task for task in tasks if task["state"] == TaskState.RUNNING and not is_sidecar(task["task_id"])]
     if not running:
         raise Unavailable(f"{target.part or label(job)} does not run now; see: mesos-actor why {job['number']}")

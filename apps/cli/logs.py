@@ -17,7 +17,7 @@ from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.parameters import BadParameter, Option
 from .file_transfer import Filter, output_filter, read_pieces
-from .names import Target, chosen_tasks, find_job, label, latest_attempts, latest_run, resolve, tasks_of
+from .names import JobTarget, chosen_tasks, find_job, label, latest_attempts, latest_run, resolve, tasks_of
 from .options import CLUSTER, FailoverTimeout, JobOrTask, OfJob, Raw, whole
 from .output import note, printable
 
@@ -66,7 +66,7 @@ def logs(
 
     async def show(client: Client) -> bool:
         target = await resolve(client, name, job)
-        target = Target(await latest_run(client, target.job), target.part)
+        target = JobTarget(await latest_run(client, target.job), target.part)
         client.failover_timeout_s = failover_timeout_s if follow else 0
         async with output_filter(client, target.job["framework_id"], (1, 2), raw) as shown:
             printer = _Printer(client, target, descriptors, shown, failed)
@@ -83,7 +83,7 @@ class _Printer:
     """Prints files of the target's sandboxes. `descriptors` says for each file where it goes."""
 
     def __init__(
-        self, client: Client, target: Target, descriptors: Mapping[str, int], shown: Filter, only_failed: bool
+        self, client: Client, target: JobTarget, descriptors: Mapping[str, int], shown: Filter, only_failed: bool
     ) -> None:
         self._client = client
         self._target = target

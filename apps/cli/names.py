@@ -35,7 +35,7 @@ MAX_CHOICES = 8
 """How many candidates an error lists."""
 
 
-class Target(NamedTuple):
+class JobTarget(NamedTuple):
     """A job, as a row of the query `frameworks`; and a task's id or an instance in it, or "" for all of the job."""
 
     job: JobRow
@@ -227,12 +227,12 @@ async def latest_run(client: Client, job: JobRow) -> JobRow:
 # -- tasks ----------------------------------------------------------------------------------------------------------
 
 
-async def resolve(client: Client, word: str, job_word: str = "", exact: bool = False) -> Target:
+async def resolve(client: Client, word: str, job_word: str = "", exact: bool = False) -> JobTarget:
     """Return the job or the task that `word` means; with `job_word`, a task of that job. Raises like `find_job`."""
     if job_word:
-        return Target(await latest_run(client, await find_job(client, job_word, exact=exact)), word)
+        return JobTarget(await latest_run(client, await find_job(client, job_word, exact=exact)), word)
     if jobs := await _by_id(client, word):
-        return Target(jobs[0])
+        return JobTarget(jobs[0])
     tasks = await client.query("tasks", {"task_id": word})
     first_id = word.removesuffix(".0") if word == f"{instance_of(word)}.0" else word
     live = [task for task in tasks if task["state"] not in TERMINAL]
@@ -255,30 +255,30 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
         tasks = [_task_from_history(past, {}) for past in await read_history(client, "tasks", {"task_id": first_id}, 1)]
     if not tasks:
         if jobs := await _in_history(client, word) or await _by_prefix(client, word, exact):
-            return Target(await _choose_job(client, word, jobs))
+            return JobTarget(await _choose_job(client, word, jobs))
         tasks = [task for task in await client.query("tasks") if word and task["task_id"].startswith(word)]
         if exact or len({task["task_id"] for task in tasks}) != 1:
             raise await _not_found(client, word, "job or task")
         word = tasks[0]["task_id"]
     task = max(tasks, key=lambda task: task["launched_us"])
-    return Target(await find_job(client, task["framework_id"]), word)
+    return JobTarget(await find_job(client, task["framework_id"]), word)
 
 
-async def _by_job_name(client: Client, word: str, is_task_id: bool) -> Target | None:
+async def _by_job_name(client: Client, word: str, is_task_id: bool) -> JobTarget | None:
     """The job with this name, or its instance `NAME.INDEX`, unless that is only known as a task of another job."""
     if jobs := await _by_name(client, word):
-        return Target(await _choose_job(client, word, jobs))
+        return JobTarget(await _choose_job(client, word, jobs))
     name, _, index = word.rpartition(".")
     if not index.isdecimal() or not (jobs := await _by_name(client, name) or await _in_history(client, name)):
         return None
     job = await latest_run(client, await _choose_job(client, name, jobs))
-    instances = {instance_of(task["task_id"]) for task in await tasks_of(client, Target(job))}
+    instances = {instance_of(task["task_id"]) for task in await tasks_of(client, JobTarget(job))}
     groups = {instance.rpartition(".")[0] for instance in instances}
     part = f"{groups.pop() if len(groups) == 1 else job['name']}.{index}"  # an only group may have any name
-    return None if is_task_id and part not in instances else Target(job, part)
+    return None if is_task_id and part not in instances else JobTarget(job, part)
 
 
-async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list[TaskRow]:
+async def tasks_of(client: Client, target: JobTarget, most: int | None = 0) -> list[TaskRow]:
     """Return the target's tasks, oldest first, as rows of the query `tasks`; for a cron job, those of its latest run.
 
     The `most` newest rows of the history (0: all; None: none) add tasks that the leader has forgotten, and fields.
@@ -325,7 +325,7 @@ def latest_attempts(tasks: Sequence[TaskRow]) -> list[TaskRow]:
     return [task for task in tasks if task["state"] not in TERMINAL or last[instance_of(task["task_id"])] is task]
 
 
-async def chosen_tasks(client: Client, target: Target, must_run: bool = False) -> list[TaskRow]:
+async def chosen_tasks(client: Client, target: JobTarget, must_run: bool = False) -> list[TaskRow]:
     """Return the tasks that a command on `target` is about, without sidecars unless one is named. Raises NotFound if
     there are none, or with `must_run` if none is live."""
     tasks = await tasks_of(client, target, None if must_run else 0)

@@ -14,7 +14,7 @@ from ..terminal.listing import Sort, listing, watchable
 from ..terminal.parameters import Argument, BadParameter, Option
 from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
-from .names import Target, agents_named, find_job, job_id, resolve, tasks_of
+from .names import JobTarget, agents_named, find_job, job_id, resolve, tasks_of
 from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
 from .output import fail, note, print_object, print_rows
 from .views.tables import AGENTS, FRAMEWORKS, OFFERS, ROLES, TASKS
@@ -138,7 +138,7 @@ def tasks(
     match = _match(agent_id=agent, hostname=host, state=state)
 
     async def of_job(client: Client) -> "list[TaskRow]":
-        found = await tasks_of(client, Target(await find_job(client, job or framework)))
+        found = await tasks_of(client, JobTarget(await find_job(client, job or framework)))
         return [task for task in found if match.items() <= task.items()]
 
     rows = cluster.ask(of_job) if job or framework else cluster.query("tasks", match)

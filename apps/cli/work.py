@@ -25,7 +25,7 @@ from ...runtime.progress import Activity, activity
 from ...runtime.standard_streams import say
 from ..terminal.parameters import Argument, BadParameter, Option
 from .exit_status import Exit
-from .names import Target, chosen_tasks, find_job, find_task, job_id, label, latest_run, resolve, runs_of
+from .names import JobTarget, chosen_tasks, find_job, find_task, job_id, label, latest_run, resolve, runs_of
 from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option
 from .output import fail, note, printable
 from .submission.jobs import instruct
@@ -177,7 +177,7 @@ def cancel(
     is cancelled too.
     """
 
-    async def find(client: Client) -> list[Target]:
+    async def find(client: Client) -> list[JobTarget]:
         return [await resolve(client, name, exact=True) for name in names]
 
     cancelled: list[JobRow] = []
@@ -222,7 +222,7 @@ def _tear_down(cluster: Connection, job: JobRow) -> None:
         cluster.order(Teardown(job["framework_id"], new_id(), CANCELLED))
 
 
-def _cancel_instance(cluster: Connection, target: Target) -> None:
+def _cancel_instance(cluster: Connection, target: JobTarget) -> None:
     job = target.job
     if kind_of(job) != "batch":
         retire = (
@@ -335,7 +335,7 @@ def _whole_batches(cluster: Connection, names: list[str], told: str) -> list[Job
     return [target.job for target in targets]
 
 
-def _batches(cluster: Connection, names: list[str]) -> list[Target]:
+def _batches(cluster: Connection, names: list[str]) -> list[JobTarget]:
     targets = [cluster.ask(partial(resolve, word=name, exact=True)) for name in names]
     for job, _ in targets:
         if has_ended(job):

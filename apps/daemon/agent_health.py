@@ -13,7 +13,7 @@ from ...isolation.health.port import BUILT_IN_INTERVAL_US, Check, HealthCheck, H
 from ...isolation.health.program import HealthProgram, on_daemon_thread
 from ...isolation.host_resources import visible_gpus
 from ...isolation.network.commands import NetworkHost
-from ...isolation.network.plan import Plan
+from ...isolation.network.plan import NetworkPlan
 from ...isolation.pipeline.records import Assigned, ContainerRecords
 from ...protocol.messages.health import GPU_INTERVAL_US
 from ...protocol.resources.bundle import MILLI
@@ -57,7 +57,7 @@ def built_in_checks(config: StartConfig, work_dir: Path) -> list[Check]:
     if os.geteuid() == 0 and not host.missing():
         from ...isolation.linux import network_key
 
-        plan = Plan(network_key(work_dir), config.container_subnet, host.has_ipv6())
+        plan = NetworkPlan(network_key(work_dir), config.container_subnet, host.has_ipv6())
         checks.append(partial(check_firewall, host, plan.prefix, plan.subnet))
     return checks
 

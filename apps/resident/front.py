@@ -4,7 +4,7 @@ import posix
 import sys
 
 from . import address, peers
-from .request import GO, READY, Request, send_request
+from .request import GO, READY, CommandRequest, send_request
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -86,8 +86,8 @@ def _needs_own_process(words: list[str], own: peers.Process) -> bool:
     return is_typed or not own.is_in_foreground()  # the terminal could not stop a worker that reads in the background
 
 
-def _describe(program: str, inherited: list[int]) -> Request:
-    request = Request()
+def _describe(program: str, inherited: list[int]) -> CommandRequest:
+    request = CommandRequest()
     request.program = program
     request.argv = sys.argv
     request.environment = posix.environ
@@ -125,7 +125,7 @@ def _find_worker(circumstances: list[object], inherited: list[int]) -> "tuple[so
     return None
 
 
-def _prepare_worker(link: "socket", worker: peers.Process, request: Request) -> None:
+def _prepare_worker(link: "socket", worker: peers.Process, request: CommandRequest) -> None:
     """Return when the worker waits for GO. Raises OSError, and has then closed `link` and `worker`."""
     opened: list[int] = []
     try:

@@ -2,7 +2,7 @@
 
 | from | message | if it does not come |
 |---|---|---|
-| the front | a `Request`, with descriptors | the worker ends |
+| the front | a `CommandRequest`, with descriptors | the worker ends |
 | the worker | READY | the front runs the command itself |
 | the front | GO | the worker ends, and has done nothing |
 | the worker | the exit status, in decimal | the resident sends it, or minus the signal that has ended the worker |
@@ -23,7 +23,7 @@ _DESCRIPTOR_BYTES = 4
 _CREDENTIALS_SPACE_BYTES = 64
 
 
-class Request:
+class CommandRequest:
     """A command, and what the worker takes over from the front.
 
     Its descriptors are the front's directory, the reading end of the front's lifeline, and then those of `inherited`.
@@ -45,20 +45,20 @@ class Request:
     """Whether Ctrl-C would print a traceback in the front; see `mesos_actor/__init__.py`."""
 
 
-def send_request(link: _socket.socket, request: Request, descriptors: list[int]) -> None:
+def send_request(link: _socket.socket, request: CommandRequest, descriptors: list[int]) -> None:
     """Raises OSError, also if the request or the number of descriptors is too large."""
     numbers = b"".join(number.to_bytes(_DESCRIPTOR_BYTES, sys.byteorder) for number in descriptors)
     link.sendmsg([marshal.dumps(vars(request))], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, numbers)])
 
 
-def receive_request(link: _socket.socket) -> tuple[Request, list[int]]:
+def receive_request(link: _socket.socket) -> tuple[CommandRequest, list[int]]:
     """Return the request and its descriptors. Raises OSError if it does not arrive whole."""
     space_bytes = _CREDENTIALS_SPACE_BYTES + _socket.CMSG_SPACE(MAX_DESCRIPTORS * _DESCRIPTOR_BYTES)
     data, ancillary, flags, _ = link.recvmsg(MAX_REQUEST_BYTES, space_bytes)
     if not data or flags & (_socket.MSG_TRUNC | _socket.MSG_CTRUNC):
         raise ConnectionError("the request is incomplete")
 
-    request = Request()
+    request = CommandRequest()
     # The front has no time to import a codec. marshal calls nothing while it loads, and the peer has our own rights.
     vars(request).update(marshal.loads(data))
     numbers = b"".join(content for _, kind, content in ancillary if kind == _socket.SCM_RIGHTS)

@@ -15,7 +15,7 @@ from typing import NoReturn
 from ...runtime import progress
 from . import peers, programs
 from .front import FORWARDED
-from .request import GO, READY, Request, receive_request
+from .request import GO, READY, CommandRequest, receive_request
 
 
 def work(link: socket.socket, circumstances: list[object]) -> NoReturn:
@@ -49,7 +49,7 @@ def _authenticate(link: socket.socket, circumstances: list[object]) -> int:
         return front.pid
 
 
-def _take_descriptors(link: socket.socket, request: Request, descriptors: list[int]) -> socket.socket:
+def _take_descriptors(link: socket.socket, request: CommandRequest, descriptors: list[int]) -> socket.socket:
     """Take the front's directory, and give its descriptors the numbers that they have there, because an argument may
     name one, as `<(…)` does. Returns the connection, which has made way for them."""
     lowest_free = max(request.inherited) + 1
@@ -75,7 +75,7 @@ def _move(descriptor: int, lowest: int) -> int:
     return moved
 
 
-def _take_settings(request: Request, front: peers.Process) -> None:
+def _take_settings(request: CommandRequest, front: peers.Process) -> None:
     os.setsid()  # away from the terminal and the session at which the resident was started
     os.umask(request.umask)
     os.environb.clear()
@@ -97,7 +97,7 @@ def _take_settings(request: Request, front: peers.Process) -> None:
     progress.draw_for(front.is_in_foreground)
 
 
-def _open_output(number: int, request: Request, errors: str) -> io.TextIOWrapper:
+def _open_output(number: int, request: CommandRequest, errors: str) -> io.TextIOWrapper:
     """As CPython's `create_stdio` does."""
     raw = io.FileIO(number, "w", closefd=False)
     if request.is_unbuffered:

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from mesos_actor.simulation.what_if.logs import read_log
-from mesos_actor.simulation.what_if.replay import Outcome, Period, Replay
+from mesos_actor.simulation.what_if.replay import JobOutcome, Period, Replay
 from mesos_actor.simulation.what_if.report import ReplayReport, make_report
-from mesos_actor.simulation.what_if.workload import MAX_SPAN_S, Job, Workload
+from mesos_actor.simulation.what_if.workload import MAX_SPAN_S, LoggedJob, Workload
 
 HOUR_S = 3_600
 
@@ -34,7 +34,7 @@ class Reservation(NamedTuple):
     spare_milli: int
 
 
-def _width_milli(job: Job) -> int:
+def _width_milli(job: LoggedJob) -> int:
     return job.ranks * job.size.cpus_milli
 
 
@@ -42,12 +42,12 @@ class Easy:
     def __init__(self, workload: Workload) -> None:
         self._free_milli = sum(group.count * group.size.cpus_milli for group in workload.hosts)
         self._future = deque(workload.jobs)
-        self._waiting: list[Job] = []
+        self._waiting: list[LoggedJob] = []
         self._running: list[Run] = []
-        self._outcomes: list[Outcome] = []
+        self._outcomes: list[JobOutcome] = []
         self._now_s = 0.0
 
-    def run(self) -> list[Outcome]:
+    def run(self) -> list[JobOutcome]:
         while self._future or self._waiting:
             self._advance()
             while self._waiting and _width_milli(self._waiting[0]) <= self._free_milli:
@@ -67,17 +67,17 @@ class Easy:
         while self._future and self._future[0].submit_s <= self._now_s:
             self._waiting.append(self._future.popleft())
 
-    def _deadline_s(self, job: Job) -> float:
+    def _deadline_s(self, job: LoggedJob) -> float:
         return self._now_s + (job.limit_s or MAX_SPAN_S)
 
-    def _start(self, job: Job) -> None:
+    def _start(self, job: LoggedJob) -> None:
         end_s = self._now_s + job.run_times_s[0]
         self._waiting.remove(job)
         self._free_milli -= _width_milli(job)
         self._running.append(Run(end_s, self._deadline_s(job), _width_milli(job)))
-        self._outcomes.append(Outcome(job, start_s=self._now_s, periods=[Period(self._now_s, end_s)]))
+        self._outcomes.append(JobOutcome(job, start_s=self._now_s, periods=[Period(self._now_s, end_s)]))
 
-    def _reserve(self, job: Job) -> Reservation:
+    def _reserve(self, job: LoggedJob) -> Reservation:
         spare_milli = self._free_milli - _width_milli(job)
         for run in sorted(self._running, key=lambda run: run.deadline_s):
             spare_milli += run.cpus_milli

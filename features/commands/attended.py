@@ -17,7 +17,7 @@ from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.containers import FileData
 from ...protocol.messages.values import Offer, Status, Task
 from ...protocol.task_state import Reason, must_be_killed
-from ..jobs.batch.attempts import End, InstanceRecord
+from ..jobs.batch.attempts import AttemptEnd, InstanceRecord
 from ..jobs.batch.engine import Engine
 from ..jobs.batch.observer import Observer
 from ..jobs.batch.records import Instance
@@ -130,7 +130,7 @@ class AttendedEngine(Engine, Observer):
             run.launches += 1
             run.listener.on_state(CommandState.STARTING, location)
 
-    def attempt_ended(self, instance: Instance, status: Status, end: End) -> End:
+    def attempt_ended(self, instance: Instance, status: Status, end: AttemptEnd) -> AttemptEnd:
         run = self.runs[instance]
         attempt = self._attempt_of(instance)
         attempt.end = runs.result_of(status, attempt.location.hostname)

@@ -41,7 +41,7 @@ class InputRead(NamedTuple):
     error: str = ""
 
 
-class Window:
+class InputBuffer:
     """The buffered part of the input. A `repeatable` input can be read again, so only one chunk is buffered."""
 
     def __init__(self, repeatable: bool) -> None:
@@ -105,7 +105,7 @@ class Feeder:
         self._typed = typed
         self._tell = tell
         self._on_lost = on_lost
-        self.window = Window(repeatable)
+        self.window = InputBuffer(repeatable)
         #: The running attempt that receives the input, and how much it has taken.
         self.attempt: Attempt | None = None
         self.taken_bytes = 0

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from ...protocol.messages.containers import FileData
 from ...protocol.messages.values import Offer, Status, Task
 from ...protocol.ownership import EVICTORS
-from ..jobs.batch.attempts import End, InstanceRecord, agents_lost, has_lost_too_many_agents
+from ..jobs.batch.attempts import AttemptEnd, InstanceRecord, agents_lost, has_lost_too_many_agents
 from ..jobs.batch.output_names import DISCARD
 from ..jobs.batch.records import Instance
 from ..jobs.specs.jobs import BatchSpec
@@ -31,7 +31,7 @@ INTERRUPT = "interrupt"
 """Post this to end every task (Ctrl-C), and again to stop waiting for that."""
 
 
-class Failure(NamedTuple):
+class FailedInstance(NamedTuple):
     """An instance that has failed for good."""
 
     name: str
@@ -71,7 +71,7 @@ class InstanceScheduler(AttendedEngine):
         self.group.retries_go_first = True  # the user learns early of what always fails
         self.count = self.group.remaining
         self.follows = self.count <= MAX_FOLLOWED
-        self.first_failure: Failure | None = None
+        self.first_failure: FailedInstance | None = None
         #: Why this program has aborted the run, as the framework's outcome; empty if it has not.
         self.abort = ""
         self.interrupted = False
@@ -128,12 +128,12 @@ class InstanceScheduler(AttendedEngine):
                 self._add_run(instance, run)
         super().tasks_launched(tasks, offer)
 
-    def attempt_ended(self, instance: Instance, status: Status, end: End) -> End:
+    def attempt_ended(self, instance: Instance, status: Status, end: AttemptEnd) -> AttemptEnd:
         super().attempt_ended(instance, status, end)
         if self.feeder is not None:
             self.feeder.stop()
-        if end is End.EVICTED and status.killed_by not in EVICTORS and not self.task_spec.gang:
-            return End.FAILED  # whoever kills a command in the foreground means to end it
+        if end is AttemptEnd.EVICTED and status.killed_by not in EVICTORS and not self.task_spec.gang:
+            return AttemptEnd.FAILED  # whoever kills a command in the foreground means to end it
         return end
 
     def attempt_away(self, instance: Instance) -> None:
@@ -143,7 +143,7 @@ class InstanceScheduler(AttendedEngine):
     def may_replace(self, instance: Instance) -> bool:
         return self.feeder is None or not self.feeder.obstacle_to_retry()
 
-    def may_run_again(self, instance: Instance, end: End) -> bool:
+    def may_run_again(self, instance: Instance, end: AttemptEnd) -> bool:
         attempt = self._attempt_of(instance)
         if attempt.never_started:
             return True
@@ -177,7 +177,7 @@ class InstanceScheduler(AttendedEngine):
             self.tell(agents_lost(run.command_id, record.agent_losses, record.agent_id))
         if self.first_failure is None:
             _, index = instance
-            self.first_failure = Failure(run.attempt.location.task_id + self.task_spec.which(index), run.result)
+            self.first_failure = FailedInstance(run.attempt.location.task_id + self.task_spec.which(index), run.result)
 
     # -- going on, and ending ---------------------------------------------------------------------------------------
 

@@ -1,6 +1,6 @@
 """Reads the files of jobs' sandboxes from their agents, and waits for them to grow.
 
-A `Cursor` is a position in one file. Each `Reads.read` gets exactly one `Chunk`: the next bytes, the end, or an error.
+A `OutputCursor` is a position in one file. Each `Reads.read` gets exactly one `Chunk`: the next bytes, the end, or an error.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ STREAMS = ("stdout", "stderr")
 
 
 @dataclass(slots=True, eq=False)
-class Cursor:
+class OutputCursor:
     """A position in a job's file. It begins in the latest attempt; with `follow` it continues in later ones."""
 
     run: CommandRun
@@ -44,7 +44,7 @@ class Cursor:
 
 @dataclass(slots=True, eq=False)
 class _Read:
-    cursor: Cursor
+    cursor: OutputCursor
     reply: Callable[[Chunk], None]
     is_final: bool = False
     """Whether the attempt had ended when the request was sent. Only then does an empty answer mean the end."""
@@ -69,7 +69,7 @@ class Reads:
         self._requests = 0
         self.closed = False
 
-    def read(self, cursor: Cursor, reply: Callable[[Chunk], None]) -> None:
+    def read(self, cursor: OutputCursor, reply: Callable[[Chunk], None]) -> None:
         """Call `reply` with the next chunk, and advance the cursor. A cursor may have only one open read."""
         self._queued.append(_Read(cursor, reply))
         self._send_queued()
@@ -108,7 +108,7 @@ class Reads:
             else:
                 self._at_end(read)
 
-    def _ask(self, number: str, cursor: Cursor) -> None:
+    def _ask(self, number: str, cursor: OutputCursor) -> None:
         assert cursor.attempt is not None and cursor.attempt.status is not None
         self._framework.read_file(cursor.attempt.status, cursor.path, cursor.position.offset_bytes, PIECE_BYTES, number)
         self._framework.set_timer(TIMER + number, GIVE_UP_S)

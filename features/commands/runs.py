@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import Reason, TaskState
-from ..jobs.batch.attempts import End, counts_as_loss
+from ..jobs.batch.attempts import AttemptEnd, counts_as_loss
 from ..jobs.batch.records import Instance
 from ..jobs.specs.jobs import TaskSpec
 from .results import CommandLocation, CommandResult, CommandState
@@ -145,15 +145,15 @@ def result_of(status: Status, hostname: str) -> CommandResult:
     return CommandResult(state, message, exit_status, status.signal, reason, statistics=status.statistics)
 
 
-def end_of_command(attempt: Attempt, status: Status) -> End:
+def end_of_command(attempt: Attempt, status: Status) -> AttemptEnd:
     """What an end counts as for `Commands`. Unlike in a batch, each attempt that may have run uses a retry."""
     if attempt.never_started:
         # Losses are limited, and drops are not. A principal at its limit gets no offers, so that cannot spin.
-        return End.DROPPED if status.reason is Reason.TASK_UNAUTHORIZED else End.LOST
+        return AttemptEnd.DROPPED if status.reason is Reason.TASK_UNAUTHORIZED else AttemptEnd.LOST
     if status.state is TaskState.FINISHED:
-        return End.FINISHED
+        return AttemptEnd.FINISHED
 
     is_killed_on_purpose = status.state is TaskState.KILLED and status.killed_by not in EVICTORS
     if is_killed_on_purpose or status.state is TaskState.ERROR:
-        return End.INVALID  # never retried
-    return End.FAILED
+        return AttemptEnd.INVALID  # never retried
+    return AttemptEnd.FAILED

@@ -21,7 +21,7 @@ from ...protocol.messages.scheduler import Instruction, OperationResult
 from ...protocol.messages.values import Demand, Offer, Status, Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Reason
-from ..jobs.batch.attempts import End, InstanceRecord
+from ..jobs.batch.attempts import AttemptEnd, InstanceRecord
 from ..jobs.batch.group import Group
 from ..jobs.batch.pending import PendingQueue
 from ..jobs.batch.records import Instance
@@ -29,7 +29,7 @@ from ..jobs.scoring import EXTRA_CANDIDATES, Placement
 from ..jobs.specs.jobs import BatchSpec
 from . import runs
 from .attended import AttendedEngine
-from .reads import Cursor
+from .reads import OutputCursor
 from .results import CommandResult, CommandState
 from .runs import Chunk, CommandRun
 
@@ -64,7 +64,7 @@ class Signal(NamedTuple):
 class Read(NamedTuple):
     """Read the next chunk of a command's file."""
 
-    cursor: Cursor
+    cursor: OutputCursor
     reply: Callable[[Chunk], None]
 
 
@@ -254,7 +254,7 @@ class CommandScheduler(AttendedEngine):
         if tasks and self.state.group_of(tasks[0].task_id).spec.gang:
             self._needs_revive = True  # the commands behind it may fit what was declined for the gang
 
-    def attempt_ended(self, instance: Instance, status: Status, end: End) -> End:
+    def attempt_ended(self, instance: Instance, status: Status, end: AttemptEnd) -> AttemptEnd:
         super().attempt_ended(instance, status, end)
         run = self.runs[instance]
         attempt = self._attempt_of(instance)
@@ -268,7 +268,7 @@ class CommandScheduler(AttendedEngine):
         run = self.runs[instance]
         return not run.gang and run.attempts < run.spec.retries
 
-    def may_run_again(self, instance: Instance, end: End) -> bool:
+    def may_run_again(self, instance: Instance, end: AttemptEnd) -> bool:
         return all(run.result is None and not run.killed for run in self._group_of(instance).members)
 
     def instance_requeued(self, instance: Instance) -> None:

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
-from .reads import MAX_IN_FLIGHT, Cursor, Reads
+from .reads import MAX_IN_FLIGHT, OutputCursor, Reads
 from .runs import Attempt, Chunk, CommandRun
 
 
@@ -17,7 +17,7 @@ class OutputStreams:
         self._reads = reads
         self._on_closed = on_closed
         #: The unread files of ended attempts. Those of one command are read in order.
-        self._unread: dict[CommandRun, deque[Cursor]] = {}
+        self._unread: dict[CommandRun, deque[OutputCursor]] = {}
         #: The commands among those that wait for their turn.
         self._waiting: deque[CommandRun] = deque()
 
@@ -30,7 +30,7 @@ class OutputStreams:
         """Deliver the output of all attempts of a new command as it is written."""
         run.open_streams += run.streams
         for stream in run.streams:
-            self._read(Cursor(run, stream, follow=True))
+            self._read(OutputCursor(run, stream, follow=True))
 
     def fetch(self, run: CommandRun, attempt: Attempt) -> None:
         """Deliver the output of an attempt that has ended."""
@@ -43,7 +43,7 @@ class OutputStreams:
             self._unread[run] = deque()
             self._waiting.append(run)
         run.open_streams += streams
-        self._unread[run].extend(Cursor(run, stream, follow=False, attempt=attempt) for stream in streams)
+        self._unread[run].extend(OutputCursor(run, stream, follow=False, attempt=attempt) for stream in streams)
         self._admit_waiting()
 
     def _admit_waiting(self) -> None:
@@ -53,10 +53,10 @@ class OutputStreams:
             run = self._waiting.popleft()
             self._read(self._unread[run][0])
 
-    def _read(self, cursor: Cursor) -> None:
+    def _read(self, cursor: OutputCursor) -> None:
         self._reads.read(cursor, partial(self._deliver, cursor))
 
-    def _deliver(self, cursor: Cursor, chunk: Chunk) -> None:
+    def _deliver(self, cursor: OutputCursor, chunk: Chunk) -> None:
         run = cursor.run
         attempt = cursor.attempt or run.attempt
         if attempt is not None and (chunk.data or chunk.error):
@@ -71,7 +71,7 @@ class OutputStreams:
             self._fetch_next(run)
         self._on_closed(run)
 
-    def _has_more(self, cursor: Cursor, chunk: Chunk) -> bool:
+    def _has_more(self, cursor: OutputCursor, chunk: Chunk) -> bool:
         if chunk.error:
             return cursor.follow and not self._reads.closed  # a later attempt may be readable
         return bool(chunk.data) and (cursor.follow or cursor.position.lag_bytes > 0)

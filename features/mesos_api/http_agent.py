@@ -20,7 +20,7 @@ from ..gateway.routes import Route, dispatch
 from ..history.accountant import Accountant
 from .agent.endpoints import AgentEndpoints
 from .agent.executor_api import ExecutorApi
-from .agent.files import Files
+from .agent.files import FileServer
 from .agent.measurements import FAMILIES, Measurements
 from .agent.native_executors import RECEIVED, NativeExecutors
 from .agent.nested_containers import RECORDIO, NestedContainers
@@ -41,7 +41,7 @@ class AgentApis:
         self._endpoint = agent.settings.http_endpoint
         self._executor_api = ExecutorApi(view, agent.executors)
         self._native = NativeExecutors(view, agent.executors, self._executor_api)
-        self._files = files = Files(view)
+        self._files = files = FileServer(view)
         self._nested = NestedContainers(agent.sessions)
         agent.tasks.exit_listeners += (self._native.on_container_exited, self._nested.on_container_exited)
         measurements = Measurements(
@@ -93,7 +93,7 @@ class AgentApis:
         self._files.on_gone(message.exchange)
 
 
-PARTS = (AgentApis, ExecutorApi, Files, Measurements, NestedContainers, NativeExecutors)
+PARTS = (AgentApis, ExecutorApi, FileServer, Measurements, NestedContainers, NativeExecutors)
 """The parts that have message handlers."""
 
 

@@ -43,7 +43,7 @@ from ...protocol.senders import Sender
 from . import reports
 from .lifecycle import MAX_CALLS, PROBE_AFTER_FAILURES, Lifecycle
 from .names import RANDOM_BITS, make_name, slot_of
-from .needs import Launch, Needs
+from .needs import HostLaunch, Needs
 from .survey import count_work, describe_host, find_cordons, find_ephemeral_agents
 
 PROVIDERS = local("providers")
@@ -203,14 +203,14 @@ class Autoscaler:
             command = SetPoolState(pool.name, life.record.revision, state, tuple(invitations), ctx.now_us)
             self._term.registry.propose(ctx, ("pool", pool.name), command)
 
-    def _choose_launches(self, life: Lifecycle, state: PoolState, now_us: int) -> list[Launch]:
+    def _choose_launches(self, life: Lifecycle, state: PoolState, now_us: int) -> list[HostLaunch]:
         if self._is_recovering(now_us):
             return []
 
         launches = self._needs.launches[life.pool.name]
         below_min = life.pool.min_hosts - sum(host.phase != "stopping" for host in state.hosts)
         for_min = min(below_min, life.count_startable(state, now_us)) - sum(launch.hosts for launch in launches)
-        launches = [*launches, *(Launch(1) for _ in range(for_min))]
+        launches = [*launches, *(HostLaunch(1) for _ in range(for_min))]
         if state.failures >= PROBE_AFTER_FAILURES:
             return launches[:1]
         return launches[: max(0, MAX_CALLS - life.count_pending("launch"))]

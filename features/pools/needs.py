@@ -15,7 +15,7 @@ from ...protocol.ids import FrameworkId
 from ...protocol.messages.hosts import PoolState
 from ...protocol.validation.time_limits import exceeds
 from .lifecycle import Lifecycle
-from .planning import Outcome, Plan, PlannedHost, Source
+from .planning import CapacityPlan, PlannedHost, PlannedPlacement, PoolSupply
 from .survey import count_peers, find_host_services, find_hosts_kept_for_gangs, measure_agent, measure_new_host
 
 UNUSED_US = 60 * SECOND_US
@@ -24,7 +24,7 @@ BARRED_US = 3_600 * SECOND_US
 reason that its demand does not show, and would have hosts started and ended for ever."""
 
 
-class Launch(NamedTuple):
+class HostLaunch(NamedTuple):
     """Hosts of one pool that are started together."""
 
     hosts: int
@@ -35,7 +35,7 @@ class Needs:
     """The result of the latest `update`."""
 
     def __init__(self) -> None:
-        self.launches: defaultdict[str, list[Launch]] = defaultdict(list)
+        self.launches: defaultdict[str, list[HostLaunch]] = defaultdict(list)
         """By pool."""
         self.kept: set[str] = set()
         """The hosts on which waiting work counts."""
@@ -65,7 +65,7 @@ class Needs:
             if room.info.hostname in self.kept:
                 room.kind = "busy"
 
-        plan = Plan(rooms, QuotaRoom(view), partial(count_peers, view))
+        plan = CapacityPlan(rooms, QuotaRoom(view), partial(count_peers, view))
         obstacles = {life.pool.name: _obstacle_of(life, state) for life, state in states.items()}
         unused: list[tuple[FrameworkId, str]] = []
         for work in waiting:
@@ -87,7 +87,7 @@ class Needs:
         self._barred_until_us = {key: end_us for key, end_us in self._barred_until_us.items() if key[1] != pool}
         self._unused_since_us.clear()
 
-    def _may_use(self, view: View, work: Unmet, source: Source) -> bool:
+    def _may_use(self, view: View, work: Unmet, source: PoolSupply) -> bool:
         if (work.framework_id, source.pool.name) in self._barred_until_us:
             return False
 
@@ -97,7 +97,9 @@ class Needs:
         max_ms = limits.strictest_for(source.empty.info, work.demands[0].role).max_ms
         return not any(demand.time_limit_ms and exceeds(demand.time_limit_ms, max_ms) for demand in work.demands)
 
-    def _record_outcome(self, work: Unmet, outcome: Outcome, obstacles: Mapping[str, str], now_us: int) -> None:
+    def _record_outcome(
+        self, work: Unmet, outcome: PlannedPlacement, obstacles: Mapping[str, str], now_us: int
+    ) -> None:
         job = work.framework_id
         self.kept.update(room.info.hostname for room in outcome.rooms)
 
@@ -112,10 +114,10 @@ class Needs:
         due = [room for room in outcome.new_rooms if waited_ms >= room.start_after_ms]
         if not work.is_gang:
             for room in due:
-                self.launches[room.pool].append(Launch(1))
+                self.launches[room.pool].append(HostLaunch(1))
         elif due == outcome.new_rooms:
             for pool, count in Counter(room.pool for room in due).items():
-                self.launches[pool].append(Launch(count, job))
+                self.launches[pool].append(HostLaunch(count, job))
 
     def _bar_jobs(self, unused: Sequence[tuple[FrameworkId, str]], now_us: int) -> None:
         self._unused_since_us = {key: self._unused_since_us.get(key, now_us) for key in unused}
@@ -131,7 +133,7 @@ class Needs:
             self.waits.setdefault(job, HostWait(text, is_starting=False))
 
 
-def _ends_before_default_limit(view: View, work: Unmet, source: Source) -> bool:
+def _ends_before_default_limit(view: View, work: Unmet, source: PoolSupply) -> bool:
     """A demand gets a partition's default only once that has a host, which would then have been started in vain."""
     limits = view.cluster.time_limits
     host = source.empty
@@ -143,16 +145,16 @@ def _ends_before_default_limit(view: View, work: Unmet, source: Source) -> bool:
     return any(map(source.serves, too_long))
 
 
-def _make_sources(view: View, states: Mapping[Lifecycle, PoolState]) -> list[Source]:
+def _make_sources(view: View, states: Mapping[Lifecycle, PoolState]) -> list[PoolSupply]:
     """The highest priority first, and then the smallest hosts."""
 
-    def rank(source: Source) -> tuple[int, list[int], str]:
+    def rank(source: PoolSupply) -> tuple[int, list[int], str]:
         pool = source.pool
         return -pool.priority, [pool.resources.scalar(name) for name in ("gpus", "cpus", "mem")], pool.name
 
     host_services = find_host_services(view.cluster)
     sources = [
-        Source(life.pool, measure_new_host(life.pool, host_services), life.count_startable(state, view.now_us))
+        PoolSupply(life.pool, measure_new_host(life.pool, host_services), life.count_startable(state, view.now_us))
         for life, state in states.items()
         if not life.record.is_removed
     ]
@@ -160,7 +162,7 @@ def _make_sources(view: View, states: Mapping[Lifecycle, PoolState]) -> list[Sou
 
 
 def _measure_rooms(
-    view: View, states: Mapping[Lifecycle, PoolState], sources: Sequence[Source], waiting: Sequence[Unmet]
+    view: View, states: Mapping[Lifecycle, PoolState], sources: Sequence[PoolSupply], waiting: Sequence[Unmet]
 ) -> list[PlannedHost]:
     """Lasting hosts come first, and starting ones last."""
     hosts = {life.pool.name: state.hosts for life, state in states.items()}

@@ -94,7 +94,7 @@ class PlannedHost(msgspec.Struct, eq=False):
         self.free.update(dict(zip(request.kinds.index, load.vector, strict=True)))
 
 
-class Source(msgspec.Struct, eq=False):
+class PoolSupply(msgspec.Struct, eq=False):
     """A pool, as far as a plan needs it."""
 
     pool: Pool
@@ -119,17 +119,17 @@ class _Part(NamedTuple):
     tasks: int
 
 
-class Outcome(NamedTuple):
+class PlannedPlacement(NamedTuple):
     """Where the plan has put some work."""
 
     rooms: list[PlannedHost]
     new_rooms: list[PlannedHost]
     """Those of them that were added for it."""
-    lacking: Source | None = None
+    lacking: PoolSupply | None = None
     """A pool that could hold more of it, but may not start enough hosts."""
 
 
-class Plan:
+class CapacityPlan:
     """Takes work piece by piece. `rooms` are tried in their order.
 
     `count_peers` returns, for each demand of some work, where the tasks run that its relations count.
@@ -146,14 +146,14 @@ class Plan:
         #: shape -> how many of `_rooms` are known to have no room for it
         self._tried = Counter[Demand]()
         #: Long queues consist of equal jobs, and room only shrinks.
-        self._unplaced: dict[object, Outcome] = {}
+        self._unplaced: dict[object, PlannedPlacement] = {}
 
-    def place(self, work: Unmet, sources: Sequence[Source]) -> Outcome:
+    def place(self, work: Unmet, sources: Sequence[PoolSupply]) -> PlannedPlacement:
         """Place as many tasks as possible, or the whole of a gang, on lasting hosts and those of `sources`."""
         has_peers = any(demand.group for demand in work.demands)
         key = (work.demands, work.owner, has_peers and work.framework_id, *sources)
         if key in self._unplaced or self._work > MAX_WORK:
-            return self._unplaced.get(key, Outcome([], []))
+            return self._unplaced.get(key, PlannedPlacement([], []))
 
         known = len(self._rooms)
         parts: list[_Part] = []
@@ -171,12 +171,12 @@ class Plan:
             self._take_back(parts, work.owner, known, sources)
             parts = []
 
-        outcome = Outcome(list(dict.fromkeys(part.room for part in parts)), self._rooms[known:], lacking)
+        outcome = PlannedPlacement(list(dict.fromkeys(part.room for part in parts)), self._rooms[known:], lacking)
         if not parts:
             self._unplaced[key] = outcome
         return outcome
 
-    def _take_back(self, parts: Sequence[_Part], owner: str, known: int, sources: Sequence[Source]) -> None:
+    def _take_back(self, parts: Sequence[_Part], owner: str, known: int, sources: Sequence[PoolSupply]) -> None:
         for part in reversed(parts):
             part.room.take_back()
             self._quota.charge(part.demand, owner, -part.tasks)
@@ -184,7 +184,7 @@ class Plan:
             source.hosts_left += sum(room.pool == source.pool.name for room in self._rooms[known:])
         del self._rooms[known:]
 
-    def _place_tasks(self, demand: Demand, peers: Peers | None, sources: Sequence[Source]) -> list[_Part]:
+    def _place_tasks(self, demand: Demand, peers: Peers | None, sources: Sequence[PoolSupply]) -> list[_Part]:
         packing = _Packing(Request.of(demand), peers)
         usable = {"", *(source.pool.name for source in sources)}
         for room in self._candidates(packing.request):

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from ...protocol.messages.bounds import MAX_GANG_TASKS
 from .options import BadOption, Options, merged
-from .planning import Plan
+from .planning import JobPlan
 from .request import Component
 
 _SEPARATOR = re.compile(r"#SBATCH\s*(hetjob|packjob)\s*(#.*)?", re.IGNORECASE)
@@ -55,7 +55,7 @@ def inherit_options(components: Sequence[Options]) -> list[Options]:
     return complete
 
 
-def join_plans(plans: Sequence[Plan], host_count: int) -> Plan:
+def join_plans(plans: Sequence[JobPlan], host_count: int) -> JobPlan:
     """Return the plan of the job that has these components. Raises BadOption."""
     first, *others = plans
     if not others:

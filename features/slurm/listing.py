@@ -96,7 +96,7 @@ class Place(msgspec.Struct, frozen=True):
     hosts: tuple[str, ...] = ()
 
 
-class Run(NamedTuple):
+class TaskAttempt(NamedTuple):
     """One task of the batch. It has no CPUs while it is queued behind another. Only the history has its use."""
 
     task_id: str
@@ -115,7 +115,7 @@ class Run(NamedTuple):
         """Whether it waits at its agent for another task to end."""
         return not self.cpus_milli and not self.ended_us
 
-    def supersedes(self, other: Run) -> bool:
+    def supersedes(self, other: TaskAttempt) -> bool:
         """Whether it is a later attempt of the same instance, or the same attempt with its end."""
         if self.task_id == other.task_id:
             return self.ended_us > 0
@@ -128,7 +128,7 @@ class _Row(msgspec.Struct):
     request: str
     now_us: int
     log: list[bytes]
-    tasks: list[Run]
+    tasks: list[TaskAttempt]
     outcome: str | None = None
     ended_us: int = 0
     is_stopping: bool = False
@@ -138,7 +138,7 @@ class _Row(msgspec.Struct):
     asker: str = ""
 
 
-class Entry(NamedTuple):
+class ListingEntry(NamedTuple):
     """One line of a listing. Only waiting tasks share one."""
 
     job: Job
@@ -181,7 +181,7 @@ class Entry(NamedTuple):
         return [f"{name}.{index + self.job.first_node + node}" for node in range(len(self.job.request.layout))]
 
     @property
-    def runs(self) -> list[Run]:
+    def runs(self) -> list[TaskAttempt]:
         """The latest task on each node, as far as it is known."""
         if not self.has_started:
             return []
@@ -192,12 +192,12 @@ class Entry(NamedTuple):
         """Where it stands in the queue."""
         return self.job.place if self.state == PENDING else Place()
 
-    def by_component(self) -> list[Entry]:
+    def by_component(self) -> list[ListingEntry]:
         """Return an entry for each component of a heterogeneous job; of any other job, itself."""
         numbers = range(len(self.job.request.components))
         return [self._replace(job=self.job.only_component(number)) for number in numbers] or [self]
 
-    def one_by_one(self) -> Iterator[Entry]:
+    def one_by_one(self) -> Iterator[ListingEntry]:
         """Yield an entry for each of its indexes."""
         return (self._replace(indexes=(index,)) for index in self.indexes)
 
@@ -230,7 +230,7 @@ class Job:
         self.lacks_log = row.lacks_log
         self.place = row.queue or Place()
         #: Instance -> its latest task.
-        self.runs: dict[str, Run] = {}
+        self.runs: dict[str, TaskAttempt] = {}
         self.add_runs(row.tasks)
 
         # A log begins with the submission. The row leaves that out, so an empty one takes its place.
@@ -256,7 +256,7 @@ class Job:
         part.first_node = nodes.start
         return part
 
-    def add_runs(self, runs: Iterable[Run]) -> None:
+    def add_runs(self, runs: Iterable[TaskAttempt]) -> None:
         """Keep the latest attempt of each instance. A later report about it wins, if it has the end."""
         for run in runs:
             instance = instance_of(run.task_id)
@@ -269,9 +269,9 @@ class Job:
         return (((index,), self._records.get(self.request.instance(index))) for index in self.request.indexes())
 
     @cached_property
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[ListingEntry]:
         """The started and the ended ones by index, and then the waiting ones. Ended ones may have several indexes."""
-        entries: list[Entry] = []
+        entries: list[ListingEntry] = []
         waiting: list[int] = []
         for entry in self._recorded_entries():
             is_queued = entry.state == RUNNING and any(run.is_queued for run in entry.runs)
@@ -286,7 +286,7 @@ class Job:
                 entries[position] = entry._replace(reason=self._pending_reason(running, dependency_reason=""))
         if waiting:
             for dependency_reason, indexes in self._by_dependency_reason(waiting).items():
-                entries.append(Entry(self, indexes, PENDING, self._pending_reason(running, dependency_reason)))
+                entries.append(ListingEntry(self, indexes, PENDING, self._pending_reason(running, dependency_reason)))
         return entries
 
     def _by_dependency_reason(self, waiting: list[int]) -> dict[str, list[int]]:
@@ -301,7 +301,7 @@ class Job:
             groups.setdefault(REASONS[verdicts[index]], []).append(index)
         return groups
 
-    def _recorded_entries(self) -> Iterator[Entry]:
+    def _recorded_entries(self) -> Iterator[ListingEntry]:
         """Yield an entry for each range of equal records. Running tasks get one each: their hosts and times differ."""
         for indexes, record in self._ranges():
             entry = self._entry(indexes, record)
@@ -310,13 +310,13 @@ class Job:
             else:
                 yield entry
 
-    def _entry(self, indexes: Sequence[int], record: InstanceRecord | None) -> Entry:
+    def _entry(self, indexes: Sequence[int], record: InstanceRecord | None) -> ListingEntry:
         if self._row.outcome == "finished":  # the log is gone
-            return Entry(self, indexes, COMPLETED, has_started=True)
+            return ListingEntry(self, indexes, COMPLETED, has_started=True)
 
         # An instance without a record has not been launched, and is listed like one that awaits a retry.
         record = record or InstanceRecord("launched", 0, 0, awaits_retry=True)
-        entry = Entry(self, indexes, RUNNING, restarts=record.restarts, attempt=record.attempt, has_started=True)
+        entry = ListingEntry(self, indexes, RUNNING, restarts=record.restarts, attempt=record.attempt, has_started=True)
         if record.state == "failed":
             state, _, code = (record.why or "FAILED 1:0").partition(" ")
             reason = _REASONS.get(state, "None")
@@ -339,7 +339,7 @@ class Job:
             return entry._replace(state=COMPLETING)
         return entry
 
-    def _ended_with_job(self, entry: Entry, outcome: str) -> Entry:
+    def _ended_with_job(self, entry: ListingEntry, outcome: str) -> ListingEntry:
         status = outcome.removeprefix(RELEASED)
         if self.request.is_allocation and status.isdecimal():
             return entry._replace(state="FAILED", reason=_REASONS["FAILED"], exit_code=f"{status}:0")
@@ -411,7 +411,7 @@ class JobId(NamedTuple):
     number: int
     indexes: frozenset[int] | None = None
 
-    def select(self, job: Job) -> list[Entry]:
+    def select(self, job: Job) -> list[ListingEntry]:
         """Return the entries of `job` that it names, with only the indexes that it names."""
         if self.indexes is None and self.number == job.number:
             return job.entries

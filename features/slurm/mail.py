@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from .listing import CANCELLED, COMPLETED, COMPLETING, PENDING, RUNNING, Entry, Job
+from .listing import CANCELLED, COMPLETED, COMPLETING, PENDING, RUNNING, Job, ListingEntry
 from .options import BadOption
 from .request import NEVER
 
@@ -23,7 +23,7 @@ JOB_TIMEOUT_S = 300
 class Mail(NamedTuple):
     """`event` is Slurm's word, such as `Began`. A summary is about a whole array, of which `entry` is one task."""
 
-    entry: Entry
+    entry: ListingEntry
     event: str
     is_summary: bool = False
 
@@ -71,7 +71,7 @@ def _mails_so_far(job: Job) -> Iterator[Mail]:
 
 def _summaries(job: Job) -> Iterator[Mail]:
     """An array has each event once, with its first task that has it. It ends with its last task."""
-    firsts: dict[str, Entry] = {}
+    firsts: dict[str, ListingEntry] = {}
     for entry in job.entries:
         for event in _events(entry):
             firsts.setdefault(event, entry)
@@ -86,7 +86,7 @@ def _summaries(job: Job) -> Iterator[Mail]:
     return (Mail(entry, event, is_summary=True) for event, entry in firsts.items())
 
 
-def _events(entry: Entry) -> Iterator[str]:
+def _events(entry: ListingEntry) -> Iterator[str]:
     job = entry.job
     types = job.request.mail_types
     if entry.reason == NEVER and "INVALID_DEPEND" in types:
@@ -108,11 +108,11 @@ def _events(entry: Entry) -> Iterator[str]:
         yield from _end_events(entry)
 
 
-def _has_failed(entry: Entry) -> bool:
+def _has_failed(entry: ListingEntry) -> bool:
     return entry.state not in (COMPLETED, CANCELLED, COMPLETING)
 
 
-def _end_events(entry: Entry) -> list[str]:
+def _end_events(entry: ListingEntry) -> list[str]:
     types = entry.job.request.mail_types
     if _has_failed(entry) and "FAIL" in types:
         return ["Failed"]

@@ -12,7 +12,7 @@ import msgspec
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import on_event, timer
-from ...actors.inspection.queries import Candidate, View, number_place
+from ...actors.inspection.queries import Candidate, View, number_position
 from ...actors.leader_term import LeaderTerm
 from ...actors.tables.entries import FrameworkEntry
 from ...protocol.ids import Address, FrameworkId, local
@@ -45,7 +45,7 @@ class Mailer:
         self._changed: dict[FrameworkId, None] = {}
         self._is_sending = False
 
-        term.operators.sources[mail.QUERY] = (self._answer, number_place)
+        term.operators.sources[mail.QUERY] = (self._answer, number_position)
         term.registry.commit_listeners.append(self._committed)
 
     def _answer(self, _view: View, _match: Mapping[str, str], after: int) -> list[Candidate]:

@@ -95,7 +95,7 @@ class Shape(NamedTuple):
         return count_hosts(large) >= len(self.layout)
 
 
-class Plan(NamedTuple):
+class JobPlan(NamedTuple):
     """A request, and the keys that its batch's groups share. `fits` is False if the present hosts can never run it."""
 
     request: Request
@@ -103,7 +103,7 @@ class Plan(NamedTuple):
     fits: bool
 
 
-def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 0, default_limit_s: int = 0) -> Plan:
+def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 0, default_limit_s: int = 0) -> JobPlan:
     """Return the plan for a job, without its dependencies and its start time. `signal` is the number of the one in
     `--signal`. Raises BadOption, and InvalidInput for what this cluster does not have."""
     # These are read only to refuse invalid values now, and not when the job runs.
@@ -179,7 +179,7 @@ def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 
         mail_types=parse_mail_types(options.get("mail-type", "")),
         mail_user=options.get("mail-user", ""),
     )
-    return Plan(request, group, shape.fits(suitable_hosts))
+    return JobPlan(request, group, shape.fits(suitable_hosts))
 
 
 def _meets(host: Host, constraints: Sequence[str]) -> bool:

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_place
+from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_position
 from ...actors.inspection.queue import queue_row_of
 from ...actors.leader_term import LeaderTerm
 from ...actors.tables.cluster_state import ClusterState
@@ -21,7 +21,7 @@ from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.registry import FrameworkRecord
-from .listing import QUERY, Run
+from .listing import QUERY, TaskAttempt
 from .request import LABEL
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ class JobQuery:
     """Adds the query to a leader's term."""
 
     def __init__(self, term: LeaderTerm) -> None:
-        term.operators.sources[QUERY] = (_jobs, number_place)
+        term.operators.sources[QUERY] = (_jobs, number_position)
 
 
 def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
@@ -123,13 +123,13 @@ def _row(
     if "sandboxes" in match:
         runs = zip(row["tasks"], tasks, strict=True)
         row["tasks"] = [
-            Run(*run)._replace(agent_id=task.agent_id, container_id=task.container_id) for run, task in runs
+            TaskAttempt(*run)._replace(agent_id=task.agent_id, container_id=task.container_id) for run, task in runs
         ]
     return row
 
 
 def _task(cluster: ClusterState, task: TaskEntry) -> tuple[object, ...]:
-    """The fields of `listing.Run`."""
+    """The fields of `listing.TaskAttempt`."""
     agent = cluster.agents.get(task.agent_id) or cluster.inactive_agents.get(task.agent_id)
     host = agent.info.hostname if agent else ""
     ended_us = 0 if task.is_live else task.updated_us

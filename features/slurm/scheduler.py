@@ -20,7 +20,7 @@ from ...protocol.messages.values import Demand, Launch, Offer, Status, Task
 from ...protocol.ownership import SHUTDOWN
 from ...protocol.task_state import CANCELLED, Reason, TaskState
 from ...protocol.validation.task_queue import MAX_QUEUED_INDEXES
-from ..jobs.batch.attempts import End, InstanceRecord, counts_as_loss
+from ..jobs.batch.attempts import AttemptEnd, InstanceRecord, counts_as_loss
 from ..jobs.batch.group import Group
 from ..jobs.batch.records import Instance
 from ..jobs.batch.scheduler import Batch
@@ -102,18 +102,18 @@ class SlurmState(BatchState):
     def describe(self, status: Status) -> str:
         return f"{ending_of(status)} ({status.message or status.reason})"
 
-    def end_attempt(self, status: Status, instance: Instance, end: End) -> None:
+    def end_attempt(self, status: Status, instance: Instance, end: AttemptEnd) -> None:
         name, index = instance
         group = self.groups[name]
-        if group.rank_ends.get(0) is End.FINISHED:  # the script has finished, and this rank only held its node
-            end = End.FINISHED
+        if group.rank_ends.get(0) is AttemptEnd.FINISHED:  # the script has finished, and this rank only held its node
+            end = AttemptEnd.FINISHED
         super().end_attempt(status, instance, end)
 
         if index == 0:
             self._release_nodes(group)
 
     def _release_nodes(self, group: Group) -> None:
-        if group.rank_ends.get(0) is End.FINISHED:
+        if group.rank_ends.get(0) is AttemptEnd.FINISHED:
             self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
 
     def is_replaceable(self, group: Group, index: int) -> bool:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...actors.inspection.queries import Candidate, View, number_place
+from ...actors.inspection.queries import Candidate, View, number_position
 from ...actors.leader_term import LeaderTerm
 from ...actors.master_parts.offers import constraints_error
 from ...actors.scheduling import VALID_US_PER_WORK, Forecaster, Preferences
@@ -41,7 +41,7 @@ class TrialQuery:
         self._trial: _Trial | None = None
         #: These forecasts cannot be shared, so a pause after each bounds their part of the leader's time.
         self._rests_until_us = 0
-        term.operators.sources[TRIAL_QUERY] = (self._answer, number_place)
+        term.operators.sources[TRIAL_QUERY] = (self._answer, number_position)
 
     def _answer(self, view: View, match: Mapping[str, str], after: int) -> list[Candidate]:
         nice = match.get("nice", "0")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from .dependencies import IMPOSSIBLE, MET, UNMET
-from .listing import COMPLETED, LIVE, PENDING, Entry, Job, JobId
+from .listing import COMPLETED, LIVE, PENDING, Job, JobId, ListingEntry
 from .request import Request, TaskDependency
 
 
@@ -30,7 +30,7 @@ def judge(dependency: TaskDependency, waiting: Request, awaited: Job | None) -> 
     return bytes(by_index.get(index, of_all) for index in indexes)
 
 
-def _judge_entries(dependency: TaskDependency, entries: Sequence[Entry]) -> int:
+def _judge_entries(dependency: TaskDependency, entries: Sequence[ListingEntry]) -> int:
     if dependency.kind == "after":
         is_due = all(_has_begun(entry, dependency.delay_s) for entry in entries)
         return MET if is_due else UNMET
@@ -47,7 +47,7 @@ def _judge_end(kind: str, *, has_succeeded: bool) -> int:
     return IMPOSSIBLE
 
 
-def _has_begun(entry: Entry, delay_s: int) -> bool:
+def _has_begun(entry: ListingEntry, delay_s: int) -> bool:
     """Whether it has started or was cancelled, at least `delay_s` ago."""
     if entry.state == PENDING:
         return False

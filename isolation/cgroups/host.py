@@ -47,7 +47,7 @@ class Missing(msgspec.Struct, frozen=True):
         return f"{self.what}: {self.fix}"
 
 
-class Found(msgspec.Struct, frozen=True):
+class CgroupSupport(msgspec.Struct, frozen=True):
     """The result of `find`. `own` is the directory of the agent's subtree, empty if none was found. `missing` is empty
     if the subtree is usable. `controllers` can be enabled for its children."""
 
@@ -56,7 +56,7 @@ class Found(msgspec.Struct, frozen=True):
     missing: tuple[Missing, ...] = ()
 
 
-def find(root: str = "", needed: Iterable[str] = NEEDED, proc: str = "/proc", run: str = "/run") -> Found:
+def find(root: str = "", needed: Iterable[str] = NEEDED, proc: str = "/proc", run: str = "/run") -> CgroupSupport:
     """Inspect the agent's subtree: `root` if given, else the cgroup of this process. Never raises.
 
     `proc` and `run` let tests replace /proc and /run.
@@ -64,13 +64,15 @@ def find(root: str = "", needed: Iterable[str] = NEEDED, proc: str = "/proc", ru
     try:
         unified, first = _mounts(Path(proc))
         if not unified:
-            return Found(missing=(Missing("this host has no cgroup v2" if not first else _hybrid(first), _UNIFIED),))
+            return CgroupSupport(
+                missing=(Missing("this host has no cgroup v2" if not first else _hybrid(first), _UNIFIED),)
+            )
         own = root.rstrip("/") or _own(Path(proc), unified)
     except (OSError, ValueError) as error:
-        return Found(missing=(Missing(f"cannot read {proc}: {error}", "mount proc there"),))
+        return CgroupSupport(missing=(Missing(f"cannot read {proc}: {error}", "mount proc there"),))
     if not own:
         what = "this process is in a cgroup outside of its cgroup namespace or mount"
-        return Found(missing=(Missing(what, "name a directory of the mounted tree by --cgroup-root"),))
+        return CgroupSupport(missing=(Missing(what, "name a directory of the mounted tree by --cgroup-root"),))
     return _checked(own, tuple(needed), first, run)
 
 
@@ -124,12 +126,12 @@ def _hybrid(first: list[str]) -> str:
     return f"this host's controllers {', '.join(first)} are on cgroup v1, and isolation needs v2"
 
 
-def _checked(own: str, needed: tuple[str, ...], first: list[str], run: str) -> Found:
+def _checked(own: str, needed: tuple[str, ...], first: list[str], run: str) -> CgroupSupport:
     try:
         available = tuple(Path(own, "cgroup.controllers").read_text().split())
     except OSError as error:
         what = f"{own} is not a cgroup of v2 that can be read ({error.strerror})"
-        return Found(own, missing=(Missing(what, "name one below /sys/fs/cgroup by --cgroup-root"),))
+        return CgroupSupport(own, missing=(Missing(what, "name one below /sys/fs/cgroup by --cgroup-root"),))
     missing: list[Missing] = []
     absent = [name for name in needed if name not in available]
     held = [name for name in absent if name in first]
@@ -146,7 +148,7 @@ def _checked(own: str, needed: tuple[str, ...], first: list[str], run: str) -> F
         missing.append(Missing(what, _BY_HAND if os.geteuid() else _READ_ONLY))
     if not is_top(own):
         missing += _of_inner(own)
-    return Found(own, available, tuple(missing))
+    return CgroupSupport(own, available, tuple(missing))
 
 
 def _enable(absent: list[str], needed: tuple[str, ...]) -> str:

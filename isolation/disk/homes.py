@@ -28,7 +28,7 @@ from ..pipeline.isolator import IsolatorContext, IsolatorError, Limitation
 from ..pipeline.paths import directory_name
 from ..pipeline.records import ExecContexts
 from .limit import disk_limitation, shown_size
-from .usage import DiskUsage, Look, Round, Schedule, Target
+from .usage import DiskUsage, Look, Round, ScanTarget, Schedule
 from .volumes import limit_directory
 
 DEFAULT_MAX_BYTES = 20 << 30
@@ -114,7 +114,7 @@ class Homes:
 
         self._began_s = self._schedule.now_s()
         if homes:
-            self._round = Round(Target(ContainerId(home), home, self._limit_bytes) for home in homes)
+            self._round = Round(ScanTarget(ContainerId(home), home, self._limit_bytes) for home in homes)
             self._round.run(self._schedule, self._check, self._end_round)
         else:
             self._end_round()

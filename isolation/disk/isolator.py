@@ -38,7 +38,7 @@ from ..pipeline.paths import sandbox_of, sandboxes_of, writable_layer_of
 from ..pipeline.records import ContainerRecords
 from .limit import HEADROOM_BYTES, ProjectIds, disk_limitation
 from .quota import ProjectQuotas
-from .usage import DiskUsage, LoopSchedule, Round, Schedule, Target, measured
+from .usage import DiskUsage, LoopSchedule, Round, ScanTarget, Schedule, measured
 
 MAX_TRIES = 64
 """Maximum ids tried to find one with no remaining usage."""
@@ -288,7 +288,7 @@ class DiskIsolator(BaseIsolator):
             self._check_sandboxes()
             return
 
-        self._round = Round(Target(name, writable_layer_of(self._work_dir, name), 0) for name in with_images)
+        self._round = Round(ScanTarget(name, writable_layer_of(self._work_dir, name), 0) for name in with_images)
         self._round.run(self._schedule, lambda look: self._record_layer(*look), self._check_sandboxes)
 
     def _record_layer(self, container_id: ContainerId, usage: DiskUsage) -> None:
@@ -305,14 +305,14 @@ class DiskIsolator(BaseIsolator):
         self._round = Round(targets)
         self._round.run(self._schedule, lambda look: self._check(*look), self._end_round)
 
-    def _target(self, kept: _Tracked) -> Target:
+    def _target(self, kept: _Tracked) -> ScanTarget:
         record = kept.record
         kept.looks += 1
         counted = None
         if self._projects is not None and record.project and kept.looks % WALK_EVERY:
             counted = partial(self._projects.quotas.used_bytes, record.project)
         assert record.wanted_bytes is not None
-        return Target(record.container_id, os.fsdecode(record.sandbox), record.wanted_bytes, counted)
+        return ScanTarget(record.container_id, os.fsdecode(record.sandbox), record.wanted_bytes, counted)
 
     def _end_round(self) -> None:
         self._round = None

@@ -32,7 +32,7 @@ from ..inside import closed_after
 from ..pipeline.paths import sandbox_of
 from .fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
 from .limit import shown_name, shown_size
-from .usage import DiskUsage, Look, LoopSchedule, Round, Schedule, Target
+from .usage import DiskUsage, Look, LoopSchedule, Round, ScanTarget, Schedule
 
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""
@@ -187,7 +187,7 @@ class DiskSpacePort:
             self._round = None
             self._outlet.send(sender, SandboxSizes(tuple(found)))
 
-        self._round = Round(Target(name, sandbox, 0) for name, sandbox in sandboxes.items())
+        self._round = Round(ScanTarget(name, sandbox, 0) for name, sandbox in sandboxes.items())
         self._round.run(self._schedule, on_look, on_done)
 
 

@@ -201,7 +201,7 @@ LOOKS_A_SLICE = 100
 T = TypeVar("T")
 
 
-class Target(NamedTuple):
+class ScanTarget(NamedTuple):
     """A sandbox to check. `counted` gives its project quota usage, if any; below `limit_bytes`, no scan is needed."""
 
     container_id: ContainerId
@@ -220,9 +220,9 @@ class Look(NamedTuple):
 class Round:
     """Checks each target once. `run` calls `step` on a thread until it is `done`."""
 
-    def __init__(self, targets: Iterable[Target]) -> None:
+    def __init__(self, targets: Iterable[ScanTarget]) -> None:
         self._waiting = deque(targets)
-        self._walks: deque[tuple[Target, DiskWalk, int | None]] = deque()
+        self._walks: deque[tuple[ScanTarget, DiskWalk, int | None]] = deque()
         self._lock = threading.Lock()
         self._closed = False
 
@@ -290,14 +290,14 @@ class Round:
         return found
 
 
-def _counted(target: Target) -> int | None:
+def _counted(target: ScanTarget) -> int | None:
     try:
         return target.counted() if target.counted is not None else None
     except OSError:
         return None  # fall back to scanning
 
 
-def _look(target: Target, usage: DiskUsage, counted: int | None) -> Look:
+def _look(target: ScanTarget, usage: DiskUsage, counted: int | None) -> Look:
     """Combine the results: the quota's count is authoritative, and the scan shows where the space is used."""
     if counted is not None:
         usage = DiskUsage(counted, usage.entries, "", usage.biggest, usage.biggest_bytes)

@@ -15,7 +15,7 @@ import zstandard
 
 from ...protocol.validation.image_reference import is_digest
 from .errors import ImageError
-from .tar import BLOCK_BYTES, Source
+from .tar import BLOCK_BYTES, ByteSource
 
 MAX_WINDOW_BYTES = 1 << 27
 """Memory limit for zstd and xz: 128 MiB, as in the zstd command. `xz -9` needs 65 MiB."""
@@ -74,7 +74,7 @@ class UnpackLimits(msgspec.Struct, frozen=True):
 class Blob:
     """A stream that is verified against `digest` (unless empty) and `size_bytes` (unless -1)."""
 
-    def __init__(self, source: Source, what: str, digest: str = "", size_bytes: int = -1) -> None:
+    def __init__(self, source: ByteSource, what: str, digest: str = "", size_bytes: int = -1) -> None:
         self._source = source
         self._what = what
         self._digest = checked_digest(digest, what) if digest else ""
@@ -120,7 +120,7 @@ class Blob:
 class _Streams:
     """A streaming xz or bzip2 decompressor. Accepts concatenated streams with zero padding between them."""
 
-    def __init__(self, source: Source, begin: Callable[[], lzma.LZMADecompressor | bz2.BZ2Decompressor]) -> None:
+    def __init__(self, source: ByteSource, begin: Callable[[], lzma.LZMADecompressor | bz2.BZ2Decompressor]) -> None:
         self._source = source
         self._begin = begin
         self._stream = begin()
@@ -204,7 +204,7 @@ def is_compressed(first: bytes) -> bool:
     return first.startswith((_GZIP, _ZSTD, _XZ)) or first[4:] == _BZIP2
 
 
-def decompressed(blob: Blob) -> Source:
+def decompressed(blob: Blob) -> ByteSource:
     """Return the content of `blob`, which its first bytes show to be gzip, zstd, xz, bzip2 or not compressed."""
     first = blob.peek(MAGIC_BYTES)
     if first.startswith(_GZIP):

@@ -55,7 +55,7 @@ from .manifest import (
     parse_document,
 )
 from .source import LayerBlob, Resolved, resolved
-from .tar import Source
+from .tar import ByteSource
 
 MAX_HEAD_BYTES = 32 << 10
 """Limit on a response's status lines and headers. http.client allows 6 MiB, which take it minutes to parse."""
@@ -273,7 +273,7 @@ class RegistrySource:
             data = self._body(answer, descriptor.size)
         return verified(data, descriptor.digest, f"{self._what}: configuration")
 
-    def open(self, layer: LayerBlob) -> contextlib.AbstractContextManager[Source]:
+    def open(self, layer: LayerBlob) -> contextlib.AbstractContextManager[ByteSource]:
         return contextlib.closing(_BlobStream(self, f"{self._base}/blobs/{layer.digest}"))
 
     def _body(self, answer: urllib3.BaseHTTPResponse, max_bytes: int) -> bytes:

@@ -43,7 +43,7 @@ from .manifest import (
     parse_config,
     parse_document,
 )
-from .tar import FILE, HARD_LINK, SYMLINK, Source, TarReader
+from .tar import FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
 
 MAX_NAME_LENGTH = 512
 """Of a tarball's names and links, which the agent keeps in memory. A blob's name has about 80 characters."""
@@ -54,7 +54,7 @@ MAX_LINKS = 8
 """Maximum links followed within a tarball. Older Docker versions link identical layers."""
 
 
-class Files(Protocol):
+class LayoutFiles(Protocol):
     """The files of a layout, by name."""
 
     def open(self, name: str) -> IO[bytes]: ...
@@ -201,7 +201,7 @@ def _seekable(file: IO[bytes], what: str, scratch: str | None) -> IO[bytes]:
     return copy
 
 
-def read_all(files: Files, name: str, what: str, max_bytes: int = MAX_JSON_BYTES) -> bytes:
+def read_all(files: LayoutFiles, name: str, what: str, max_bytes: int = MAX_JSON_BYTES) -> bytes:
     """Read a whole file of at most `max_bytes`. Raises ImageError."""
     with files.open(name) as file:
         try:
@@ -240,7 +240,7 @@ class ImageSource(Protocol):
         """Read the image's metadata."""
         ...
 
-    def open(self, layer: LayerBlob) -> AbstractContextManager[Source]:
+    def open(self, layer: LayerBlob) -> AbstractContextManager[ByteSource]:
         """Open a layer. Its bytes are not verified yet."""
         ...
 
@@ -274,7 +274,7 @@ class _Index(msgspec.Struct, frozen=True, rename="camel"):
 class LayoutSource:
     """An OCI layout: `oci-layout`, `index.json` and `blobs/`. `tag`: the name or the digest of one of its images."""
 
-    def __init__(self, files: Files, what: str, tag: str = "", own: Platform | None = None) -> None:
+    def __init__(self, files: LayoutFiles, what: str, tag: str = "", own: Platform | None = None) -> None:
         self._files = files
         self._what = what
         self._tag = tag
@@ -319,7 +319,7 @@ class LayoutSource:
     def _blob(self, descriptor: Descriptor) -> bytes:
         return verified(read_all(self._files, _blob_name(descriptor.digest), self._what), descriptor.digest, self._what)
 
-    def open(self, layer: LayerBlob) -> AbstractContextManager[Source]:
+    def open(self, layer: LayerBlob) -> AbstractContextManager[ByteSource]:
         return self._files.open(_blob_name(layer.digest))
 
     def close(self) -> None:
@@ -345,7 +345,7 @@ class _Saved(msgspec.Struct, frozen=True, rename="pascal"):
 class DockerArchiveSource:
     """A `docker save` archive. `name` (`repository:tag`) selects an image; it may be empty if there is only one."""
 
-    def __init__(self, files: Files, what: str, name: str = "") -> None:
+    def __init__(self, files: LayoutFiles, what: str, name: str = "") -> None:
         self._files = files
         self._what = what
         self._name = name
@@ -369,7 +369,7 @@ class DockerArchiveSource:
         blobs = tuple(LayerBlob(*pair) for pair in zip(config.diff_ids, image.layers, strict=True))
         return Resolved(digest_of(config_json), config, blobs)
 
-    def open(self, layer: LayerBlob) -> AbstractContextManager[Source]:
+    def open(self, layer: LayerBlob) -> AbstractContextManager[ByteSource]:
         return self._files.open(layer.name)
 
     def close(self) -> None:

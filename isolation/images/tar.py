@@ -47,13 +47,13 @@ Extents = list[tuple[int, int]]
 """The (offset, length) of each data extent in a file, in bytes. The gaps are holes."""
 
 
-class Source(Protocol):
+class ByteSource(Protocol):
     """A sequential byte stream."""
 
     def read(self, size: int, /) -> bytes: ...
 
 
-class Entry(msgspec.Struct, frozen=True, gc=False):
+class TarEntry(msgspec.Struct, frozen=True, gc=False):
     """An archive entry. Names are decoded like file system names, which preserves bytes that are not UTF-8."""
 
     name: str
@@ -73,7 +73,7 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 class TarReader:
     """Iterates over entries; `read` returns the content of the current one. Raises ImageError."""
 
-    def __init__(self, source: Source, what: str) -> None:
+    def __init__(self, source: ByteSource, what: str) -> None:
         self._source = source
         self._what = what
         #: Unread bytes of the content as stored in the archive.
@@ -86,7 +86,7 @@ class TarReader:
         self.offset = 0
         self._globals: dict[str, bytes] = {}
 
-    def __iter__(self) -> Iterator[Entry]:
+    def __iter__(self) -> Iterator[TarEntry]:
         while (entry := self.next()) is not None:
             yield entry
 
@@ -109,7 +109,7 @@ class TarReader:
         self._left_bytes = self._padding = 0
         return self.offset
 
-    def next(self) -> Entry | None:
+    def next(self) -> TarEntry | None:
         """The next entry, or None at the end-of-archive mark or where the stream ends between two entries."""
         self._skip()
         long: dict[str, bytes] = {}
@@ -172,7 +172,7 @@ class TarReader:
             raise self._error(f"the header before byte {self.offset} is damaged: its checksum is wrong")
         return header
 
-    def _entry(self, header: bytes, kind: bytes, long: Mapping[str, bytes], pax: Mapping[str, bytes]) -> Entry:
+    def _entry(self, header: bytes, kind: bytes, long: Mapping[str, bytes], pax: Mapping[str, bytes]) -> TarEntry:
         named = pax.get(f"{_SPARSE_KEYS}name") or long.get("path") or pax.get("path") or _name_of(header)
         name = self._text(named)
         known = _KNOWN.get(kind)
@@ -195,7 +195,7 @@ class TarReader:
         self._position = 0
         self._end = size
         mtime = self._decimal(pax["mtime"], "mtime") if "mtime" in pax else self._number(header[136:148], "mtime")
-        return Entry(
+        return TarEntry(
             name,
             known,
             size,

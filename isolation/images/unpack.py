@@ -26,7 +26,7 @@ from ..pipeline.helper_process import FetchError, answer, order_of, run_in_helpe
 from .blob import Blob, Layer, UnpackLimits
 from .directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
 from .errors import FULL_ERRNOS, ImageError
-from .tar import BLOCK, CHARACTER, DIRECTORY, FILE, HARD_LINK, SYMLINK, Entry, Source, TarReader
+from .tar import BLOCK, CHARACTER, DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarEntry, TarReader
 
 WHITEOUT = ".wh."
 OPAQUE = ".wh..wh..opq"
@@ -75,7 +75,7 @@ def checked_record_bytes(unpacked: Unpacked, what: str, before_bytes: int = 0) -
     return size_bytes
 
 
-_IMPLIED = Entry("", DIRECTORY, 0, IMPLIED_MODE)
+_IMPLIED = TarEntry("", DIRECTORY, 0, IMPLIED_MODE)
 
 
 def _paths(found: set[Parts]) -> tuple[str, ...]:
@@ -91,7 +91,7 @@ class LayerUnpacker:
         self._what = what
         self._limits = limits or UnpackLimits()
         self._is_root = os.geteuid() == 0
-        self._directories: dict[Parts, Entry] = {}
+        self._directories: dict[Parts, TarEntry] = {}
         self._implied: set[Parts] = {()}
         self._hidden: set[Parts] = set()
         self._hiding: set[Parts] = set()
@@ -142,10 +142,10 @@ class LayerUnpacker:
         checked_record_bytes(unpacked, self._what)
         return unpacked
 
-    def _error(self, entry: Entry, text: str, full: bool = False) -> ImageError:
+    def _error(self, entry: TarEntry, text: str, full: bool = False) -> ImageError:
         return ImageError(f"{self._what}: entry {entry.name[:200]!r}: {text}", full)
 
-    def _check(self, entry: Entry) -> None:
+    def _check(self, entry: TarEntry) -> None:
         self._entries += 1
         if self._entries > self._limits.max_entries:
             raise ImageError(f"{self._what}: more than {self._limits.max_entries} entries, the bound for one layer")
@@ -156,7 +156,7 @@ class LayerUnpacker:
 
     # -- one entry --------------------------------------------------------------------------------------------------
 
-    def _apply(self, entry: Entry, archive: TarReader) -> None:
+    def _apply(self, entry: TarEntry, archive: TarReader) -> None:
         if not entry.name:
             raise self._error(entry, "it has no name")
         parts = self._place(entry, entry.name)
@@ -184,7 +184,7 @@ class LayerUnpacker:
         else:
             self._make(parts, entry, archive)
 
-    def _place(self, entry: Entry, path: str) -> Parts:
+    def _place(self, entry: TarEntry, path: str) -> Parts:
         """Resolve `path` in this layer, following symlinks in all components except the last."""
         parts = cleaned(path)
         if len(parts) <= self._limits.max_depth:
@@ -211,7 +211,7 @@ class LayerUnpacker:
         """Drop the recorded hard link at `parts`, because another entry replaces it."""
         self._lower_links.get(parts[:-1], {}).pop(parts[-1], None)
 
-    def _make_directory(self, parts: Parts, entry: Entry) -> None:
+    def _make_directory(self, parts: Parts, entry: TarEntry) -> None:
         self._implied.discard(parts)
         if parts:
             self._forget_link(parts)
@@ -224,7 +224,7 @@ class LayerUnpacker:
                 os.mkdir(parts[-1], 0o700, dir_fd=folder)
         self._directories[parts] = msgspec.structs.replace(entry, name="", link="")  # names can be long
 
-    def _make(self, parts: Parts, entry: Entry, archive: TarReader) -> None:
+    def _make(self, parts: Parts, entry: TarEntry, archive: TarReader) -> None:
         """Create a non-directory entry, replacing any earlier entry at the path."""
         original = self._original(parts, entry) if entry.kind == HARD_LINK else ()
         self._forget_link(parts)
@@ -251,7 +251,7 @@ class LayerUnpacker:
             os.chmod(name, entry.mode, dir_fd=folder)  # not a symlink: just created, with no other writers
         os.utime(name, (entry.mtime_s, entry.mtime_s), dir_fd=folder, follow_symlinks=False)
 
-    def _original(self, parts: Parts, entry: Entry) -> Parts:
+    def _original(self, parts: Parts, entry: TarEntry) -> Parts:
         """The target of a hard link: a non-directory in this layer or a lower one."""
         to = self._place(entry, entry.link)
         found = self._tree.found(to)
@@ -266,7 +266,7 @@ class LayerUnpacker:
         else:
             self._tree.hard_link(original, parts)
 
-    def _write(self, folder: int, name: str, entry: Entry, archive: TarReader) -> None:
+    def _write(self, folder: int, name: str, entry: TarEntry, archive: TarReader) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
         with os.fdopen(os.open(name, flags, 0o600, dir_fd=folder), "wb", buffering=0) as file:
             while data := archive.read(_CHUNK_BYTES):
@@ -279,7 +279,7 @@ class LayerUnpacker:
             file.truncate()
             self._set(file.fileno(), entry, 0o600)
 
-    def _set(self, descriptor: int, attributes: Entry, kept: int) -> None:
+    def _set(self, descriptor: int, attributes: TarEntry, kept: int) -> None:
         """Set the attributes, owner first, because chown clears setuid bits and capabilities."""
         mode = attributes.mode
         if self._is_root:
@@ -367,11 +367,11 @@ class LayerOrder(msgspec.Struct, frozen=True, kw_only=True):
     limits: UnpackLimits
 
 
-Unpack = Callable[[Source, LayerOrder], Unpacked]
+Unpack = Callable[[ByteSource, LayerOrder], Unpacked]
 """An unpack function. Raises ImageError, after which the directory must be discarded."""
 
 
-def unpack_here(blob: Source, order: LayerOrder) -> Unpacked:
+def unpack_here(blob: ByteSource, order: LayerOrder) -> Unpacked:
     """Unpack and verify the layer in this thread."""
     what = order.what
     plain = Layer(Blob(blob, what, order.digest, order.size_bytes), what, order.diff_id, order.limits)
@@ -380,7 +380,7 @@ def unpack_here(blob: Source, order: LayerOrder) -> Unpacked:
     return unpacked
 
 
-def unpack_in_helper(blob: Source, order: LayerOrder) -> Unpacked:
+def unpack_in_helper(blob: ByteSource, order: LayerOrder) -> Unpacked:
     """Unpack and verify the layer in a helper process. It keeps our privileges, because files have many owners."""
     try:
         return msgspec.convert(

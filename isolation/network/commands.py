@@ -22,7 +22,7 @@ import msgspec
 
 from ...protocol.errors import MesosActorError
 from ...protocol.validation.network import is_loopback
-from .plan import INSIDE, Plan, overlap
+from .plan import INSIDE, NetworkPlan, overlap
 
 PROGRAMS = ("ip", "nft")
 SEARCHED_TOO = "/usr/sbin:/sbin"
@@ -130,7 +130,7 @@ class NetworkHost:
         except OSError:
             return False
 
-    def has_rules(self, plan: Plan) -> bool:
+    def has_rules(self, plan: NetworkPlan) -> bool:
         """Whether the agent's table exists and has not been flushed. Raises NetworkError."""
         return " drop" in self._run(["nft", "list", "chain", "ip", plan.table, "guard"], "").out
 
@@ -154,7 +154,7 @@ class NetworkHost:
 
     # -- changes ------------------------------------------------------------------------------------------------------
 
-    def make_bridge(self, plan: Plan) -> bool:
+    def make_bridge(self, plan: NetworkPlan) -> bool:
         """Create the agent's bridge. Returns whether IP forwarding had to be enabled. Raises NetworkError."""
         if other := overlap(plan.subnet, self._routes(), plan.prefix):
             raise NetworkError(
@@ -172,7 +172,7 @@ class NetworkHost:
         """Make published ports reachable on 127.0.0.1. The rules block containers from other loopback services."""
         self._set(f"proc/sys/net/ipv4/conf/{link}/route_localnet", "1")
 
-    def attach(self, plan: Plan, number: int, is_routed: bool = False) -> None:
+    def attach(self, plan: NetworkPlan, number: int, is_routed: bool = False) -> None:
         """Create a namespace and a veth pair that connects it to the bridge, or to the host. Raises NetworkError,
         OSError."""
         name = plan.link(number)
@@ -194,7 +194,7 @@ class NetworkHost:
             if plan.ipv6:  # any user can send to a multicast group from a forged address, even without one of its own
                 self._set(f"proc/sys/net/ipv6/conf/{name}/disable_ipv6", "1")
 
-    def _uplink_mtu(self, plan: Plan) -> int:
+    def _uplink_mtu(self, plan: NetworkPlan) -> int:
         """The lowest MTU of the links that have the host's default route or its address in the cluster."""
         links = {link for destination, link in self._routes() if destination in ("default", plan.cluster_address)}
         return min(map(self.mtu_of, links - {"", "lo"}), default=DEFAULT_MTU)
@@ -208,19 +208,19 @@ class NetworkHost:
                 raise NetworkError(f"cannot read the MTU of {link}: {error.strerror}") from None
         return min(int(_MTU_REQUEST.unpack(answer)[1]), MAX_MTU)
 
-    def shape(self, plan: Plan, number: int, kilobits: int) -> None:
+    def shape(self, plan: NetworkPlan, number: int, kilobits: int) -> None:
         """Limit both directions of a link from `attach`. Raises NetworkError."""
         name = plan.link(number)
         for within, link in (((), name), (("-netns", name), INSIDE)):
             self._do(["tc", *within, "-batch", "-"], f"{plan.shaping_line(link, kilobits)}\n", "limit the bandwidth")
 
-    def join(self, plan: Plan, numbers: Sequence[int]) -> None:
+    def join(self, plan: NetworkPlan, numbers: Sequence[int]) -> None:
         """Connect the links from `attach` that still exist to a new bridge. Raises NetworkError."""
         there = [number for number in numbers if self.has_link(plan.link(number))]
         if there:
             self._batch(plan.joining_lines(there), "", "connect the containers with the bridge")
 
-    def detach(self, plan: Plan, number: int) -> None:
+    def detach(self, plan: NetworkPlan, number: int) -> None:
         """Remove the namespace and veth pair, if they exist. Raises NetworkError."""
         name = plan.link(number)
         self.remove_link(name)

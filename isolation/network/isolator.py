@@ -53,7 +53,7 @@ from ..pipeline.records import ContainerRecords
 from ..pipeline.threads import Threads
 from .commands import Connection, NetworkError, NetworkHost
 from .host_address import has_address
-from .plan import BANDWIDTH, EXECUTOR_PORTS, FIRST, GATEWAY, Endpoint, Plan, described, free_number, resolver
+from .plan import BANDWIDTH, EXECUTOR_PORTS, FIRST, GATEWAY, Endpoint, NetworkPlan, described, free_number, resolver
 from .rules import no_rules, port_owners, rules
 
 UPSTREAM = "/run/systemd/resolve/resolv.conf"
@@ -77,7 +77,7 @@ class Joined(msgspec.Struct, frozen=True):
 
 class NetworkIsolator(BaseIsolator):
     """Manages the bridge. `key` (8 hex digits) identifies the agent on its host. Raises InvalidInput for a bad
-    subnet. `find_address` returns `Plan.cluster_address`, and may block."""
+    subnet. `find_address` returns `NetworkPlan.cluster_address`, and may block."""
 
     name = "network"
     makes_networks = True
@@ -95,7 +95,7 @@ class NetworkIsolator(BaseIsolator):
         except ValueError as problem:
             raise InvalidInput(f"container_subnet: {subnet!r} {problem}") from None
         self._host = NetworkHost() if host is None else host
-        self._plan = Plan(key, written, self._host.has_ipv6())
+        self._plan = NetworkPlan(key, written, self._host.has_ipv6())
         self._find_address = find_address
         self._records = _records_in(work_dir)
         #: Serializes changes, because all containers share the bridge and the table.
@@ -291,7 +291,7 @@ class NetworkIsolator(BaseIsolator):
         else:
             self._note("no_nameserver", container=endpoint.container_id, text=f"{RESOLVER} names none that it reaches")
 
-    def _apply(self, plan: Plan) -> None:
+    def _apply(self, plan: NetworkPlan) -> None:
         self._host.apply(rules(plan, self._endpoints.values()))
         self.changes += 1
 
@@ -300,7 +300,7 @@ class NetworkIsolator(BaseIsolator):
             existing.number == endpoint.number and existing is not endpoint for existing in self._endpoints.values()
         )
 
-    def _create_bridge(self, plan: Plan, new: Endpoint | None = None) -> None:
+    def _create_bridge(self, plan: NetworkPlan, new: Endpoint | None = None) -> None:
         """Create the bridge and connect the veth links that belong to it and still exist."""
         if self._host.make_bridge(plan):
             self._note("forwarding_allowed", text="net.ipv4.ip_forward is 1 now, for containers of network bridge")
@@ -450,7 +450,7 @@ class NetworkIsolator(BaseIsolator):
                 self._apply(msgspec.structs.replace(self._plan_of(endpoints[0]), cluster_address=address))
             self._plan = msgspec.structs.replace(self._plan, cluster_address=address)
 
-    def _plan_of(self, endpoint: Endpoint) -> Plan:
+    def _plan_of(self, endpoint: Endpoint) -> NetworkPlan:
         """The plan at the time of the container's launch; the agent's subnet may have changed since."""
         return msgspec.structs.replace(self._plan, subnet=endpoint.subnet)
 

@@ -77,7 +77,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
         return str(ipaddress.IPv4Network(self.subnet)[self.number])
 
 
-class Plan(msgspec.Struct, frozen=True):
+class NetworkPlan(msgspec.Struct, frozen=True):
     """An agent's network. `key` has only 8 hex digits, because interface names are limited to 15 bytes (IFNAMSIZ)."""
 
     key: str

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator
 from ...protocol.messages.values import PortMapping
 from ...protocol.resources import ranges
 from ...protocol.validation.network import EVERY_ADDRESS, MARKS, MAX_PORT, PROTOCOLS
-from .plan import GATEWAY, Endpoint, Plan
+from .plan import GATEWAY, Endpoint, NetworkPlan
 
 SOURCE_PORTS = (32_768, 60_999)
 """The ports that teams' connections get when they leave the host: Linux's default ephemeral range. No service may have
@@ -25,12 +25,12 @@ _UNMARKED = re.compile(b"\0+")
 _OwnedPorts = tuple[Endpoint, list[PortMapping], list[ranges.Range]]
 
 
-def no_rules(plan: Plan) -> str:
+def no_rules(plan: NetworkPlan) -> str:
     """The nftables script that deletes the table, if it exists."""
     return f"add table ip {plan.table}\ndelete table ip {plan.table}\n"
 
 
-def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
+def rules(plan: NetworkPlan, endpoints: Collection[Endpoint]) -> str:
     """The nftables script that replaces the whole table.
 
     A published port is forwarded (DNAT) from its `_addresses`, for external clients, the host and containers. The
@@ -124,7 +124,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
 """
 
 
-def _addresses(plan: Plan, owned: Iterable[_OwnedPorts]) -> tuple[str, str]:
+def _addresses(plan: NetworkPlan, owned: Iterable[_OwnedPorts]) -> tuple[str, str]:
     """The sets and the rules that keep a port from being forwarded at an address where it must not answer."""
     private: dict[str, list[ranges.Range]] = {protocol: [] for protocol in PROTOCOLS}
     lines = []

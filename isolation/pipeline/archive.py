@@ -20,8 +20,8 @@ import zstandard
 from ..images.blob import Blob, decompressed
 from ..images.directory import Parts
 from ..images.errors import ImageError
-from ..images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, Source, TarReader
-from .fetch_target import ArchiveOrder, Target, is_zip, relative_parts
+from ..images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
+from .fetch_target import ArchiveOrder, FetchTarget, is_zip, relative_parts
 from .helper_process import FetchError, answer, order_of
 
 MAX_MEMORY_BYTES = 256 << 20
@@ -41,7 +41,7 @@ _DAMAGED = (
 )
 
 
-def unpack(name: str, source: IO[bytes], target: Target, below: Parts, max_members: int) -> None:
+def unpack(name: str, source: IO[bytes], target: FetchTarget, below: Parts, max_members: int) -> None:
     """Unpack the archive `name` into the sandbox subdirectory `below`. Its content tells its format. Raises
     FetchError, or OSError for disk errors."""
     blob = Blob(source, "the archive")
@@ -61,7 +61,7 @@ def unpack(name: str, source: IO[bytes], target: Target, below: Parts, max_membe
     target.finish(below)
 
 
-def _untar(source: Blob, target: Target, below: Parts, max_members: int) -> None:
+def _untar(source: Blob, target: FetchTarget, below: Parts, max_members: int) -> None:
     plain = decompressed(source)
     archive = TarReader(plain, "the archive")
     for number, entry in enumerate(archive, 1):
@@ -84,7 +84,7 @@ def _untar(source: Blob, target: Target, below: Parts, max_members: int) -> None
         left_bytes -= len(data)
 
 
-def _unzip(source: IO[bytes], target: Target, below: Parts, max_members: int) -> None:
+def _unzip(source: IO[bytes], target: FetchTarget, below: Parts, max_members: int) -> None:
     with zipfile.ZipFile(source) as archive:
         members = archive.infolist()
         _check_count(len(members), max_members)
@@ -101,7 +101,7 @@ def _unzip(source: IO[bytes], target: Target, below: Parts, max_members: int) ->
                 target.link_later(parts, os.fsdecode(to))
             else:
                 with archive.open(member) as content:
-                    target.write(parts, cast("Source", content), mode or 0o644, _mtime_s(member))
+                    target.write(parts, cast("ByteSource", content), mode or 0o644, _mtime_s(member))
 
 
 def _mtime_s(member: zipfile.ZipInfo) -> int:
@@ -121,7 +121,7 @@ def main() -> None:
     order = msgspec.convert(order_of(), ArchiveOrder)
 
     def work(archive: IO[bytes]) -> int:
-        with Target(".", order.max_bytes, lambda: None, entry_bytes=order.entry_bytes) as target:
+        with FetchTarget(".", order.max_bytes, lambda: None, entry_bytes=order.entry_bytes) as target:
             unpack(order.name, archive, target, order.below, order.max_members)
             return order.max_bytes - target.left_bytes
 

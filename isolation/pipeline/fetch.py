@@ -36,7 +36,7 @@ from ..host_paths.rights import Hidden, Reader, ReadRules
 from ..images.errors import FULL_ERRNOS
 from ..outlet import Outlet
 from ..portable_calls import memfd_create
-from .fetch_target import ArchiveOrder, Target, is_archive, is_zip, relative_parts, unpack_in_helper
+from .fetch_target import ArchiveOrder, FetchTarget, is_archive, is_zip, relative_parts, unpack_in_helper
 from .helper_process import FetchError, run_in_helper
 
 MAX_ENTRIES = 128
@@ -267,7 +267,7 @@ def fetch(
     user = None if owner is None else (*owner[:2], sorted(owner[2].groups))
     access = user if sources.connects_as_user else None, sources.avoids_loopback, sources.outlet
     max_bytes = min(MAX_BYTES, disk_bytes or MAX_BYTES)
-    with Target(sandbox, max_bytes, check, ids, ENTRY_BYTES if sources.is_of_a_team else 0) as target:
+    with FetchTarget(sandbox, max_bytes, check, ids, ENTRY_BYTES if sources.is_of_a_team else 0) as target:
         target.give_top()
         for uri in uris:
             check()
@@ -291,7 +291,7 @@ def fetch(
 def write_carried(uris: Iterable[Uri], sandbox: str, owner: tuple[int, int] | None, disk_bytes: int) -> None:
     """Like `fetch` for files that came with the launch, and need no unpacking. Only the files are
     given to `owner`, a uid and gid."""
-    with Target(sandbox, disk_bytes or MAX_BYTES, lambda: None, owner) as target:
+    with FetchTarget(sandbox, disk_bytes or MAX_BYTES, lambda: None, owner) as target:
         for uri in uris:
             assert uri.data is not None
             with _naming(uri):
@@ -329,7 +329,7 @@ def _open_local(uri: Uri, rules: ReadRules) -> tuple[str, Opened]:
 
 
 def _store(
-    uri: Uri, name: str, source: Opened, sandbox: str, target: Target, user: User, cancelled: threading.Event
+    uri: Uri, name: str, source: Opened, sandbox: str, target: FetchTarget, user: User, cancelled: threading.Event
 ) -> None:
     if not uri.is_download:  # a download is verified before it is cached
         verify(source, uri.sha256)

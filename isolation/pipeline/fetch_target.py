@@ -15,7 +15,7 @@ from typing import IO
 import msgspec
 
 from ..images.directory import NotADirectory, Parts, Tree
-from ..images.tar import Source
+from ..images.tar import ByteSource
 from .helper_process import FetchError, run_in_helper
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst")
@@ -41,7 +41,7 @@ def _check_name(parts: Parts) -> None:
         raise FetchError(f"{'/'.join(parts)!r} is not a name for a file of yours in a sandbox")
 
 
-class Target:
+class FetchTarget:
     """Writes into the directory `sandbox`. `left_bytes`: the remaining write budget. `check` raises if the fetch is
     cancelled. `owner`: uid and gid of new files; None: our own. `entry_bytes`: the least that a file, directory or link
     takes of the budget. Use as a context manager. Methods raise FetchError, or OSError for disk errors."""
@@ -62,7 +62,7 @@ class Target:
         self._links: list[tuple[Parts, str]] = []
         self._directories: dict[Parts, tuple[int, int]] = {}
 
-    def __enter__(self) -> Target:
+    def __enter__(self) -> FetchTarget:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -102,7 +102,7 @@ class Target:
         if 0 < mtime_s < _MAX_TIME_S:  # reproducible archives have 0, which programs such as zip refuse
             os.utime(descriptor, (mtime_s, mtime_s))
 
-    def write(self, parts: Parts, source: Source, mode: int, mtime_s: int = 0) -> None:
+    def write(self, parts: Parts, source: ByteSource, mode: int, mtime_s: int = 0) -> None:
         """Put all of `source` in a new file, replacing what a former URI left there."""
         folder = self._place(parts)
         paid_bytes = self.entry_bytes

@@ -25,7 +25,7 @@ from typing import IO, Any
 import msgspec
 
 from ..images.errors import FULL_ERRNOS
-from ..images.tar import Source
+from ..images.tar import ByteSource
 
 MAX_SECONDS = 1_800
 """The CPU time limit. Also the wall-clock limit, apart from the time in which a stream is still being piped in."""
@@ -43,7 +43,7 @@ class FetchError(Exception):
 
 
 def run_in_helper(
-    program: str, order: Any, source: IO[bytes] | Source, cwd: str, cancelled: threading.Event, *, is_file: bool
+    program: str, order: Any, source: IO[bytes] | ByteSource, cwd: str, cancelled: threading.Event, *, is_file: bool
 ) -> Any:
     """Run `program`, Python code that ends by calling `answer`, with the request `order` in the directory `cwd`.
     `source` is its standard input: an open file, or a stream to pipe in if `is_file` is False. Blocks, and kills the
@@ -79,7 +79,7 @@ def run_in_helper(
     return answer["result"]
 
 
-def _pass_on(source: Source, process: subprocess.Popen[bytes], cancelled: threading.Event) -> None:
+def _pass_on(source: ByteSource, process: subprocess.Popen[bytes], cancelled: threading.Event) -> None:
     assert process.stdin is not None
     os.set_blocking(process.stdin.fileno(), False)
     with contextlib.suppress(BrokenPipeError):  # the helper has exited and reports the reason

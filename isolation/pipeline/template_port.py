@@ -19,7 +19,7 @@ from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from ..portable_calls import memfd_create
 from .command import owner_of
-from .fetch_target import Target, relative_parts
+from .fetch_target import FetchTarget, relative_parts
 from .helper_process import FetchError, run_in_helper
 from .paths import sandbox_of
 from .threads import Threads
@@ -69,7 +69,7 @@ def _rendered(launch: LaunchContainer, facts: bytes) -> tuple[str, ...]:
 
 def _replace_files(sandbox: str, launch: LaunchContainer, texts: tuple[str, ...]) -> None:
     """Each file is replaced at once, so that the program never reads half of it."""
-    with Target(sandbox, MAX_CARRIED_BYTES, lambda: None, sandbox_owner(sandbox)) as target:
+    with FetchTarget(sandbox, MAX_CARRIED_BYTES, lambda: None, sandbox_owner(sandbox)) as target:
         for template, text in zip(launch.command.templates, texts, strict=True):
             if not template.restarts and template.with_digest_of(text) != template:
                 *above, name = relative_parts(template.path, "path")

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from ...protocol.errors import InvalidInput
 from ..confinement.id_ranges import FIRST_ID, RANGE_SIZE, IdRanges
 from ..pipeline.command import CommandError, owner_of
-from .records import Account, Survey
+from .records import Survey, UnixAccount
 
 # include/uapi/linux/posix_acl_xattr.h and posix_acl.h
 _ACL_HEADER_BYTES = 4
@@ -20,7 +20,7 @@ _ACL_USER = 0x02
 _ACL_GROUP = 0x08
 
 
-def find_account(name: str, ranges: IdRanges | None) -> Account | None:
+def find_account(name: str, ranges: IdRanges | None) -> UnixAccount | None:
     """Return a user's ids on this host, with its range if `ranges` is given; None if the host has no such user."""
     user, _, group = name.partition(":")
     if user.isdecimal() and group.isdecimal():
@@ -32,18 +32,18 @@ def find_account(name: str, ranges: IdRanges | None) -> Account | None:
         except CommandError:
             return None
         if owner is None:
-            return Account(name, os.geteuid(), os.getegid())
+            return UnixAccount(name, os.geteuid(), os.getegid())
         user_id = owner.user_id
         group_id = owner.group_id
-    return Account(name, user_id, group_id, ranges.first_id_of(user_id) if ranges and user_id else 0)
+    return UnixAccount(name, user_id, group_id, ranges.first_id_of(user_id) if ranges and user_id else 0)
 
 
-def describe_accounts(users: Sequence[str], ranges: IdRanges) -> Iterator[Account]:
+def describe_accounts(users: Sequence[str], ranges: IdRanges) -> Iterator[UnixAccount]:
     """On the source: yield the accounts of the agent and of these users."""
     for name in ("", *users):
         account = find_account(name, None)
         if account is not None:
-            yield Account(name, account.user_id, account.group_id, ranges.allocated().get(account.user_id, 0))
+            yield UnixAccount(name, account.user_id, account.group_id, ranges.allocated().get(account.user_id, 0))
 
 
 class Owners:
@@ -53,7 +53,7 @@ class Owners:
         self._users: dict[int, int] = {}
         self._groups: dict[int, int] = {}
         self._ranges: dict[int, int] = {}
-        self._team: list[Account] = []
+        self._team: list[UnixAccount] = []
         for there in {account.name: account for account in survey.accounts}.values():
             if there.name and there.name not in users:
                 continue
@@ -66,7 +66,7 @@ class Owners:
         if os.geteuid() and set(map(self.user_id, survey.user_ids)) - {os.geteuid()}:
             raise InvalidInput("its agent is not root, and so cannot keep the owners of the files")
 
-    def _add(self, there: Account, here: Account) -> None:
+    def _add(self, there: UnixAccount, here: UnixAccount) -> None:
         self._users[there.user_id] = here.user_id
         self._groups[there.group_id] = here.group_id
         if here.first_id:
@@ -101,5 +101,5 @@ class Owners:
         return acl[:_ACL_HEADER_BYTES] + b"".join(entries)
 
 
-def _is_in_range(number: int, account: Account) -> bool:
+def _is_in_range(number: int, account: UnixAccount) -> bool:
     return FIRST_ID <= account.first_id <= number < account.first_id + RANGE_SIZE

@@ -13,7 +13,7 @@ UnixId = Annotated[int, msgspec.Meta(ge=0, lt=(1 << 32) - 1)]
 Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
-class Account(msgspec.Struct, frozen=True):
+class UnixAccount(msgspec.Struct, frozen=True):
     """The ids of a team's Unix user on one host. An empty `name` is the agent's own user."""
 
     name: str
@@ -30,7 +30,7 @@ class Survey(msgspec.Struct):
     file_counts: list[Count] = []
     """Both for each volume."""
     user_ids: set[UnixId] = set()
-    accounts: list[Account] = []
+    accounts: list[UnixAccount] = []
 
 
 class Begin(msgspec.Struct, tag=0, array_like=True):

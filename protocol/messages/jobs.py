@@ -34,7 +34,7 @@ Chunk = Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
 KIND_LABEL = "mesos-actor/kind"
 """The label in which a framework names its kind."""
 OUTPUT_LABEL = "mesos-actor/output"
-"""The label of a batch that holds its `output_files.Plan`, as JSON."""
+"""The label of a batch that holds its `output_files.OutputPlan`, as JSON."""
 PARENT_LABEL = "mesos-actor/parent"
 """The id of the framework that owns this one, which is cancelled when that has ended."""
 WORKERS_LABEL = "mesos-actor/workers"

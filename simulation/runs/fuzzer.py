@@ -121,7 +121,7 @@ def _parts(seeds: range, jobs: int) -> Iterator[Seen]:
 # -- a failure --------------------------------------------------------------------------------------------------------
 
 
-class Found(msgspec.Struct):
+class FailingRun(msgspec.Struct):
     """A failing run and the result of shrinking it."""
 
     trial: Trial
@@ -136,7 +136,7 @@ class Found(msgspec.Struct):
     """Whether shrinking has shown each of the trial's faults to be needed."""
 
 
-def as_drawn(seed: int) -> Found:
+def as_drawn(seed: int) -> FailingRun:
     """Rerun a failing seed without shrinking. Raises InternalError if the failure does not recur."""
     run = play_seed(seed)
     broken = run.broken
@@ -147,26 +147,26 @@ def as_drawn(seed: int) -> Found:
     if again is None or again.what != broken.what:
         # Faults that never occurred still mattered, such as one drawn for a message that was never sent.
         trial = msgspec.structs.replace(run.trial, faults=run.plan.faults())
-    return Found(trial, broken, len(trial.faults), 1)
+    return FailingRun(trial, broken, len(trial.faults), 1)
 
 
 def shrink(
-    found: Found, max_runs: int = MAX_RUNS, told: Callable[[int, Trial], None] = lambda runs, best: None
-) -> Found:
+    found: FailingRun, max_runs: int = MAX_RUNS, told: Callable[[int, Trial], None] = lambda runs, best: None
+) -> FailingRun:
     """Shrink a failing run."""
     shrinker = Shrinker(found.trial, found.broken, max_runs=max_runs, told=told)
     trial = shrinker.shrink()
-    return Found(trial, shrinker.broken, found.drawn, shrinker.runs, is_minimal=shrinker.is_minimal)
+    return FailingRun(trial, shrinker.broken, found.drawn, shrinker.runs, is_minimal=shrinker.is_minimal)
 
 
 def shrink_seed(
     seed: int, max_runs: int = MAX_RUNS, told: Callable[[int, Trial], None] = lambda runs, best: None
-) -> Found:
+) -> FailingRun:
     """Rerun a failing seed and shrink it. Raises InternalError if the failure does not recur."""
     return shrink(as_drawn(seed), max_runs, told)
 
 
-def write_down(found: Found, directory: Path = Path(DIRECTORY)) -> Found:
+def write_down(found: FailingRun, directory: Path = Path(DIRECTORY)) -> FailingRun:
     """Write the replay file and add the failure report. Raises StorageError."""
     run = play(found.trial)
     replay = Replay(broken=found.broken, trial=found.trial, digest=run.sim.world.digest if run.sim else "")

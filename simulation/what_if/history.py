@@ -13,7 +13,7 @@ from ...actors.actor import SECOND_US
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.resources.bundle import MILLI
-from .workload import MAX_JOBS, Job, Size, Workload
+from .workload import MAX_JOBS, LoggedJob, Size, Workload
 
 MIB = 1 << 20
 
@@ -87,7 +87,7 @@ class HistoryReader:
             run_times_s = (max(run_times_s),)
 
         started_us = runs[0].started_us
-        job = Job(
+        job = LoggedJob(
             source=_name_job(request),
             user=request.principal,
             submit_s=(submitted_us or started_us) / SECOND_US,

@@ -16,7 +16,7 @@ from pathlib import Path
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import role_error
 from ...protocol.resources.bundle import MILLI
-from .workload import HostGroup, Job, Size, Workload, parse_hosts
+from .workload import HostGroup, LoggedJob, Size, Workload, parse_hosts
 
 CSV_COLUMNS = ["submit_s", "run_s", "limit_s", "tasks", "cpus", "mem_mib", "gpus", "user", "role"]
 """The last one is optional."""
@@ -98,7 +98,7 @@ class _LogReader:
             raise InvalidInput(problem)
 
         size = Size(round(_number("cpus", cpus) * MILLI), _whole("mem_mib", mem, 1), _whole("gpus", gpus, 0))
-        job = Job(
+        job = LoggedJob(
             source=source,
             user=user,
             submit_s=_number("submit_s", submit),
@@ -124,7 +124,7 @@ class _LogReader:
             processors = _whole("requested processors", requested, -1)
 
         wait_s = _number("wait time", wait)
-        job = Job(
+        job = LoggedJob(
             source=source,
             user=user,
             submit_s=_number("submit time", submit),

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from html import escape
 from typing import NamedTuple
 
-from .replay import Outcome, Period
+from .replay import JobOutcome, Period
 from .report import WIDTH_NAMES, ReplayReport, width_class_of, width_of
 
 COLOURS = ("#56b4e9", "#009e73", "#e69f00", "#b8336a")
@@ -45,7 +45,7 @@ def _find_span_s(report: ReplayReport) -> float:
     return max(report["makespan_s"], report["measured_s"], 1)
 
 
-def sample_use(report: ReplayReport, outcomes: Sequence[Outcome], bins: int) -> Layers:
+def sample_use(report: ReplayReport, outcomes: Sequence[JobOutcome], bins: int) -> Layers:
     """The cpus or GPUs in use, in `bins` equal intervals of the replay."""
     resource = report["resource"]
     layers = {name: [0.0] * bins for name in WIDTH_NAMES[resource]}
@@ -56,7 +56,7 @@ def sample_use(report: ReplayReport, outcomes: Sequence[Outcome], bins: int) -> 
     return layers
 
 
-def sample_queue(report: ReplayReport, outcomes: Sequence[Outcome], bins: int) -> Layers:
+def sample_queue(report: ReplayReport, outcomes: Sequence[JobOutcome], bins: int) -> Layers:
     """Like `sample_use`, for the number of waiting jobs."""
     resource = report["resource"]
     span_s = _find_span_s(report)
@@ -129,7 +129,7 @@ class _Panel:
         self.elements.append(f'<path d="{dots}" stroke="{colour}" stroke-width="4" stroke-linecap="round"/>')
 
 
-def draw_svg(title: str, report: ReplayReport, outcomes: Sequence[Outcome]) -> str:
+def draw_svg(title: str, report: ReplayReport, outcomes: Sequence[JobOutcome]) -> str:
     """Return the picture."""
     resource = report["resource"]
     span_s = _find_span_s(report)

@@ -29,7 +29,7 @@ from ..build import cluster
 from ..world.containers import Run
 from ..world.kernel import WorldSettings
 from ..world.process import is_dead_timer
-from .workload import Job, Workload
+from .workload import LoggedJob, Workload
 
 DAY_MS = 86_400_000
 QUIET_MASTER = {
@@ -56,10 +56,10 @@ class Period(NamedTuple):
     end_s: float
 
 
-class Outcome(msgspec.Struct):
+class JobOutcome(msgspec.Struct):
     """What became of a job."""
 
-    job: Job
+    job: LoggedJob
     framework_id: str = ""
     """Empty if it was refused."""
     start_s: float | None = None
@@ -99,12 +99,12 @@ class Replay:
         self, workload: Workload, settings: Mapping[str, int] | None = None, orders: Sequence[Order] = (), seed: int = 0
     ) -> None:
         self._workload = workload
-        self._outcomes = [Outcome(job) for job in workload.jobs]
+        self._outcomes = [JobOutcome(job) for job in workload.jobs]
         self._clients: dict[str, _Client] = {}
         #: user -> principal. A log's names need not be valid ones, and must not be the operator's.
         self._principals: dict[str, str] = {}
         #: container -> its job and its start. The first rank stands for a gang.
-        self._running: dict[ContainerId, tuple[Outcome, float]] = {}
+        self._running: dict[ContainerId, tuple[JobOutcome, float]] = {}
         self._started_count = 0
         self._last_end_s = 0.0
 
@@ -128,7 +128,7 @@ class Replay:
             (workload.boot_s + order.pool.start_after_ms / 1_000 for order in pools), default=0
         )
 
-    def run(self, report_progress: Callable[[int, float], None] = lambda _started, _now_s: None) -> list[Outcome]:
+    def run(self, report_progress: Callable[[int, float], None] = lambda _started, _now_s: None) -> list[JobOutcome]:
         """Play all jobs to their ends. `report_progress` gets the number of started jobs and the virtual time."""
         for number, outcome in enumerate(self._outcomes):
             self.sim.run(max(0, outcome.job.submit_s - self._now_s))
@@ -192,7 +192,7 @@ class Replay:
             raise InvalidInput(answer.text)
         return answer
 
-    def _submit(self, number: int, outcome: Outcome) -> None:
+    def _submit(self, number: int, outcome: JobOutcome) -> None:
         job = outcome.job
         principal = self._principals.setdefault(job.user, f"user{len(self._principals)}")
         spec = _make_spec(number, job)
@@ -225,7 +225,7 @@ class Replay:
                     source += f": {self._ask_why(outcome)}"
                 self._workload.count_oddity("never_started", source)
 
-    def _ask_why(self, outcome: Outcome) -> str:
+    def _ask_why(self, outcome: JobOutcome) -> str:
         rows = self._query(OPERATOR, "why", {"framework_id": outcome.framework_id})
         reasons = [row["limit"] for row in rows if row.get("limit")]
         reasons += [row["text"] for row in rows if row["kind"] == "agent"]
@@ -260,7 +260,7 @@ class Replay:
             self._last_end_s = self._now_s
 
 
-def _make_spec(number: int, job: Job) -> dict[str, object]:
+def _make_spec(number: int, job: LoggedJob) -> dict[str, object]:
     """The batch file that the job's user would have written."""
     group = {
         "name": "task",

@@ -9,8 +9,8 @@ from statistics import fmean
 from typing import TypedDict
 
 from ...protocol.resources.bundle import MILLI
-from .replay import Outcome
-from .workload import ODDITIES, Job, Size, Workload
+from .replay import JobOutcome
+from .workload import ODDITIES, LoggedJob, Size, Workload
 
 WIDTH_BOUNDS = {"cpus": (1, 8, 32), "gpus": (0, 1, 4)}
 WIDTH_NAMES = {"cpus": ("1", "2-8", "9-32", "33+"), "gpus": ("0", "1", "2-4", "5+")}
@@ -102,12 +102,12 @@ class ReplayReport(Waits):
     """With `--pool`. `hosts` and `capacity` then count each pool at its `max`."""
 
 
-def width_of(job: Job, resource: str) -> float:
+def width_of(job: LoggedJob, resource: str) -> float:
     """How many cpus or GPUs the job needs at once."""
     return job.ranks * _amount_of(job.size, resource)
 
 
-def width_class_of(job: Job, resource: str) -> str:
+def width_class_of(job: LoggedJob, resource: str) -> str:
     """One of `WIDTH_NAMES`."""
     return WIDTH_NAMES[resource][bisect_left(WIDTH_BOUNDS[resource], width_of(job, resource))]
 
@@ -116,7 +116,7 @@ def _amount_of(size: Size, resource: str) -> float:
     return size.gpus if resource == "gpus" else size.cpus_milli / MILLI
 
 
-def make_report(workload: Workload, outcomes: Sequence[Outcome]) -> ReplayReport:
+def make_report(workload: Workload, outcomes: Sequence[JobOutcome]) -> ReplayReport:
     """Return the figures of a replay of `workload`."""
     resource = "gpus" if any(job.size.gpus for job in workload.jobs) else "cpus"
     capacity = sum(group.count * _amount_of(group.size, resource) for group in workload.hosts)
@@ -149,7 +149,7 @@ def make_report(workload: Workload, outcomes: Sequence[Outcome]) -> ReplayReport
     }
 
 
-def _sum_use_s(outcomes: Sequence[Outcome], resource: str, until_s: float = float("inf")) -> float:
+def _sum_use_s(outcomes: Sequence[JobOutcome], resource: str, until_s: float = float("inf")) -> float:
     return sum(
         width_of(outcome.job, resource) * max(0, min(period.end_s, until_s) - period.start_s)
         for outcome in outcomes
@@ -157,7 +157,9 @@ def _sum_use_s(outcomes: Sequence[Outcome], resource: str, until_s: float = floa
     )
 
 
-def _group_waits(outcomes: Sequence[Outcome], resource: str, name_of: Callable[[Job], str]) -> list[GroupWaits]:
+def _group_waits(
+    outcomes: Sequence[JobOutcome], resource: str, name_of: Callable[[LoggedJob], str]
+) -> list[GroupWaits]:
     members = defaultdict(list)
     for outcome in outcomes:
         members[name_of(outcome.job)].append(outcome)
@@ -166,7 +168,7 @@ def _group_waits(outcomes: Sequence[Outcome], resource: str, name_of: Callable[[
     return sorted(groups, key=lambda group: -group["used_hours"])
 
 
-def _summarize_waits(outcomes: Sequence[Outcome], resource: str) -> Waits:
+def _summarize_waits(outcomes: Sequence[JobOutcome], resource: str) -> Waits:
     started = [outcome for outcome in outcomes if outcome.start_s is not None]
     waits_s = sorted(outcome.wait_s for outcome in started)
     logged_s = [outcome.job.logged_wait_s for outcome in started if outcome.job.logged_wait_s is not None]
@@ -183,7 +185,7 @@ def _summarize_waits(outcomes: Sequence[Outcome], resource: str) -> Waits:
     )
 
 
-def _slowdown(outcome: Outcome) -> float:
+def _slowdown(outcome: JobOutcome) -> float:
     run_s = outcome.job.run_times_s[0]
     return max(1, (outcome.wait_s + run_s) / max(run_s, SLOWDOWN_BOUND_S))
 

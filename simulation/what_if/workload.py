@@ -68,7 +68,7 @@ class HostGroup(msgspec.Struct, frozen=True):
         return cls(pool.max_hosts, Size(cpus, mem // MILLI, gpus // MILLI), pool)
 
 
-class Job(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class LoggedJob(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One task, a gang, or an array of independent tasks."""
 
     source: str
@@ -99,7 +99,7 @@ class Workload:
     """Collects jobs, and counts those that are left out or changed."""
 
     def __init__(self) -> None:
-        self.jobs: list[Job] = []
+        self.jobs: list[LoggedJob] = []
         self.hosts: list[HostGroup] = []
         self.oddities: dict[str, Oddity] = {}
         self.boot_s = 60.0
@@ -115,7 +115,7 @@ class Workload:
     def count_oddity(self, kind: str, source: str) -> None:
         self.oddities.setdefault(kind, Oddity(source)).count += 1
 
-    def add(self, job: Job) -> None:
+    def add(self, job: LoggedJob) -> None:
         """Add the job if it can be replayed. Logs write -1 for what they do not know. Raises InvalidInput."""
         longest_s = max(job.run_times_s)
         if max(longest_s, job.limit_s / 4) > MAX_SPAN_S:  # some logs write 2**31 - 1 for no limit
@@ -150,7 +150,7 @@ class Workload:
         if self.jobs[-1].submit_s > MAX_SPAN_S:
             raise InvalidInput(f"{first.source} and {jobs[-1].source} are decades apart; write times in seconds")
 
-    def _fit_to_hosts(self, job: Job) -> Job | None:
+    def _fit_to_hosts(self, job: LoggedJob) -> LoggedJob | None:
         if sum(group.count for group in self.hosts) == 1:
             job = _merge_ranks(job, job.ranks)  # the same schedule, for a fraction of the work
         elif MAX_GANG_TASKS < job.ranks <= self._count_room(job.size):
@@ -165,14 +165,14 @@ class Workload:
     def _count_room(self, task: Size) -> int:
         return sum(group.count * group.size.count_fitting(task) for group in self.hosts)
 
-    def _choose_merge_factor(self, job: Job) -> int:
+    def _choose_merge_factor(self, job: LoggedJob) -> int:
         """The fewest ranks for one task that make the gang small enough, and leave no remainder on the largest host."""
         fewest = math.ceil(job.ranks / MAX_GANG_TASKS)
         per_host = max(group.size.count_fitting(job.size) for group in self.hosts)
         return next((factor for factor in range(fewest, per_host + 1) if per_host % factor == 0), fewest)
 
 
-def _find_defect(job: Job) -> str:
+def _find_defect(job: LoggedJob) -> str:
     if max(job.run_times_s) < 0:
         return "unknown_run_time"
     if max(job.run_times_s) == 0:
@@ -184,7 +184,7 @@ def _find_defect(job: Job) -> str:
     return ""
 
 
-def _merge_ranks(job: Job, factor: int) -> Job:
+def _merge_ranks(job: LoggedJob, factor: int) -> LoggedJob:
     return replace(job, ranks=math.ceil(job.ranks / factor), size=job.size.times(factor))
 
 

@@ -86,7 +86,7 @@ class Stalled(msgspec.Struct, eq=False):
     held: list[Callable[[], None]] = []
 
 
-class Link:
+class SimulatedLink:
     """One epoch between two nodes, from its first use to its end."""
 
     __slots__ = ("alive", "ending", "halves", "hosts", "knowing", "open", "waiting")
@@ -124,7 +124,7 @@ class SimTransport:
         self._network = network
         self._queue: list[tuple[Node, Batch]] = []
         #: node -> its link as it was used last; it may have ended since
-        self.recent: dict[Node, Link] = {}
+        self.recent: dict[Node, SimulatedLink] = {}
 
     def send(self, to: Address, sender: str, cause: str, message: Message) -> None:
         if self.closed:
@@ -171,7 +171,7 @@ class Network:
         self._jitters: dict[tuple[str, str], Callable[[], float]] = {}
         self._ends: dict[Node, SimTransport] = {}
         #: the two nodes, sorted -> their link
-        self._links: dict[tuple[Node, Node], Link] = {}
+        self._links: dict[tuple[Node, Node], SimulatedLink] = {}
         #: partitioned (source host, destination host) -> the sequence number of the cut
         self._cuts: dict[tuple[str, str], int] = {}
         self._epoch = 0
@@ -215,13 +215,13 @@ class Network:
                 else:
                     stalled.held.append(partial(self._end_after_the_last, end.node, pair, link))
 
-    def _end_after_the_last(self, node: Node, pair: tuple[Node, Node], link: Link) -> None:
+    def _end_after_the_last(self, node: Node, pair: tuple[Node, Node], link: SimulatedLink) -> None:
         last_us = max(self._schedule.now_us, link.halves[node].last_arrival_us)
         self._schedule.at(last_us, self._end, pair, link)
 
     # -- links ----------------------------------------------------------------------------------------------------
 
-    def link(self, source: SimTransport, node: Node) -> Link | None:
+    def link(self, source: SimTransport, node: Node) -> SimulatedLink | None:
         """Return the link to `node`, opening it if needed, or None if that is impossible."""
         pair = _pair(source.node, node)
         found = self._links.get(pair)
@@ -235,7 +235,7 @@ class Network:
             self._schedule.after(self.settings.connect_timeout_us, self._tell_unless_linked, source, node)
             return None
         self._epoch += 1
-        opened = self._links[pair] = Link(source, node, self._epoch)
+        opened = self._links[pair] = SimulatedLink(source, node, self._epoch)
         self._try_open(pair, opened)
         if not opened.open:
             self._schedule.after(self.settings.connect_timeout_us, self._give_up, pair, opened)
@@ -261,7 +261,7 @@ class Network:
             if source not in link.knowing:  # the other side has dialled first, but each would notice its own timeout
                 link.knowing.append(source)
 
-    def carry(self, source: SimTransport, destination: SimTransport, link: Link, frame: bytes) -> None:
+    def carry(self, source: SimTransport, destination: SimTransport, link: SimulatedLink, frame: bytes) -> None:
         """Transmit a frame, applying its fate from the plan."""
         settings = self.settings
         draw = self._jitters.get((source.host, destination.host)) or self._jitter(source.host, destination.host)
@@ -283,7 +283,7 @@ class Network:
         self,
         source: SimTransport,
         destination: SimTransport,
-        link: Link,
+        link: SimulatedLink,
         frame: bytes,
         fate: Fate,
         jitter_us: int,
@@ -308,7 +308,7 @@ class Network:
         draw = random.Random(f"{self._seed}/network/{source}/{destination}").random
         return self._jitters.setdefault((source, destination), draw)
 
-    def _arrive(self, source: SimTransport, destination: SimTransport, link: Link, data: bytes) -> None:
+    def _arrive(self, source: SimTransport, destination: SimTransport, link: SimulatedLink, data: bytes) -> None:
         if not link.alive or destination.closed or (self._cuts and (source.host, destination.host) in self._cuts):
             self.counts["lost"] += 1
             return
@@ -335,7 +335,7 @@ class Network:
                 destination.send(address(source.node, item.sender), item.to, item.cause, answer)
                 destination.flush()
 
-    def _try_open(self, pair: tuple[Node, Node], link: Link) -> None:
+    def _try_open(self, pair: tuple[Node, Node], link: SimulatedLink) -> None:
         ends = [self._ends.get(node) for node in pair]
         first, other = ends
         if link.open or link.ending or first is None or other is None or self.is_cut(first.host, other.host):
@@ -347,13 +347,13 @@ class Network:
             if not source.closed:  # what a process had queued ends with it
                 self.transmit(source, other.node if source is first else first.node, batch)
 
-    def _give_up(self, pair: tuple[Node, Node], link: Link) -> None:
+    def _give_up(self, pair: tuple[Node, Node], link: SimulatedLink) -> None:
         if not link.open and not link.ending:
             self.counts["lost"] += len(link.waiting)
             link.waiting.clear()
             self._end(pair, link)
 
-    def _end(self, pair: tuple[Node, Node], link: Link) -> None:
+    def _end(self, pair: tuple[Node, Node], link: SimulatedLink) -> None:
         """End the link's epoch. Until both sides are notified, their messages are lost."""
         if not link.alive:
             return
@@ -362,7 +362,7 @@ class Network:
         link.ending = True
         self._schedule.after(self.settings.latency_us, self._told, pair, link)
 
-    def _told(self, pair: tuple[Node, Node], link: Link) -> None:
+    def _told(self, pair: tuple[Node, Node], link: SimulatedLink) -> None:
         del self._links[pair]
         for end in link.knowing:
             self._tell(end, pair[0] if end.node == pair[1] else pair[1])

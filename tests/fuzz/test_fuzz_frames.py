@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import Address, Node, node_of
-from mesos_actor.simulation.world.network import Link, Network, SimTransport
+from mesos_actor.simulation.world.network import Network, SimTransport, SimulatedLink
 from mesos_actor.transport.codec import Batch, read_frame
 from tests.fuzz.scene import Scene, plausible, scene
 
@@ -32,7 +32,7 @@ class Wire:
 
     source: SimTransport
     destination: SimTransport
-    link: Link
+    link: SimulatedLink
     frame: bytes
 
 
@@ -44,7 +44,9 @@ def wires(monkeypatch: pytest.MonkeyPatch) -> Callable[[], tuple[Scene, list[Wir
         seen: list[Wire] = []
         carry = Network.carry
 
-        def tapped(self: Network, source: SimTransport, destination: SimTransport, link: Link, frame: bytes) -> None:
+        def tapped(
+            self: Network, source: SimTransport, destination: SimTransport, link: SimulatedLink, frame: bytes
+        ) -> None:
             seen.append(Wire(source, destination, link, frame))
             carry(self, source, destination, link, frame)
 

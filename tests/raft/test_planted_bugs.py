@@ -18,7 +18,7 @@ from mesos_actor.protocol.messages.raft import Appended, Hello, LogEntry, Vote
 from mesos_actor.raft.leader import Leadership
 from mesos_actor.raft.log import Journal
 from mesos_actor.raft.membership import Membership
-from mesos_actor.raft.pysyncobj_core import Engine
+from mesos_actor.raft.pysyncobj_core import RaftEngine
 from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.segment import Header, VoteRecord
 from mesos_actor.raft.snapshot import Snapshot
@@ -216,16 +216,16 @@ def test_a_new_leader_that_acts_before_it_knows_everything(monkeypatch: pytest.M
 @pytest.mark.slow
 def test_a_commit_of_an_earlier_terms_entries_by_counting_copies(monkeypatch: pytest.MonkeyPatch) -> None:
     """(Raft paper, figure 8. At random rare; the directed test is test_r7.)"""
-    tick = Engine.tick
+    tick = RaftEngine.tick
 
-    def tick_and_commit(self: Engine, now_s: float, grace_s: float) -> None:
+    def tick_and_commit(self: RaftEngine, now_s: float, grace_s: float) -> None:
         tick(self, now_s, grace_s)
         if self.leads and self.others:
             matches = sorted((self._core._SyncObj__raftMatchIndex[peer] for peer in self._peers.values()), reverse=True)
             reached = matches[len(matches) // 2 - 1]
             self.commit(max(self.commit_index, min(reached, self.journal.last_index)))
 
-    monkeypatch.setattr(Engine, "tick", tick_and_commit)
+    monkeypatch.setattr(RaftEngine, "tick", tick_and_commit)
     with pytest.raises(AssertionError):
         figure_8()
 

@@ -66,7 +66,7 @@ from mesos_actor.raft.membership import Membership
 from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.node import RegistryPort
 from mesos_actor.raft.operator_requests import OperatorRequests
-from mesos_actor.raft.pysyncobj_core import Engine
+from mesos_actor.raft.pysyncobj_core import RaftEngine
 from mesos_actor.raft.registry_records import RegistryState
 from mesos_actor.raft.replica import Replica
 from mesos_actor.simulation.cluster.agents import SimAgent
@@ -336,16 +336,16 @@ def removed_quotas_stay_stored(patch: pytest.MonkeyPatch) -> None:
 
 def votes_are_given_twice(patch: pytest.MonkeyPatch) -> None:
     """A replica forgets at once whom it has voted for."""
-    consider = Engine.on_vote_request
+    consider = RaftEngine.on_vote_request
 
-    def consider_anew(self: Engine, *args: Any) -> None:
+    def consider_anew(self: RaftEngine, *args: Any) -> None:
         self._core._SyncObj__votedForNodeId = None
         consider(self, *args)
 
     def set_current_term(self: Journal, term: int, voted_for: str | None) -> None:
         self._current_term, self._vote = max(self._current_term, term), voted_for
 
-    patch.setattr(Engine, "on_vote_request", consider_anew)
+    patch.setattr(RaftEngine, "on_vote_request", consider_anew)
     patch.setattr(Journal, "setCurrentTerm", set_current_term)
 
 

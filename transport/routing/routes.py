@@ -125,7 +125,7 @@ class Route(NamedTuple):
     """Where to open the TCP connection, as a numeric `host:port`; and what to ask for there if that is a relay."""
 
     address: str
-    request: socks.Request | None = None
+    request: socks.SocksRequest | None = None
 
     def connect(self, dealer: zmq.Socket[bytes]) -> Bridge | None:
         """Connect a ZeroMQ socket this way. If that takes a bridge, close it after the socket. Raises zmq.ZMQError."""
@@ -237,7 +237,7 @@ async def _copy(source: socket.socket, target: socket.socket) -> None:
                 await asyncio.sleep(0)  # neither call yields while the sockets are ready
 
 
-async def open_connection(address: str, request: socks.Request | None = None) -> socket.socket:
+async def open_connection(address: str, request: socks.SocksRequest | None = None) -> socket.socket:
     """Return a non-blocking connection to a numeric `host:port`, once `request` is granted. Raises OSError."""
     loop = asyncio.get_running_loop()
     (host, port) = split(address)
@@ -291,7 +291,7 @@ class Routes:
         relays = [
             master for master in map(node_of, self.masters) if master != node and len(host) <= socks.MAX_HOST_CHARS
         ]
-        request = socks.Request(socks.CONNECT, self.word, host, port)
+        request = socks.SocksRequest(socks.CONNECT, self.word, host, port)
         # If a relay was tried, or nothing yet, the direct route has its head start now.
         wait_s = 0.0 if tried is not None and tried.request is None else HEAD_START_S
         probes = [
@@ -313,7 +313,7 @@ class Routes:
         return await _first([other(), *([probe(usual)] if usual else [])])
 
 
-async def _probe_at(node: Node, request: socks.Request | None, tried: Route | None, wait_s: float) -> Route | None:
+async def _probe_at(node: Node, request: socks.SocksRequest | None, tried: Route | None, wait_s: float) -> Route | None:
     await asyncio.sleep(wait_s)
     host, port = split(node)
     ips = await addresses_of(host, HEAD_START_S if known_addresses(host) else PROBE_S)

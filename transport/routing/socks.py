@@ -26,7 +26,7 @@ PASS_CHARS = TOKEN_CHARS = 32
 MAX_HOST_CHARS = 255 - PASS_CHARS - TOKEN_CHARS - 1
 
 
-class Request(NamedTuple):
+class SocksRequest(NamedTuple):
     """What a peer asks for. An empty `host` is the master that is asked."""
 
     command: int
@@ -40,7 +40,7 @@ class Request(NamedTuple):
         return bytes([5, self.command, 0, 3, len(name)]) + name + self.port.to_bytes(2, "big")
 
 
-def decode(data: bytes) -> Request | None:
+def decode(data: bytes) -> SocksRequest | None:
     """Return the request that is all of `data`, or None if more must come. Raises ValueError if it is none."""
     if len(data) < 5 or len(data) < 7 + data[4]:
         return None
@@ -48,4 +48,4 @@ def decode(data: bytes) -> Request | None:
     is_known = data[0] == 5 and data[1] & ~FORWARDED in (CONNECT, PROBE, ANSWER) and data[2:4] == b"\x00\x03"
     if not is_known or len(data) > 7 + data[4] or not (name.isascii() and name.isprintable()) or " " in name:
         raise ValueError("not a request of ours")
-    return Request(data[1], word, host, int.from_bytes(data[-2:], "big"))
+    return SocksRequest(data[1], word, host, int.from_bytes(data[-2:], "big"))

@@ -64,7 +64,7 @@ class TunnelPort:
                 inner = opened.enter_context(await self._open_inner(message.port))
                 if (route := await routes.find(master)) is None:
                     raise ConnectionError(f"{master} cannot be reached")
-                answer = socks.Request(socks.ANSWER, routes.word + message.token, *split(master))
+                answer = socks.SocksRequest(socks.ANSWER, routes.word + message.token, *split(master))
                 outer = opened.enter_context(await open_connection(route.address, answer))
             except (OSError, OverflowError) as error:  # the latter for a number that is no port
                 self._outlet.log("tunnel_failed", "debug", port=message.port, text=str(error) or "no answer")

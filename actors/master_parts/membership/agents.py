@@ -35,7 +35,7 @@ from ....protocol.validation.network import is_loopback
 from ...access.authorizer import Authorizer
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, recovers
-from ...registry_client import Operation, RegistryClient, Request
+from ...registry_client import Operation, PendingRequest, RegistryClient
 from ...tables.cluster_state import ClusterState
 from ...tables.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
 from ...tables.term_tables import TermPart, TermTables
@@ -299,10 +299,10 @@ class Agents(TermPart):
             self._shut_down_agent(ctx, sender, GONE_TEXT, end_tasks=True)
             return
 
-        work = self._validate(ctx, Request(sender, LOCAL, message), message)
+        work = self._validate(ctx, PendingRequest(sender, LOCAL, message), message)
         self.portions.do(ctx, ("join", message.agent_id), work, node_of(sender))
 
-    def _validate(self, ctx: Context, request: Request, message: RegisterAgent) -> Portions[None]:
+    def _validate(self, ctx: Context, request: PendingRequest, message: RegisterAgent) -> Portions[None]:
         """Refuse a registration that is invalid or meant for another master; otherwise register the agent."""
         sender = request.sender
         tasks = message.tasks
@@ -333,7 +333,7 @@ class Agents(TermPart):
         else:
             self._register(ctx, request, message)
 
-    def _request_new_registration(self, ctx: Context, request: Request) -> None:
+    def _request_new_registration(self, ctx: Context, request: PendingRequest) -> None:
         text = f"This was not meant for a leader of term {self.term.number}: say again what there is"
         self.replies.refuse(ctx, request.sender, request.message, OTHER_TERM, text)
 
@@ -341,7 +341,7 @@ class Agents(TermPart):
         """Whether the agent has never registered: it knows no term, and reports no state that could be stale."""
         return not (message.term or message.agent_id or message.registration in self.cluster.agent_with)
 
-    def _register(self, ctx: Context, request: Request, message: RegisterAgent) -> None:
+    def _register(self, ctx: Context, request: PendingRequest, message: RegisterAgent) -> None:
         """Register the agent, through the registry if needed. A known, unchanged agent is admitted at once."""
         entry = self.cluster.agents.get(message.agent_id) or self.cluster.agent_with.get(message.registration)
         if entry is not None and self.portions.is_under_way(("lose", entry.agent_id)):
@@ -367,7 +367,7 @@ class Agents(TermPart):
             return  # being removed or marked: the agent retries, and is validated again then
         self._join(ctx, request.sender, message, entry)
 
-    def _register_absent(self, ctx: Context, request: Request, message: RegisterAgent) -> None:
+    def _register_absent(self, ctx: Context, request: PendingRequest, message: RegisterAgent) -> None:
         """Register a new agent, or one that is not active in this master's tables."""
         if self.cluster.is_down(message.info):
             self._shut_down_agent(ctx, request.sender, MACHINE_DOWN, end_tasks=True)

@@ -18,7 +18,7 @@ from ..fit import fit, orders_to_try
 from ..host import Bundle, Host, trimmed
 from ..queue.demand import UNLIMITED_BATCH_US, PendingDemand
 from ..queue.nodes import QueueEntry
-from ..queue.quota_book import Account
+from ..queue.quota_book import QuotaAccount
 from ..queue.trial_quotas import TrialQuotas
 from ..request import Peers, Request
 from ..room import Room
@@ -31,7 +31,7 @@ LASTING_PATIENCE_US = 500_000
 _FREE_VECTOR = attrgetter("free_vector")
 
 
-class Part(msgspec.Struct, gc=False):
+class HostAllocation(msgspec.Struct, gc=False):
     """What a job gets on one host."""
 
     host: Host
@@ -50,7 +50,7 @@ class _Attempt(msgspec.Struct):
     peers: list[Peers | None]
     taken: Vector
     """What the gang's earlier parts hold."""
-    account: Account | None = None
+    account: QuotaAccount | None = None
     """A copy of the job's account, with the gang's earlier parts."""
     is_for_replacements: bool = False
 
@@ -73,7 +73,9 @@ class Placer:
         self.work = 0
         """The jobs, hosts and constraints that were examined."""
 
-    def place(self, job: QueueEntry, pending: PendingDemand, *, only_replacements: bool = False) -> list[Part]:
+    def place(
+        self, job: QueueEntry, pending: PendingDemand, *, only_replacements: bool = False
+    ) -> list[HostAllocation]:
         """Return the job's next offer, or all offers for its gang; empty if there is no room.
 
         With `only_replacements`, the offer is for a task that replaces a service's copy, and passes planned starts.
@@ -147,7 +149,7 @@ class Placer:
 
     # -- gangs
 
-    def _place_gang(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
+    def _place_gang(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
         state = self._state
         if not pending.is_untouched or not contains(self._total_free, pending.size_of(pending.missing_counts)):
             return []
@@ -166,7 +168,7 @@ class Placer:
         job.rests_until_us = state.now_us + rest_us(2 * (self.work - work_before))
         return []
 
-    def _try_gang(self, job: QueueEntry, pending: PendingDemand, hosts: Sequence[Host]) -> list[Part]:
+    def _try_gang(self, job: QueueEntry, pending: PendingDemand, hosts: Sequence[Host]) -> list[HostAllocation]:
         kinds = self._state.kinds
         peers = [counted and counted.copy() for counted in self._peers_of(job, pending)]
         attempt = _Attempt(job, pending, pending.missing_counts, peers, kinds.zero)
@@ -196,7 +198,7 @@ class Placer:
 
     # -- one host
 
-    def _part_on(self, attempt: _Attempt, host: Host) -> Part | None:
+    def _part_on(self, attempt: _Attempt, host: Host) -> HostAllocation | None:
         state = self._state
         job = attempt.job
         pending = attempt.pending
@@ -228,7 +230,7 @@ class Placer:
             bundle = self._cut_to_tasks(pending, bundle, counts)
         if bundle is not offer and job.has_declined(host.agent_id, bundle[0]):
             return None
-        return Part(host, bundle, counts if pending.is_exact or attempt.is_for_replacements else [])
+        return HostAllocation(host, bundle, counts if pending.is_exact or attempt.is_for_replacements else [])
 
     def _requests_for_one_host(self, pending: PendingDemand) -> list[Request]:
         """An offer that is cut to several tasks would be wrong if their constraints were left out."""

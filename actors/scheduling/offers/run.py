@@ -33,7 +33,7 @@ from ..quota_rules import OwedRoles, counts_towards_guarantee
 from ..state import SchedulingState, Withheld
 from .allocation import Allocation
 from .backfill import Backfill
-from .placement import Part, Placer
+from .placement import HostAllocation, Placer
 from .workers import awaits_workers, divide
 
 WORK_PER_EVENT = 200
@@ -111,7 +111,7 @@ def _offer_to_borrowers(state: SchedulingState, host: Host, jobs: list[QueueEntr
     return offers
 
 
-def _grant_part(state: SchedulingState, job: QueueEntry, part: Part) -> Allocation:
+def _grant_part(state: SchedulingState, job: QueueEntry, part: HostAllocation) -> Allocation:
     if job.borrows_guarantees and job.account is not None:
         with job.account.counting_as_reclaimable():
             state.grant(part.host, job, part.bundle, part.counts)
@@ -314,7 +314,7 @@ class _Run:
                 break
         return False
 
-    def _grant(self, turn: QueueEntry, job: QueueEntry, parts: list[Part]) -> None:
+    def _grant(self, turn: QueueEntry, job: QueueEntry, parts: list[HostAllocation]) -> None:
         state = self.state
         self._blocked_ahead.pop(job, None)
         state.count_turn((part.bundle[1] for part in parts), is_overdue=turn in state.overdue)
@@ -328,7 +328,7 @@ class _Run:
 
         self.offers += (_grant_part(state, taker, part) for taker, part in shares)
 
-    def _all_of(self, job: QueueEntry, host: Host) -> list[Part]:
+    def _all_of(self, job: QueueEntry, host: Host) -> list[HostAllocation]:
         """The offer for a job without declared demand."""
         state = self.state
         if job.preferences.is_service and host.agent_id in state.facts.ephemeral_hosts():
@@ -345,9 +345,9 @@ class _Run:
         spare = self._backfill.cut(job, host, offer, ahead, state.kinds.zero)
         if spare is None or (spare.bundle is not offer and job.has_declined(host.agent_id, spare.bundle[0])):
             return []
-        return [Part(host, spare.bundle)]
+        return [HostAllocation(host, spare.bundle)]
 
-    def _search_replacements(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
+    def _search_replacements(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
         """The offer for a copy that replaces another. If there is none, room is kept for it before all other jobs."""
         if job in self._unplaced_replacements or self._is_out_of_work(job.user):
             return []
@@ -360,7 +360,7 @@ class _Run:
             self._backfill.blocked.append(job)
         return parts
 
-    def _search(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
+    def _search(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
         """The offers for declared demand."""
         signature = self.state.search_signature(job)
         if awaits_workers(self.state, job):
@@ -381,7 +381,7 @@ class _Run:
             self._to_park.append(job)
         return []
 
-    def _place(self, job: QueueEntry, pending: PendingDemand) -> list[Part]:
+    def _place(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
         """Search for room. A search in vain is charged to the budget of the job's user."""
         work_before = self._placer.work
         parts = self._placer.place(job, pending)

@@ -14,7 +14,7 @@ from ..host import only_ports, trimmed
 from ..queue.demand import PendingDemand
 from ..queue.nodes import QueueEntry
 from ..state import SchedulingState
-from .placement import Part
+from .placement import HostAllocation
 
 
 def workers_of(state: SchedulingState, driver: QueueEntry) -> Iterator[QueueEntry]:
@@ -34,7 +34,9 @@ def awaits_workers(state: SchedulingState, job: QueueEntry) -> bool:
     )
 
 
-def divide(state: SchedulingState, driver: QueueEntry, part: Part) -> Iterator[tuple[QueueEntry, Part]]:
+def divide(
+    state: SchedulingState, driver: QueueEntry, part: HostAllocation
+) -> Iterator[tuple[QueueEntry, HostAllocation]]:
     """Yield who gets what of a part of the driver's gang. The room of workers that were cancelled stays free."""
     pending = driver.pending
     assert pending is not None
@@ -53,10 +55,10 @@ def divide(state: SchedulingState, driver: QueueEntry, part: Part) -> Iterator[t
         resources += _lowest_ports(rest - resources, count * demand.picked_ports, pending)
         rest -= resources
         if resources and demand.for_workers in known:
-            yield known[demand.for_workers], Part(part.host, (resources, vector))
+            yield known[demand.for_workers], HostAllocation(part.host, (resources, vector))
 
     if rest and any(own_counts):
-        yield driver, Part(part.host, (rest, state.kinds.vector(rest)), own_counts)
+        yield driver, HostAllocation(part.host, (rest, state.kinds.vector(rest)), own_counts)
 
 
 def _lowest_ports(resources: Resources, count: int, pending: PendingDemand) -> Resources:

@@ -19,7 +19,7 @@ from ..state import SchedulingState
 from ..vectors import Vector
 
 
-class Holding(NamedTuple):
+class VictimCandidate(NamedTuple):
     """A possible victim."""
 
     occupant: Occupant
@@ -45,7 +45,7 @@ class Candidate(msgspec.Struct, eq=False):
     """What is free if everything ends but the copies of services with `every_host`."""
     reserved: Vector
     """The part of `room` that is reserved and not planned for, and so needs no room in the quotas."""
-    holdings: list[Holding]
+    holdings: list[VictimCandidate]
     """The possible victims, in the order in which they are chosen."""
     windows: Sequence[Window]
     is_unwanted: bool
@@ -55,13 +55,13 @@ class Candidate(msgspec.Struct, eq=False):
     spare: Room | None = None
     """What the planned starts of other jobs leave, if there are any that the job must respect."""
     tasks: list[Request] = []
-    victims: list[Holding] = []
+    victims: list[VictimCandidate] = []
 
     def allowed(self) -> Room:
         """Return the room for all of the plan's tasks."""
         return self.room if self.spare is None else self.room & self.spare
 
-    def add_victims(self, victims: Sequence[Holding]) -> None:
+    def add_victims(self, victims: Sequence[VictimCandidate]) -> None:
         """Move these holdings from the possible victims to the chosen ones."""
         self.victims += victims
         gone = {victim.occupant for victim in victims}
@@ -93,7 +93,7 @@ def make_candidate(
             emptied -= load
         if occupant.job in holders:
             is_counted_on = any(_counts_on(snapshot, plan, occupant) for plan in plans)
-            holdings.append(Holding(occupant, load, _unreserved(state, host, occupant), is_counted_on))
+            holdings.append(VictimCandidate(occupant, load, _unreserved(state, host, occupant), is_counted_on))
 
     spare = None
     for plan in plans:
@@ -130,7 +130,7 @@ def _counts_on(snapshot: Snapshot, plan: PlannedStart, occupant: Occupant) -> bo
     return bool(occupant.time_limit_us) and occupant.since_us + occupant.time_limit_us <= plan.start_us
 
 
-def in_order_of_choice(state: SchedulingState, holdings: list[Holding]) -> list[Holding]:
+def in_order_of_choice(state: SchedulingState, holdings: list[VictimCandidate]) -> list[VictimCandidate]:
     """Offers come first, then the tasks that are ending, then the youngest. An executor takes all its tasks with it, so
     executors come last."""
     offers = [holding for holding in holdings if holding.occupant.kind == "offer"]
@@ -145,10 +145,10 @@ def in_order_of_choice(state: SchedulingState, holdings: list[Holding]) -> list[
     return [*offers, *ending, *running, *executors]
 
 
-def _lowest_priority_first(state: SchedulingState, holdings: list[Holding]) -> list[Holding]:
+def _lowest_priority_first(state: SchedulingState, holdings: list[VictimCandidate]) -> list[VictimCandidate]:
     """Priorities only reorder the tasks of one group, so a high one does not shift the loss to another team."""
     group_of = {job: state.priority_group(job) for job in {holding.job for holding in holdings}}
-    groups: dict[Hashable, list[Holding]] = {}
+    groups: dict[Hashable, list[VictimCandidate]] = {}
     for holding in sorted(holdings, key=lambda holding: holding.job.preferences.priority)[::-1]:
         groups.setdefault(group_of[holding.job], []).append(holding)
     return [groups[group_of[holding.job]].pop() for holding in holdings]

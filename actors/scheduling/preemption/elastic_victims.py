@@ -9,12 +9,12 @@ from operator import add, neg, sub
 
 from ..elastic import is_rescue_due, next_size, owners_of
 from ..queue.nodes import Node, QueueEntry
-from ..queue.quota_book import Account
+from ..queue.quota_book import QuotaAccount
 from ..request import Need, Request
 from ..room import Load
 from ..snapshot import Snapshot
 from ..vectors import Vector, contains
-from .candidates import Candidate, Holding
+from .candidates import Candidate, VictimCandidate
 from .victims import Offered, VictimPlanner
 
 
@@ -27,7 +27,7 @@ class ElasticTasks:
         self._min_age_us = min_age_us
         self._unyielding: dict[QueueEntry, Collection[Hashable]] = {}
 
-    def includes(self, holding: Holding) -> bool:
+    def includes(self, holding: VictimCandidate) -> bool:
         """Whether this is a task of a preemptible job, and not of its minimum."""
         job = holding.job
         if not job.is_elastic or holding.occupant.kind != "task":
@@ -37,7 +37,7 @@ class ElasticTasks:
             self._unyielding[job] = self._state.facts.unyielding_tasks(job)
         return holding.occupant.subject not in self._unyielding[job]
 
-    def has_min_age(self, holding: Holding) -> bool:
+    def has_min_age(self, holding: VictimCandidate) -> bool:
         return self._now_us - holding.occupant.since_us >= self._min_age_us
 
     @cached_property
@@ -194,8 +194,8 @@ class ElasticPlanner(VictimPlanner):
     # -- who yields
 
     def _next_victims(
-        self, holdings: list[Holding], start: int, shortfall: Load, at_most: int
-    ) -> tuple[list[Holding], int]:
+        self, holdings: list[VictimCandidate], start: int, shortfall: Load, at_most: int
+    ) -> tuple[list[VictimCandidate], int]:
         """One at a time, since each changes the shares."""
         for index in range(start, len(holdings)):
             holding = holdings[index]
@@ -207,7 +207,7 @@ class ElasticPlanner(VictimPlanner):
         """Elastic tasks yield to the priority of any colleague."""
         return self._state.outranks(self._job, holder)
 
-    def _must_yield(self, holding: Holding) -> bool:
+    def _must_yield(self, holding: VictimCandidate) -> bool:
         holder = holding.job
         if self._is_victim(holder, by_use=True):
             return True
@@ -272,7 +272,7 @@ class ElasticPlanner(VictimPlanner):
         holds_less = self._held_share(own) < self._held_share(other)
         return holds_less and self._state.tree.key_of(own, own.amounts) < self._state.tree.key_of(other, other.amounts)
 
-    def _is_foothold(self, holding: Holding) -> bool:
+    def _is_foothold(self, holding: VictimCandidate) -> bool:
         """Whether the task is what its job has got by rule 4, and the waiting job is elastic too."""
         holder = holding.job
         if not (holder.foothold and self._job.is_elastic):
@@ -280,7 +280,7 @@ class ElasticPlanner(VictimPlanner):
         held = map(add, holder.amounts, self._changes.get(holder, self._state.kinds.zero))
         return not contains(map(sub, held, holding.load.vector), holder.foothold)
 
-    def _is_within_guarantee(self, holding: Holding) -> bool:
+    def _is_within_guarantee(self, holding: VictimCandidate) -> bool:
         """Whether a role would fall below a guarantee that the job does not share."""
         own = self._quotas.account_of(self._job)
         other = self._quotas.account_of(holding.job)
@@ -288,7 +288,7 @@ class ElasticPlanner(VictimPlanner):
             return False
         return any(self._is_needed_for(account, holding) for account in other.chain if account not in own.chain)
 
-    def _is_needed_for(self, account: Account, holding: Holding) -> bool:
+    def _is_needed_for(self, account: QuotaAccount, holding: VictimCandidate) -> bool:
         meters = [meter for meter in account.guaranteed if holding.unreserved[meter.resource_index]]
         for meter in meters:
             if self._used(account, meter) - holding.unreserved[meter.resource_index] >= meter.guarantee:
@@ -305,7 +305,7 @@ class ElasticPlanner(VictimPlanner):
         amounts = map(add, node.amounts, self._changes.get(node, self._state.kinds.zero))
         return self._state.tree.present_share(node, map(add, amounts, more))
 
-    def _free(self, candidate: Candidate, holdings: Sequence[Holding], sign: int) -> None:
+    def _free(self, candidate: Candidate, holdings: Sequence[VictimCandidate], sign: int) -> None:
         super()._free(candidate, holdings, sign)
         for holding in holdings:
             _add_to_path(self._changes, holding.job, tuple(-sign * amount for amount in holding.load.vector))

@@ -30,12 +30,12 @@ from msgspec.structs import replace
 
 from ..fit import fit
 from ..queue.nodes import QueueEntry
-from ..queue.quota_book import Account, Meter
+from ..queue.quota_book import Meter, QuotaAccount
 from ..request import Need, Peers, Request
 from ..room import Load
 from ..snapshot import Snapshot
 from ..vectors import Vector, contains
-from .candidates import Candidate, Holding, in_order_of_choice
+from .candidates import Candidate, VictimCandidate, in_order_of_choice
 
 STREAK_PER_VICTIM = 4
 """After each so many victims in a row, a plan tries one more at once. One at a time, thousands of small tasks would
@@ -51,7 +51,7 @@ class Holder(NamedTuple):
     is_offer: bool
 
 
-def _holder_of(holding: Holding) -> Holder:
+def _holder_of(holding: VictimCandidate) -> Holder:
     return Holder(holding.job, holding.occupant.kind == "offer")
 
 
@@ -76,7 +76,7 @@ class VictimPlanner:
         self._peers: dict[Request, Peers | None] = {}
         self._planned = self._charged = self._state.kinds.zero
         """The scalars of the tasks that have been placed, and the part of those that counts in the quotas."""
-        self._level: Account | None = None
+        self._level: QuotaAccount | None = None
         """The account whose guarantee covers the task that is being placed."""
 
     def plan(
@@ -199,7 +199,7 @@ class VictimPlanner:
                 costs[candidate] = (candidate.is_unwanted, *self._cost(victims))
         yield from ((candidate, True) for candidate in sorted(costs, key=costs.__getitem__))
 
-    def _cost(self, victims: list[Holding]) -> tuple[int, int, int]:
+    def _cost(self, victims: list[VictimCandidate]) -> tuple[int, int, int]:
         """Lower is better: a low priority in the job's own group, few kills, and young tasks."""
         state = self._state
         killed = [victim.occupant for victim in victims]
@@ -223,7 +223,7 @@ class VictimPlanner:
 
         load = candidate.load_of(request)
         self._level = self._guaranteeing(load.vector)
-        victims: list[Holding] | None = []
+        victims: list[VictimCandidate] | None = []
         if self._shortfall(candidate, request) is not None:
             victims = self._choose(candidate, request) if with_victims else None
         if victims is None:
@@ -261,10 +261,10 @@ class VictimPlanner:
 
     # -- choosing victims
 
-    def _choose(self, candidate: Candidate, request: Request) -> list[Holding] | None:
+    def _choose(self, candidate: Candidate, request: Request) -> list[VictimCandidate] | None:
         """Free the victims that one more task needs, none of which could be spared. None, and no change, if it cannot
         be done."""
-        chosen: list[Holding] = []
+        chosen: list[VictimCandidate] = []
         start = streak = 0
         while (shortfall := self._shortfall(candidate, request)) is not None:
             victims, end = self._next_victims(candidate.holdings, start, shortfall, 1 + streak // STREAK_PER_VICTIM)
@@ -283,10 +283,10 @@ class VictimPlanner:
         return self._needed(candidate, request, chosen)
 
     def _next_victims(
-        self, holdings: list[Holding], start: int, shortfall: Load, at_most: int
-    ) -> tuple[list[Holding], int]:
+        self, holdings: list[VictimCandidate], start: int, shortfall: Load, at_most: int
+    ) -> tuple[list[VictimCandidate], int]:
         """The first holdings from `start` that relieve the shortfall and may end, and the index after the last."""
-        victims: list[Holding] = []
+        victims: list[VictimCandidate] = []
         end = start
         may_end: dict[Holder, bool] = {}
         for index in range(start, len(holdings)):
@@ -304,14 +304,14 @@ class VictimPlanner:
                     break
         return victims, end
 
-    def _is_one_step(self, candidate: Candidate, request: Request, before: Load, freed: list[Holding]) -> bool:
+    def _is_one_step(self, candidate: Candidate, request: Request, before: Load, freed: list[VictimCandidate]) -> bool:
         """Whether the reasons for these victims still hold after the last, so that they held for each."""
         after = self._shortfall(candidate, request)
         if after is None or _what_lacks(after) != _what_lacks(before):
             return False
         return all(map(self._may_end, dict.fromkeys(map(_holder_of, freed))))
 
-    def _needed(self, candidate: Candidate, request: Request, chosen: list[Holding]) -> list[Holding]:
+    def _needed(self, candidate: Candidate, request: Request, chosen: list[VictimCandidate]) -> list[VictimCandidate]:
         """Put back the victims that later ones have made unnecessary, and return the others, the last first."""
         needed = chosen[-1:]
         load = candidate.claimed + candidate.load_of(request)
@@ -374,9 +374,9 @@ class VictimPlanner:
 
     # -- accounts
 
-    def _free(self, candidate: Candidate, holdings: Sequence[Holding], sign: int) -> None:
+    def _free(self, candidate: Candidate, holdings: Sequence[VictimCandidate], sign: int) -> None:
         """Count the holdings as ended, or with `sign` -1 as running again."""
-        groups: dict[tuple[Holder, bool], list[Holding]] = {}
+        groups: dict[tuple[Holder, bool], list[VictimCandidate]] = {}
         for holding in holdings:
             groups.setdefault((_holder_of(holding), holding.is_counted_on), []).append(holding)
 
@@ -405,7 +405,7 @@ class VictimPlanner:
                 for meter in outer.guaranteed:
                     self._promised[meter] += vector[meter.resource_index]
 
-    def _guaranteeing(self, shape: Vector) -> Account | None:
+    def _guaranteeing(self, shape: Vector) -> QuotaAccount | None:
         """The deepest account of the job whose guarantee covers one more task, or None."""
         own = self._quotas.account_of(self._job)
         for account in () if own is None else reversed(own.chain):
@@ -413,7 +413,7 @@ class VictimPlanner:
                 return account
         return None
 
-    def _fits_guarantee(self, account: Account, shape: Vector) -> bool:
+    def _fits_guarantee(self, account: QuotaAccount, shape: Vector) -> bool:
         meters = {meter.resource_index: meter for meter in account.guaranteed}
         if not any(shape[index] for index in meters):
             return False
@@ -428,7 +428,7 @@ class VictimPlanner:
                 return False
         return True
 
-    def _is_within_largest_share(self, account: Account, index: int, amount: int) -> bool:
+    def _is_within_largest_share(self, account: QuotaAccount, index: int, amount: int) -> bool:
         """Of a kind without a guarantee, the role may take the same share of the cluster as of its largest guarantee.
         Otherwise a small guarantee of cpus would entitle the role to all memory."""
         totals = self._state.totals
@@ -461,14 +461,14 @@ class VictimPlanner:
         owner = self._job.preferences.principal
         return owner == holder.preferences.principal or self._state.facts.may_kill_for_team(owner)
 
-    def _is_above_guarantee(self, account: Account, *, by_use: bool) -> bool:
+    def _is_above_guarantee(self, account: QuotaAccount, *, by_use: bool) -> bool:
         for meter in account.guaranteed:
             consumed = self._used(account, meter) if by_use else meter.consumed
             if consumed > meter.guarantee:
                 return True
         return False
 
-    def _used(self, account: Account, meter: Meter) -> int:
+    def _used(self, account: QuotaAccount, meter: Meter) -> int:
         """What the account consumes apart from offers and claims."""
         return meter.consumed - self._offered(account.role, meter.resource_index) - self._promised[meter]
 

@@ -11,7 +11,7 @@ from ....protocol.ids import AgentId, FrameworkId, Role, id_number
 from ....protocol.resources.bundle import Resources
 from ..vectors import Vector
 from .demand import PendingDemand, Preferences
-from .quota_book import Account
+from .quota_book import QuotaAccount
 
 DEFAULT_WEIGHT_MILLI = 1_000
 
@@ -152,7 +152,7 @@ class QueueEntry(Node):
         parts = role.split("/")
         self.scopes = frozenset(["*", *("/".join(parts[:n]) for n in range(1, len(parts) + 1))])
         """The roles whose reservations it may use, and REVOCABLE if it takes such resources."""
-        self.account: Account | None = None
+        self.account: QuotaAccount | None = None
         """The quota account that its holdings are charged to; None while no role has a quota."""
         self.holds = 0
         """The number of agents on which it holds resources; changed only by Host."""

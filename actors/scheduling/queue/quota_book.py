@@ -24,7 +24,7 @@ from ..vectors import Kinds, Vector
 UNLIMITED = 1 << 62
 """More than any cluster has."""
 
-Charges: TypeAlias = "tuple[tuple[Account, Vector], ...]"
+Charges: TypeAlias = "tuple[tuple[QuotaAccount, Vector], ...]"
 
 
 class Meter:
@@ -107,16 +107,16 @@ class Meter:
         return room if room < allowed else allowed
 
 
-class Account:
+class QuotaAccount:
     """The meters of a role that has a quota, or of the cluster. Roles without a quota use their nearest ancestor's."""
 
     __slots__ = ("allowances", "chain", "guaranteed", "meters", "role")
 
-    def __init__(self, quota: Quota, parent: Account | None, indexes: Mapping[str, int], is_paused: bool) -> None:
+    def __init__(self, quota: Quota, parent: QuotaAccount | None, indexes: Mapping[str, int], is_paused: bool) -> None:
         self.role = quota.role
-        self.allowances: tuple[Account, ...] = ()
+        self.allowances: tuple[QuotaAccount, ...] = ()
         """Only a UserAccount has any."""
-        self.chain: tuple[Account, ...] = (self,) if parent is None else (*parent.chain, self)
+        self.chain: tuple[QuotaAccount, ...] = (self,) if parent is None else (*parent.chain, self)
         """The accounts from the root to this one."""
         limits = dict.fromkeys(quota.limits, 0) if is_paused else quota.limits
         above = (None,) * len(indexes) if parent is None else parent.meters
@@ -127,9 +127,9 @@ class Account:
         """One for each kind that any quota names."""
         self.guaranteed = tuple(meter for meter in self.meters if meter.guarantee)
 
-    def copy(self, parent: Account | None) -> Account:
+    def copy(self, parent: QuotaAccount | None) -> QuotaAccount:
         """Return an account with the same amounts, below the copy `parent` of this one's parent."""
-        copy = Account.__new__(Account)
+        copy = QuotaAccount.__new__(QuotaAccount)
         copy.role = self.role
         copy.allowances = ()
         copy.chain = (copy,) if parent is None else (*parent.chain, copy)
@@ -227,12 +227,12 @@ class Account:
         return bool(self.guaranteed)
 
 
-class UserAccount(Account):
+class UserAccount(QuotaAccount):
     """A role's account as one user sees it: the role's own meters, and the user's allowances."""
 
     __slots__ = ()
 
-    def __init__(self, shared: Account, allowances: tuple[Account, ...]) -> None:
+    def __init__(self, shared: QuotaAccount, allowances: tuple[QuotaAccount, ...]) -> None:
         self.role = shared.role
         self.chain = shared.chain
         self.meters = shared.meters
@@ -267,20 +267,20 @@ class QuotaBook:
         named = {name for quota in quotas.values() for name in (*quota.guarantees, *quota.limits, *quota.user_limits)}
         self.indexes = {name: resource_index for name, resource_index in kinds.index.items() if name in named}
         """The metered kinds. A kind that no agent has needs no meter."""
-        self.root = Account(Quota(Role("")), None, self.indexes, is_paused=False)
-        self.accounts: dict[str, Account] = {}
+        self.root = QuotaAccount(Quota(Role("")), None, self.indexes, is_paused=False)
+        self.accounts: dict[str, QuotaAccount] = {}
         for role in sorted(quotas):
-            self.accounts[role] = Account(quotas[role], self.account_of(role), self.indexes, is_paused)
+            self.accounts[role] = QuotaAccount(quotas[role], self.account_of(role), self.indexes, is_paused)
         self.guaranteed = [account for account in self.accounts.values() if account.guaranteed]
         self.is_holding_back = False
         """Whether an offer was cut or withheld since all agents were last visited."""
         self._idle: dict[str, Charges] = {}
         self._user_limits = {role: quota.user_limits for role, quota in quotas.items() if quota.user_limits}
         #: Both by role and principal, and made at their first use.
-        self._allowances: dict[tuple[Role, str], Account] = {}
+        self._allowances: dict[tuple[Role, str], QuotaAccount] = {}
         self._user_accounts: dict[tuple[Role, str], UserAccount] = {}
 
-    def account_of_user(self, role: str, principal: str) -> Account:
+    def account_of_user(self, role: str, principal: str) -> QuotaAccount:
         """The account to which the principal's jobs in the role are charged."""
         shared = self.account_of(role)
         limited = [account.role for account in shared.chain if account.role in self._user_limits]
@@ -293,13 +293,13 @@ class QuotaBook:
             self._user_accounts[key] = UserAccount(shared, allowances)
         return self._user_accounts[key]
 
-    def _allowance_of(self, role: Role, principal: str) -> Account:
+    def _allowance_of(self, role: Role, principal: str) -> QuotaAccount:
         if (role, principal) not in self._allowances:
             quota = Quota(role, limits=self._user_limits[role])
-            self._allowances[role, principal] = Account(quota, None, self.indexes, self.is_paused)
+            self._allowances[role, principal] = QuotaAccount(quota, None, self.indexes, self.is_paused)
         return self._allowances[role, principal]
 
-    def account_of(self, role: str) -> Account:
+    def account_of(self, role: str) -> QuotaAccount:
         """The account of the role, of its nearest ancestor that has one, or of the cluster."""
         accounts = self.accounts
         return accounts.get(role) or next(
@@ -310,7 +310,7 @@ class QuotaBook:
         for meter in self.root.meters:
             meter.limit = totals[meter.resource_index] + meter.reclaimable
 
-    def hand_over(self, agent: str, account: Account, vector: Vector) -> bool:
+    def hand_over(self, agent: str, account: QuotaAccount, vector: Vector) -> bool:
         """Note that a framework of `account` now holds `vector` on the agent, if that is exactly the agent's idle
         consumption, and the account's own. No meter changes then. False: nothing was done."""
         if self._idle.get(agent) != ((account, vector),):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..vectors import Vector
 from .nodes import QueueEntry
-from .quota_book import UNLIMITED, Account, UserAccount
+from .quota_book import UNLIMITED, QuotaAccount, UserAccount
 
 
 class TrialQuotas:
@@ -12,9 +12,9 @@ class TrialQuotas:
 
     def __init__(self, zero: Vector) -> None:
         self._zero = zero
-        self._copies: dict[Account, Account] = {}
+        self._copies: dict[QuotaAccount, QuotaAccount] = {}
 
-    def copy_of(self, account: Account) -> Account:
+    def copy_of(self, account: QuotaAccount) -> QuotaAccount:
         """Return the trial's copy of a real account."""
         copy = self._copies.get(account)
         if copy is None and account.allowances:
@@ -25,7 +25,7 @@ class TrialQuotas:
             copy = self._copies[account] = account.copy(parent)
         return copy
 
-    def account_of(self, job: QueueEntry) -> Account | None:
+    def account_of(self, job: QueueEntry) -> QuotaAccount | None:
         """Return the copy of the job's account; None while no role has a quota."""
         return None if job.account is None else self.copy_of(job.account)
 

@@ -26,7 +26,7 @@ from ....runtime.progress import activity
 from ....simulation.what_if.history import HistoryReader
 from ....simulation.what_if.logs import read_log
 from ....simulation.what_if.plot import draw_svg
-from ....simulation.what_if.replay import Outcome, Replay
+from ....simulation.what_if.replay import JobOutcome, Replay
 from ....simulation.what_if.report import PoolComparison, make_report
 from ....simulation.what_if.workload import HostGroup, Size, Workload, parse_hosts
 from ...daemon.config import read_master_settings
@@ -164,7 +164,7 @@ def what_if(
         _export_jobs(export, outcomes)
 
 
-def _replay(workload: Workload, settings: dict[str, int], policy: Policy, seed: int) -> tuple[Replay, list[Outcome]]:
+def _replay(workload: Workload, settings: dict[str, int], policy: Policy, seed: int) -> tuple[Replay, list[JobOutcome]]:
     def show_progress(started: int, now_s: float) -> None:
         shown.text = f"{started:,} of {len(workload.jobs):,} jobs have started after {duration(now_s)}"
         shown.fraction = started / len(workload.jobs)
@@ -319,7 +319,7 @@ def _write_plot(path: Path, text: str) -> None:
         fail(f"{path}: cannot be written: {error.strerror}")
 
 
-def _export_jobs(path: Path, outcomes: Sequence[Outcome]) -> None:
+def _export_jobs(path: Path, outcomes: Sequence[JobOutcome]) -> None:
     with exporting(str(path), EXPORTED_COLUMNS) as write:
         for outcome in outcomes:
             job = outcome.job

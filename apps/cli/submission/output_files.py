@@ -44,7 +44,7 @@ from ....runtime.agent_client import ResultLost, SandboxClient
 from ....runtime.client import Client, new_id
 from ....runtime.connection import Connection
 from ..file_transfer import copy_files, copy_out
-from ..names import Target, tasks_of
+from ..names import JobTarget, tasks_of
 from ..output import note
 from . import jobs
 from .jobs import AGAIN_LABEL
@@ -63,7 +63,7 @@ FORGOTTEN = "its task has finished, but the cluster no longer has that task or i
 Items = dict[str, tuple[str, ...]]
 
 
-class Plan(msgspec.Struct, frozen=True):
+class OutputPlan(msgspec.Struct, frozen=True):
     """Which files a batch writes."""
 
     marker: str
@@ -86,7 +86,7 @@ class Plan(msgspec.Struct, frozen=True):
         return sorted({Path(split_pattern(pattern)[0]) for pattern in self.patterns()})
 
 
-class Part(NamedTuple):
+class AttemptOutput(NamedTuple):
     """What one attempt adds to the file `name` below `directory`: its `streams`, or the sandbox's `source`."""
 
     task: LocatedTask
@@ -99,15 +99,17 @@ class Part(NamedTuple):
     """Whether the next attempt starts the file anew."""
 
 
-def declared_parts(task: LocatedTask, fetched: list[tuple[str, str]], values: Mapping[str, str]) -> Iterator[Part]:
+def declared_parts(
+    task: LocatedTask, fetched: list[tuple[str, str]], values: Mapping[str, str]
+) -> Iterator[AttemptOutput]:
     """Yield the parts of a finished task for its group's `fetched_files`."""
     for number, (source, target) in enumerate(fetched):
         directory, name = locate(target, values)
         receipt = f"{task['task_id']}.file-{number}"
-        yield Part(task, directory, name, receipt, source=file_name(source, values), is_replaced=True)
+        yield AttemptOutput(task, directory, name, receipt, source=file_name(source, values), is_replaced=True)
 
 
-async def fetch_declared(client: Client, parts: list[Part]) -> bool:
+async def fetch_declared(client: Client, parts: list[AttemptOutput]) -> bool:
     """Fetch the files of `run --output-file`. Returns False, after a note for each, if some are missing."""
     is_whole = True
     silent = set[str]()
@@ -122,7 +124,7 @@ async def fetch_declared(client: Client, parts: list[Part]) -> bool:
     return is_whole
 
 
-def _make_plan(spec: BatchSpec) -> Plan:
+def _make_plan(spec: BatchSpec) -> OutputPlan:
     dependencies = (*spec.after, *(text for group in spec.task for text in group.after))
     waits_for_failure = any(text.endswith(":failed") for text in dependencies)
 
@@ -142,7 +144,7 @@ def _make_plan(spec: BatchSpec) -> Plan:
             retrying.append(group.name)
         if PLACEHOLDER.search(str((group.stdout, group.stderr, group.fetched_files()))):
             items[group.name] = group.each
-    return Plan(f".mesos-actor-{new_id()}", groups, fetched, tuple(retrying), items)
+    return OutputPlan(f".mesos-actor-{new_id()}", groups, fetched, tuple(retrying), items)
 
 
 def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
@@ -201,7 +203,7 @@ async def fetch(client: Client, batch: JobRow, output_dir: Path | None) -> bool:
 class _Fetcher:
     """Fetches the files of one batch, a directory at a time, and collects what has failed."""
 
-    def __init__(self, client: Client, plan: Plan, framework_id: str, has_ended: bool) -> None:
+    def __init__(self, client: Client, plan: OutputPlan, framework_id: str, has_ended: bool) -> None:
         self._client = client
         self._plan = plan
         self._framework_id = framework_id
@@ -211,7 +213,7 @@ class _Fetcher:
         self.problems: list[str] = []
         self.has_lost_results = False
 
-    async def fetch_in_place(self, directory: Path, parts: list[Part]) -> None:
+    async def fetch_in_place(self, directory: Path, parts: list[AttemptOutput]) -> None:
         """Complete the files without a receipt, if this user has submitted the batch for this directory."""
         marker = directory / self._plan.marker
         receipts = _receipts(marker, self._framework_id)
@@ -236,7 +238,7 @@ class _Fetcher:
                 with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
                     (marker / last.receipt).touch()
 
-    async def fetch_into(self, output_dir: Path, directory: Path, parts: list[Part]) -> None:
+    async def fetch_into(self, output_dir: Path, directory: Path, parts: list[AttemptOutput]) -> None:
         """Copy the files that were meant for `directory` below `output_dir`, and replace none."""
         receipts = _receipts(directory / self._plan.marker, self._framework_id)
         target = _directory_below(output_dir, self._plan, directory)
@@ -326,7 +328,9 @@ async def lost_instances(client: Client, batch: JobRow) -> set[tuple[str, int]]:
     return {(group, int(index)) for group, _, index in names}
 
 
-def _not_here(plan: Plan, batch: JobRow, parts: list[Part], output_dir: Path | None = None) -> list[Part]:
+def _not_here(
+    plan: OutputPlan, batch: JobRow, parts: list[AttemptOutput], output_dir: Path | None = None
+) -> list[AttemptOutput]:
     """Return the parts that were neither written in place nor fetched; with `output_dir`, not fetched to there."""
     receipts = {path: _receipts(path / plan.marker, batch["framework_id"]) for path in plan.directories()}
     missing = []
@@ -344,11 +348,13 @@ def _not_here(plan: Plan, batch: JobRow, parts: list[Part], output_dir: Path | N
     return missing
 
 
-def _directory_below(output_dir: Path, plan: Plan, directory: Path) -> Path:
+def _directory_below(output_dir: Path, plan: OutputPlan, directory: Path) -> Path:
     return output_dir / directory.relative_to(os.path.commonpath(plan.directories()))
 
 
-async def _forgotten_parts(client: Client, plan: Plan, items: Items, batch: JobRow, tasks: list[TaskRow]) -> list[Part]:
+async def _forgotten_parts(
+    client: Client, plan: OutputPlan, items: Items, batch: JobRow, tasks: list[TaskRow]
+) -> list[AttemptOutput]:
     """Return the parts of the instances that have finished by the batch's own records, and of which the cluster knows
     no task. A backup has those records, but neither the tasks nor their saved files."""
     try:
@@ -359,7 +365,7 @@ async def _forgotten_parts(client: Client, plan: Plan, items: Items, batch: JobR
     state = BatchState(batch_spec(with_changes(submission.spec, kept)), kept)
     known = {instance_of(task["task_id"]) for task in tasks}
 
-    parts: list[Part] = []
+    parts: list[AttemptOutput] = []
     for name in plan.groups.keys() & state.groups.keys():
         group = state.groups[name]
         for index in group.spec.chosen():
@@ -377,7 +383,7 @@ def _name_values(items: Items, batch: JobRow, group: str, index: int, task_id: s
     return name_values(group, index, batch["framework_id"], task_id, item)
 
 
-async def _is_lost(client: Client, part: Part) -> bool:
+async def _is_lost(client: Client, part: AttemptOutput) -> bool:
     if part.task["agent_address"]:
         return False
     try:
@@ -388,10 +394,10 @@ async def _is_lost(client: Client, part: Part) -> bool:
     return False
 
 
-def _plan_of(batch: JobRow) -> Plan:
+def _plan_of(batch: JobRow) -> OutputPlan:
     """Raises InvalidInput for a label that `submit` has not written."""
     with contextlib.suppress(msgspec.DecodeError):
-        plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=Plan)
+        plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=OutputPlan)
         patterns = plan.patterns() | {f"/{source}" for pairs in plan.fetched.values() for source, _ in pairs}
         if (
             all(pattern.startswith("/") and not pattern_error(pattern, 1) for pattern in patterns)
@@ -408,7 +414,7 @@ async def _tasks_of(client: Client, batch: JobRow) -> list[TaskRow]:
     if not is_over(batch):
         return await client.query("tasks", {"framework_id": batch["framework_id"], "state": "FINISHED"})
 
-    tasks = await tasks_of(client, Target(batch))
+    tasks = await tasks_of(client, JobTarget(batch))
     if batch.get("outcome") == "finished":
         # A host can vanish before the history has heard of a task's end. The batch would have repeated a lost task.
         for task in {instance_of(task["task_id"]): task for task in tasks}.values():
@@ -417,7 +423,7 @@ async def _tasks_of(client: Client, batch: JobRow) -> list[TaskRow]:
     return tasks
 
 
-def _items_of(plan: Plan, framework_id: str) -> Items | None:
+def _items_of(plan: OutputPlan, framework_id: str) -> Items | None:
     for marker in (directory / plan.marker for directory in plan.directories()):
         if plan.items is None and _receipts(marker, framework_id) is not None:
             with contextlib.suppress(OSError, msgspec.DecodeError):  # another `wait` removes it, or `submit` writes it
@@ -425,10 +431,10 @@ def _items_of(plan: Plan, framework_id: str) -> Items | None:
     return plan.items
 
 
-def _parts_of(plan: Plan, items: Items, batch: JobRow, tasks: list[TaskRow]) -> tuple[list[Part], int]:
+def _parts_of(plan: OutputPlan, items: Items, batch: JobRow, tasks: list[TaskRow]) -> tuple[list[AttemptOutput], int]:
     """Return the parts of these tasks, later attempts last, and the number of expected instances without a task. Until
     the batch ends, `tasks` lacks unfinished attempts, so the streams of the attempts after them are left out."""
-    found: list[tuple[int, Part]] = []
+    found: list[tuple[int, AttemptOutput]] = []
     seen: dict[str, set[str]] = {group: set() for group in plan.groups}
     for task in tasks:
         for group, *numbers in (task["task_id"].rsplit(".", count) for count in (2, 1)):  # GROUP.INDEX[.ATTEMPT]
@@ -443,18 +449,18 @@ def _parts_of(plan: Plan, items: Items, batch: JobRow, tasks: list[TaskRow]) -> 
     return [part for _, part in sorted(found, key=lambda item: item[0])], unknown
 
 
-def _task_parts(plan: Plan, task: LocatedTask, values: Mapping[str, str]) -> Iterator[Part]:
+def _task_parts(plan: OutputPlan, task: LocatedTask, values: Mapping[str, str]) -> Iterator[AttemptOutput]:
     group = values["group"]
     is_retried = task["state"] == "FAILED" and group in plan.retrying
     for file in output_files(*plan.groups[group][:2], plan.marker, values):
-        yield Part(task, file.directory, file.name, file.receipt, file.streams, is_replaced=is_retried)
+        yield AttemptOutput(task, file.directory, file.name, file.receipt, file.streams, is_replaced=is_retried)
     if task["state"] == "FINISHED":
         yield from declared_parts(task, plan.fetched.get(group, []), values)
 
 
-def _by_file(parts: list[Part], receipts: set[str]) -> list[list[Part]]:
+def _by_file(parts: list[AttemptOutput], receipts: set[str]) -> list[list[AttemptOutput]]:
     """Return the parts that each file consists of."""
-    files: dict[str, list[Part]] = {}
+    files: dict[str, list[AttemptOutput]] = {}
     for part in parts:
         if part.receipt in receipts or may_have_written(part.task["state"], part.task["reason"]):
             earlier = files.get(part.name, [])
@@ -487,7 +493,7 @@ def _is_newer(path: Path, ended_s: float, marker: Path) -> bool:
 
 
 async def _fetch_attempts(
-    client: Client, parts: list[Part], written: set[str], path: Path, within: Path, silent: set[str]
+    client: Client, parts: list[AttemptOutput], written: set[str], path: Path, within: Path, silent: set[str]
 ) -> None:
     """Join `parts` in `path`, which holds those already whose receipts are in `written`. Raises MesosActorError if the
     last one is missing."""
@@ -527,7 +533,7 @@ def _make_parent(path: Path, within: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
 
 
-async def _fetch_file(client: Client, part: Part, path: Path, within: Path, silent: set[str]) -> None:
+async def _fetch_file(client: Client, part: AttemptOutput, path: Path, within: Path, silent: set[str]) -> None:
     """Copy a part to `path`, which must be below `within`. `silent` collects the agents that do not answer, so that
     each is waited for once. Raises MesosActorError."""
     task = part.task

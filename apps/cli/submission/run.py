@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Annotated
 from msgspec.structs import replace
 
 from ....actors.framework_parts.absence import expiry_text, leaving_text
-from ....features.commands.instances import INTERRUPT, Failure, InstanceScheduler
+from ....features.commands.instances import INTERRUPT, FailedInstance, InstanceScheduler
 from ....features.commands.reads import STREAMS
 from ....features.commands.results import CommandLocation, CommandState
 from ....features.commands.runs import Attempt, Chunk
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from ....protocol.messages.questions import QueryResult
     from ....protocol.rows.queue import QueueRow
     from ....protocol.rows.tasks import LocatedTask
-    from .output_files import Part
+    from .output_files import AttemptOutput
     from .task_terminal import TaskTerminal
 
 SAME_SIGTERM_S = 1.0
@@ -120,7 +120,7 @@ class Foreground(InstanceScheduler):
         self._files: dict[int, dict[str, _SavedFile]] = {}
         self._shown_tasks: dict[int, list[TaskId]] = {}
         #: The files of --output-file that finished tasks have left.
-        self.declared: list[Part] = []
+        self.declared: list[AttemptOutput] = []
         self._first_launch_s = 0.0
         if self.task_spec.stdout == self.task_spec.stderr not in ("", DISCARD):
             joined = OutputFile(("stdout", "stderr"), "/", name="", marker="", receipt="")
@@ -391,7 +391,7 @@ class Foreground(InstanceScheduler):
             f"to end it sooner: mesos-actor cancel {id_number(self.framework_id)}"
         )
 
-    def _tell_of_failure(self, failure: Failure) -> None:
+    def _tell_of_failure(self, failure: FailedInstance) -> None:
         result = failure.result
         if self.task_spec.instances == 1 and result.reason is Reason.COMMAND_FAILED and result.exit_status:
             return  # our exit status says it all, as with a local command

@@ -16,7 +16,7 @@ from ....runtime.connection import Connection
 from ...terminal.cells import age, amount, cpu_time, duration, printable, size
 from ...terminal.style import Style
 from ...terminal.table import WIDE, Column, View
-from ..names import Target, chosen_tasks, label, read_history, runs_of, tasks_of
+from ..names import JobTarget, chosen_tasks, label, read_history, runs_of, tasks_of
 from ..output import print_object
 from .queue_view import queue_text, starts_in
 from .tables import ends_in, progress_of, resource_columns, scalars, task_reason
@@ -134,7 +134,7 @@ async def _add_places(client: Client, jobs: Sequence[ListedJob]) -> None:
             by_id[row["framework_id"]]["queue"] = row
 
 
-async def describe(client: Client, target: Target) -> Description:
+async def describe(client: Client, target: JobTarget) -> Description:
     """Return all that is known of the target: its `job`, its `tasks` with their measured use, and `addresses`."""
     import asyncio
 

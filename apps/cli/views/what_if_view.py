@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ....simulation.what_if.plot import sample_queue, sample_use, sum_layers
-from ....simulation.what_if.replay import Outcome
+from ....simulation.what_if.replay import JobOutcome
 from ....simulation.what_if.report import GroupWaits, ReplayReport, Waits
 from ...terminal.cells import duration, number, percent, printable
 from ...terminal.style import Style
@@ -26,7 +26,7 @@ def headline(report: ReplayReport) -> str:
     )
 
 
-def report_lines(report: ReplayReport, outcomes: Sequence[Outcome], style: Style) -> list[str]:
+def report_lines(report: ReplayReport, outcomes: Sequence[JobOutcome], style: Style) -> list[str]:
     """The headline, the odd records, two charts over time, and the tables of waits."""
     lines = [headline(report), *_compare_pools(report)]
     for odd in report["odd_records"]:

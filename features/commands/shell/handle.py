@@ -15,7 +15,7 @@ from ....runtime.agent_client import check_path
 from ....runtime.client_thread import promise
 from ...jobs.specs.fields import check_text
 from ...jobs.specs.jobs import TaskSpec
-from ..reads import STREAMS, Cursor
+from ..reads import STREAMS, OutputCursor
 from ..results import CommandFailed, CommandLocation, CommandResult, CommandState
 from ..runs import Attempt, Chunk, CommandRun
 from ..scheduler import Kill, Read, Signal
@@ -119,7 +119,7 @@ class CommandHandle:
         check_path(stream, "stream")
         if not 0 < len(stream) <= MAX_PATH_CHARS:
             raise InvalidInput(f"stream: has {len(stream)} characters; give a path of 1 to {MAX_PATH_CHARS}")
-        return CommandOutput(self._thread, partial(Cursor, self._run, stream, follow))
+        return CommandOutput(self._thread, partial(OutputCursor, self._run, stream, follow))
 
 
 class CommandOutput:
@@ -129,7 +129,7 @@ class CommandOutput:
     empty files. Raises Unavailable if the file cannot be read: it or its agent is gone, or `Commands` is closed.
     """
 
-    def __init__(self, thread: SchedulerThread, cursor: Callable[[FileCursor], Cursor]) -> None:
+    def __init__(self, thread: SchedulerThread, cursor: Callable[[FileCursor], OutputCursor]) -> None:
         self._thread = thread
         self._cursor = cursor
 
@@ -154,12 +154,12 @@ class CommandOutput:
             last = (last + data)[-size_bytes:]
         return last
 
-    def _chunks(self, cursor: Cursor) -> Iterator[bytes]:
+    def _chunks(self, cursor: OutputCursor) -> Iterator[bytes]:
         self._thread.refuse_blocking("reading a command's output")
         while data := _data_of(self._next(cursor).result()):
             yield data
 
-    def _next(self, cursor: Cursor) -> Future[Chunk]:
+    def _next(self, cursor: OutputCursor) -> Future[Chunk]:
         return self._thread.request(partial(Read, cursor), lambda why: Chunk(error=why))
 
 

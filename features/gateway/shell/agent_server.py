@@ -17,7 +17,7 @@ from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
 from ....transport.security import Keys
 from .fair_queue import FairQueue
-from .http_connection import HttpConnection, Request
+from .http_connection import HttpConnection, PartialRequest
 from .http_server import Authenticate, HttpServer
 from .socket_holders import SocketHolders
 from .tls import NEEDS_TLS_TEXT, FirstBytes, Tls
@@ -108,7 +108,7 @@ class AgentServer(HttpServer):
             self._first_bytes = None
         super().close()
 
-    def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
+    def dispatch(self, exchange: int, connection: HttpConnection, request: PartialRequest) -> None:
         needs_tls = (
             self._tls is not None and self._tls.required and not request.principal.startswith(EXECUTOR_PRINCIPAL)
         )

@@ -52,7 +52,7 @@ PHRASES = {status.value: status.phrase for status in HTTPStatus}
 Headers = Iterable[tuple[str, str]]
 
 
-class Request:
+class PartialRequest:
     """The parsed part of one request."""
 
     def __init__(self) -> None:
@@ -89,20 +89,20 @@ class Request:
         return self.target.partition(b"?")[2].decode("ascii", "replace")
 
 
-class Owner(Protocol):
+class ConnectionListener(Protocol):
     """Receives the events of connections and their requests."""
 
     def opened(self, connection: HttpConnection) -> None: ...
     def closed(self, connection: HttpConnection) -> None: ...
 
-    def identify(self, connection: HttpConnection, request: Request) -> Principal:
+    def identify(self, connection: HttpConnection, request: PartialRequest) -> Principal:
         """Authenticate a request whose headers are complete. May abort the connection."""
         ...
 
     def grown(self, connection: HttpConnection) -> None:
         """Handle an increase of `buffered_bytes`. May abort the connection."""
 
-    def begin(self, connection: HttpConnection, request: Request) -> int:
+    def begin(self, connection: HttpConnection, request: PartialRequest) -> int:
         """Handle a request, or the head of a streamed one, and return its exchange id. Answer with `respond`."""
         ...
 
@@ -122,7 +122,9 @@ class HttpConnection(PacedInput):
 
     streams_past_queue = False
 
-    def __init__(self, owner: Owner, date: Callable[[], str], turns: InputTurns, queue: FairQueue | None) -> None:
+    def __init__(
+        self, owner: ConnectionListener, date: Callable[[], str], turns: InputTurns, queue: FairQueue | None
+    ) -> None:
         super().__init__(turns)
         self._queue = queue
         self._input_ended = False
@@ -133,12 +135,12 @@ class HttpConnection(PacedInput):
         self.here = ""
         self.peer: tuple[str, int] = ("", 0)
         self.origin: Origin = ""
-        self._reading: Request | None = None
+        self._reading: PartialRequest | None = None
         self._read_bytes = 0
-        self._current: Request | None = None
+        self._current: PartialRequest | None = None
         self._streams = False
         """Whether a streamed response is in progress."""
-        self._waiting: deque[Request] = deque()
+        self._waiting: deque[PartialRequest] = deque()
         self._deadline: asyncio.TimerHandle | None = None
         self._waiting_bytes = 0
         self._snapshot_bytes = 0
@@ -200,7 +202,7 @@ class HttpConnection(PacedInput):
             self._deadline = self._loop.call_later(REQUEST_TIMEOUT_S, self.close)
         self._owner.grown(self)
 
-    def _pass_body(self, request: Request) -> None:
+    def _pass_body(self, request: PartialRequest) -> None:
         """Pass on what one read has brought of a streamed body, as one part however many chunks it had."""
         if request.body and request.principal:
             self._owner.body(request.exchange, bytes(request.body), last=False)
@@ -211,7 +213,7 @@ class HttpConnection(PacedInput):
     def on_message_begin(self) -> None:
         if self.transport.is_closing():
             return
-        self._reading = Request()
+        self._reading = PartialRequest()
         self._read_bytes = 0
 
     def on_url(self, url: bytes) -> None:
@@ -224,7 +226,7 @@ class HttpConnection(PacedInput):
             self._reading.headers[name.decode("latin-1").lower()] = value.decode("latin-1").strip(" \t")
             self._count_head(self._reading, len(name) + len(value))
 
-    def _count_head(self, request: Request, added_bytes: int) -> None:
+    def _count_head(self, request: PartialRequest, added_bytes: int) -> None:
         request.head_bytes += added_bytes
         if request.head_bytes > MAX_HEADER_BYTES or len(request.headers) > MAX_HEADERS:
             self._refuse(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
@@ -299,7 +301,7 @@ class HttpConnection(PacedInput):
         if self._input_ended and not self._waiting:
             self._loop.call_soon(self.close)  # after the actors have had one iteration to respond
 
-    def _take(self, request: Request) -> None:
+    def _take(self, request: PartialRequest) -> None:
         self._current = request
         request.exchange = self._owner.begin(self, request)
         request.body.clear()
@@ -361,7 +363,7 @@ class HttpConnection(PacedInput):
             request.keep_alive = False  # Mesos closes after a stream
             self._answered(request)
 
-    def _answered(self, request: Request) -> None:
+    def _answered(self, request: PartialRequest) -> None:
         self._current = None
         if not request.keep_alive or request.more or (self._input_ended and not self._waiting):
             self.close()
@@ -372,7 +374,7 @@ class HttpConnection(PacedInput):
         """Respond with `status` and no body, and close the connection."""
         self._reading = None
         if self._current is None and not self._waiting:
-            self._current = Request()
+            self._current = PartialRequest()
             self._current.keep_alive = False
             self.respond(status, (), b"", more=False)
         else:
@@ -408,7 +410,7 @@ class HttpConnection(PacedInput):
             self._deadline = None
 
 
-def _takes_gzip(request: Request) -> bool:
+def _takes_gzip(request: PartialRequest) -> bool:
     """Return whether Accept-Encoding allows gzip."""
     for encoding in request.headers.get("accept-encoding", "").split(","):
         name, _, quality = encoding.replace(" ", "").partition(";")
@@ -417,7 +419,7 @@ def _takes_gzip(request: Request) -> bool:
     return False
 
 
-def _unpack(request: Request) -> bool:
+def _unpack(request: PartialRequest) -> bool:
     """Decompress the gzip body in place. Returns False if it is invalid or too large."""
     unpacker = zlib.decompressobj(wbits=31)
     try:

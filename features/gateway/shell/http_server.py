@@ -24,7 +24,7 @@ from ....transport.zmq_sockets import limit_unsent
 from .cpu_time import exclude_collections
 from .driver_marks import save_first_packets
 from .fair_queue import FairQueue
-from .http_connection import HttpConnection, Request
+from .http_connection import HttpConnection, PartialRequest
 from .origins import ByOrigin
 from .paced_input import InputTurns
 from .tls import Handshakes
@@ -162,7 +162,7 @@ class HttpServer:
         self._credentials.pop(connection, None)
         self._verified_headers.pop(connection, None)
 
-    def identify(self, connection: HttpConnection, request: Request) -> Principal:
+    def identify(self, connection: HttpConnection, request: PartialRequest) -> Principal:
         header = request.headers.get("authorization")
         known, principal = self._verified_headers.get(connection, ("", Principal("")))
         if not header or header != known:
@@ -196,7 +196,7 @@ class HttpServer:
         self._next_review = None
         self._schedule_review()
 
-    def begin(self, connection: HttpConnection, request: Request) -> int:
+    def begin(self, connection: HttpConnection, request: PartialRequest) -> int:
         exchange = next(self._exchanges)
         self._connections[exchange] = connection
         if request.principal:
@@ -204,7 +204,7 @@ class HttpServer:
         self.dispatch(exchange, connection, request)
         return exchange
 
-    def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
+    def dispatch(self, exchange: int, connection: HttpConnection, request: PartialRequest) -> None:
         """Send the request to the actor."""
         self._outlet.send(
             self.actor,

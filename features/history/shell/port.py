@@ -36,7 +36,7 @@ from ....protocol.messages.scheduler import Refused
 from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
 from . import store as queries
-from .store import Cursor, HistoryStore
+from .store import HistoryStore, ReplicationCursor
 
 T = TypeVar("T")
 
@@ -89,7 +89,7 @@ class Retention(NamedTuple):
 class _Peer:
     """Another master."""
 
-    def __init__(self, name: str, cursor: Cursor) -> None:
+    def __init__(self, name: str, cursor: ReplicationCursor) -> None:
         self.name = name
         self.address = Address(f"tcp://{name}/history")
         self.cursor = cursor
@@ -253,7 +253,7 @@ class HistoryPort:
         if store is not None:
             self._set_problem("")
             for name, peer in self._peers.items():
-                peer.cursor = store.cursors.get(name, Cursor())
+                peer.cursor = store.cursors.get(name, ReplicationCursor())
             self._pull_all()
             self._write()
             self._serve_queries()
@@ -323,7 +323,9 @@ class HistoryPort:
                 self._report_problem(name, "")
         for name in others:
             if name not in self._peers:
-                self._peers[name] = _Peer(name, self.store.cursors.get(name, Cursor()) if self.store else Cursor())
+                self._peers[name] = _Peer(
+                    name, self.store.cursors.get(name, ReplicationCursor()) if self.store else ReplicationCursor()
+                )
 
     def begin_copy_check(self) -> Callable[[Sequence[str]], bool]:
         """Return a function that says whether a majority of the given masters has all rows that are confirmed by now.
@@ -397,7 +399,7 @@ class HistoryPort:
     def _on_pulled(self, store: HistoryStore, peer: _Peer, page: PulledHistory) -> None:
         if peer.is_merging or page.after != (peer.cursor.position if page.store == peer.cursor.store else 0):
             return  # an answer to an earlier request
-        cursor = Cursor(page.store, page.position)
+        cursor = ReplicationCursor(page.store, page.position)
 
         def work() -> bool:
             self._database.check_room()

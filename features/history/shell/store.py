@@ -92,7 +92,7 @@ EVICTABLE = {TASKS: "ended_us > 0", FRAMEWORKS: "ended_us > 0", USAGE: "true"}
 """The condition of rows that a full store may delete, in the order in which it does."""
 
 
-class Cursor(NamedTuple):
+class ReplicationCursor(NamedTuple):
     """How far this store has pulled from another master's store."""
 
     store: str = ""
@@ -114,7 +114,7 @@ class HistoryStore:
             db.execute("CREATE INDEX IF NOT EXISTS tasks_by_framework ON tasks (framework_id, launched_us)")
             # A file that was restored from a backup must not reuse positions that others have already passed.
             db.execute("UPDATE cursors SET position = max(position, ?) WHERE member = ''", (now_us,))
-        self.cursors = {member: Cursor(*rest) for member, *rest in db.execute("SELECT * FROM cursors")}
+        self.cursors = {member: ReplicationCursor(*rest) for member, *rest in db.execute("SELECT * FROM cursors")}
         """By the name of the other master."""
         self.id, self.position = self.cursors.pop("")
         self.size_bytes = self._size_bytes()
@@ -135,7 +135,9 @@ class HistoryStore:
         if table.age != table.key[0]:
             self._db.execute(f"CREATE INDEX IF NOT EXISTS {table.name}_by_age ON {table.name} ({table.age})")
 
-    def merge(self, batches: Sequence[HistoryRows], member: str = "", cursor: Cursor = Cursor()) -> None:  # noqa: B008
+    def merge(
+        self, batches: Sequence[HistoryRows], member: str = "", cursor: ReplicationCursor = ReplicationCursor()
+    ) -> None:  # noqa: B008
         """Merge rows in one durable transaction. If they were pulled from a `member`, also store its new `cursor`."""
         position = self.position
         with self._db:

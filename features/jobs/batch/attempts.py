@@ -33,7 +33,7 @@ MAX_LOSSES = 50
 that never ends would hide it."""
 
 
-class End(enum.StrEnum):
+class AttemptEnd(enum.StrEnum):
     """How an attempt ended. Among the ranks of a gang, an earlier member explains the later ones."""
 
     INVALID = "invalid"
@@ -71,7 +71,7 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     restarts: int = 0
     """Ended attempts in which the command may have run."""
     requeues: int = 0
-    end: End | None = None
+    end: AttemptEnd | None = None
     """Set while a rank that has ended waits for the rest of its gang."""
     why: str = ""
     """Describes that end, if the rank was the first to end so."""
@@ -86,58 +86,58 @@ def counts_as_loss(status: Status) -> bool:
     return status.state in LOST or status.reason is Reason.EXIT_STATUS_UNKNOWN
 
 
-def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> End:
+def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> AttemptEnd:
     """Classify a status that is terminal or lost."""
     state = status.state
     if state is TaskState.FINISHED:
-        return End.FINISHED
+        return AttemptEnd.FINISHED
     if state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED or taken_port(status)):
-        return End.DROPPED
+        return AttemptEnd.DROPPED
     if state in LOST and status.killed_by == DRAIN:  # the loss was announced
-        return End.EVICTED
+        return AttemptEnd.EVICTED
     # If a host goes down and returns quickly, the only sign is the unknown exit status of its tasks.
     if state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN:
-        return End.HOST_LOST
+        return AttemptEnd.HOST_LOST
     if state in LOST:
-        return End.LOST
+        return AttemptEnd.LOST
     if status.reason is Reason.AGENT_LIFETIME_REACHED:
-        return End.CUT_OFF
+        return AttemptEnd.CUT_OFF
     if state is TaskState.KILLED and (status.killed_by in EVICTORS or not status.is_killed_as_unhealthy):
-        return End.WITH_GANG if spec.gang and not status.killed_by else End.EVICTED
+        return AttemptEnd.WITH_GANG if spec.gang and not status.killed_by else AttemptEnd.EVICTED
     if is_unfinished(status.reason, status.exit_status):
-        return End.UNFINISHED
-    return End.INVALID if state is TaskState.ERROR else End.FAILED
+        return AttemptEnd.UNFINISHED
+    return AttemptEnd.INVALID if state is TaskState.ERROR else AttemptEnd.FAILED
 
 
-def end_of_gang(ends: Iterable[End]) -> End:
+def end_of_gang(ends: Iterable[AttemptEnd]) -> AttemptEnd:
     """Return the end that counts for all ranks of one attempt."""
-    return min(set(ends), key=list(End).index)
+    return min(set(ends), key=list(AttemptEnd).index)
 
 
-def after_end(record: InstanceRecord, end: End, spec: TaskSpec) -> InstanceRecord:
+def after_end(record: InstanceRecord, end: AttemptEnd, spec: TaskSpec) -> InstanceRecord:
     """Return the instance's record with this end counted. It is `done`, `failed`, or awaits a retry."""
-    if end is End.FINISHED:
+    if end is AttemptEnd.FINISHED:
         return InstanceRecord("done", record.attempt, record.failures)
-    if end is not End.DROPPED:
+    if end is not AttemptEnd.DROPPED:
         record = replace(record, restarts=record.restarts + 1)
-    if end is End.HOST_LOST:
+    if end is AttemptEnd.HOST_LOST:
         record = replace(record, agent_losses=record.agent_losses + 1)
-    if end is End.CUT_OFF:
+    if end is AttemptEnd.CUT_OFF:
         record = replace(record, cut_offs=record.cut_offs + 1)
         if record.cut_offs >= MAX_CUT_OFFS:
-            end = End.UNFINISHED
+            end = AttemptEnd.UNFINISHED
 
     runs_again = True  # an eviction or a drop costs nothing
-    if end is End.UNFINISHED and record.requeues < spec.requeues:
+    if end is AttemptEnd.UNFINISHED and record.requeues < spec.requeues:
         record = replace(record, requeues=record.requeues + 1, losses=0, agent_losses=0)
-    elif end in (End.UNFINISHED, End.FAILED, End.INVALID):
+    elif end in (AttemptEnd.UNFINISHED, AttemptEnd.FAILED, AttemptEnd.INVALID):
         record = replace(record, failures=record.failures + 1, losses=0, agent_losses=0)
-        runs_again = record.failures <= spec.retries and end is not End.INVALID
-    elif end in (End.HOST_LOST, End.LOST, End.WITH_GANG):
+        runs_again = record.failures <= spec.retries and end is not AttemptEnd.INVALID
+    elif end in (AttemptEnd.HOST_LOST, AttemptEnd.LOST, AttemptEnd.WITH_GANG):
         record = replace(record, losses=record.losses + 1)
         runs_again = record.losses <= MAX_LOSSES and not has_lost_too_many_agents(record, spec)
 
-    if runs_again and end in (End.UNFINISHED, End.FAILED):
+    if runs_again and end in (AttemptEnd.UNFINISHED, AttemptEnd.FAILED):
         record = replace(record, cut_offs=0)
 
     state = "launched" if runs_again else "failed"

@@ -21,7 +21,7 @@ from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from ..specs.dependencies import FINISHED, SAME_INDEX, Dependency
 from ..specs.jobs import TaskSpec
 from ..summary import task_id_of
-from .attempts import End
+from .attempts import AttemptEnd
 from .queue_sizer import QueueSizer
 
 RESTART_COUNT = "MESOS_ACTOR_RESTART_COUNT"
@@ -58,7 +58,7 @@ class Group:
         self.skipped = 0
         self.cancelled = 0
         #: Of a gang: index -> end, for the ranks that have ended while others still run.
-        self.rank_ends: dict[int, End] = {}
+        self.rank_ends: dict[int, AttemptEnd] = {}
         #: Number of instances whose task is believed to be running.
         self.running = 0
         #: Of those, the instances whose host is unreachable: index -> the update that said so (state.py).

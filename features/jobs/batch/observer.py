@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ....protocol.messages.values import Offer, Status, Task
-from .attempts import End, InstanceRecord
+from .attempts import AttemptEnd, InstanceRecord
 from .records import Instance
 
 
@@ -15,7 +15,7 @@ class Observer:
     def tasks_launched(self, tasks: Sequence[Task], offer: Offer) -> None:
         """These tasks were sent to the agent of `offer`."""
 
-    def attempt_ended(self, instance: Instance, status: Status, end: End) -> End:
+    def attempt_ended(self, instance: Instance, status: Status, end: AttemptEnd) -> AttemptEnd:
         """An attempt has ended or is lost. Returns what that counts as; `end` is what it would be in a batch."""
         return end
 
@@ -26,7 +26,7 @@ class Observer:
         """Whether another attempt could follow one that is lost. This question must change nothing."""
         return True
 
-    def may_run_again(self, instance: Instance, end: End) -> bool:
+    def may_run_again(self, instance: Instance, end: AttemptEnd) -> bool:
         """Whether to allow a retry that the spec allows. For a gang it is asked once, with the decisive rank."""
         return True
 

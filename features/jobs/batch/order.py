@@ -19,7 +19,7 @@ from ....protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from ....protocol.task_state import CANCELLED, state_of_outcome
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec
-from .attempts import End, InstanceRecord, after_end
+from .attempts import AttemptEnd, InstanceRecord, after_end
 from .group import Group
 from .observer import Observer
 from .pending import PendingQueues
@@ -295,7 +295,7 @@ class BatchOrder:
     def is_replaceable(self, group: Group, index: int) -> bool:
         """Whether the instance would run again if its present attempt were lost with its host."""
         instance = (group.spec.name, index)
-        record = after_end(self.instances[instance], End.HOST_LOST, group.spec)
+        record = after_end(self.instances[instance], AttemptEnd.HOST_LOST, group.spec)
         return record.awaits_retry and self.observer.may_replace(instance)
 
     def _make_ready(self, group: Group, index: int) -> None:

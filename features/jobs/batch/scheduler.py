@@ -23,7 +23,7 @@ from ..specs.fields import Duration
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..summary import is_over
 from . import mounts
-from .attempts import End
+from .attempts import AttemptEnd
 from .engine import Engine
 from .group import Group
 from .records import CHANGES
@@ -122,7 +122,7 @@ class Batch(Engine):
                 self._resume_gang(group, list(task_ids))
 
     def _resume_gang(self, group: Group, task_ids: list[TaskId]) -> None:
-        if all(end is End.FINISHED for end in group.rank_ends.values()):
+        if all(end is AttemptEnd.FINISHED for end in group.rank_ends.values()):
             self.watch_gang(task_ids, group.start_timeout_s)
         else:
             self.state.unwanted += task_ids  # the process before may not have killed them

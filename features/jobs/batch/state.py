@@ -37,7 +37,7 @@ from ..scoring import Placement, Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
 from ..summary import instance_of
-from .attempts import End, InstanceRecord, after_end, counts_as_loss, end_of, end_of_gang, failure_text
+from .attempts import AttemptEnd, InstanceRecord, after_end, counts_as_loss, end_of, end_of_gang, failure_text
 from .group import Group
 from .order import FAILURE, OVER, BatchOrder
 from .output_names import output_files, result_pattern
@@ -472,7 +472,7 @@ class BatchState(BatchOrder):
         self.pending.update(group)
         return True
 
-    def end_attempt(self, status: Status, instance: Instance, end: End) -> None:
+    def end_attempt(self, status: Status, instance: Instance, end: AttemptEnd) -> None:
         """Release what an attempt has held, and conclude it; a rank's, once its whole gang has ended."""
         name, index = instance
         group = self.groups[name]
@@ -480,28 +480,28 @@ class BatchState(BatchOrder):
 
         record = self.instances[instance]
         if record.state == "requeueing":
-            end = End.EVICTED
-        elif record.is_chained and end is End.INVALID:  # it must not fail the batch before its turn
-            end = End.DROPPED
+            end = AttemptEnd.EVICTED
+        elif record.is_chained and end is AttemptEnd.INVALID:  # it must not fail the batch before its turn
+            end = AttemptEnd.DROPPED
 
-        if record.state == "cancelling" and (group.spec.gang or end is not End.FINISHED):
+        if record.state == "cancelling" and (group.spec.gang or end is not AttemptEnd.FINISHED):
             self.conclude(instance, InstanceRecord("cancelled", record.attempt, record.failures))
         elif group.spec.gang:
             self._end_rank(group, index, end, self.describe(status))
         else:
             self.conclude(instance, self._record_after(group, index, end), self.describe(status))
 
-    def _record_after(self, group: Group, index: int, end: End) -> InstanceRecord:
+    def _record_after(self, group: Group, index: int, end: AttemptEnd) -> InstanceRecord:
         instance = (group.spec.name, index)
         record = after_end(self.instances[instance], end, group.spec)
         if record.awaits_retry and not group.given_up and not self.observer.may_run_again(instance, end):
             return replace(record, state="failed", awaits_retry=False)
         return record
 
-    def _release(self, group: Group, status: Status, end: End) -> None:
+    def _release(self, group: Group, status: Status, end: AttemptEnd) -> None:
         task_id = status.task_id
         instance = self.running.pop(task_id)
-        if status.state is TaskState.UNREACHABLE and end is not End.EVICTED:
+        if status.state is TaskState.UNREACHABLE and end is not AttemptEnd.EVICTED:
             remember(self.lost, task_id, instance)
 
         self.killed.discard(task_id)
@@ -519,7 +519,7 @@ class BatchState(BatchOrder):
         """Return how an attempt has ended, as `conclude` gets it."""
         return f"{status.state}: {status.message or status.reason}"
 
-    def _end_rank(self, group: Group, index: int, end: End, why: str) -> None:
+    def _end_rank(self, group: Group, index: int, end: AttemptEnd, why: str) -> None:
         # Only the first rank that ends in a way keeps its text, so the log tells which one that was.
         if end in group.rank_ends.values():
             why = ""
@@ -527,7 +527,7 @@ class BatchState(BatchOrder):
         self.instances.put(instance, replace(self.instances[instance], end=end, why=why))
         group.rank_ends[index] = end
 
-        if end is not End.FINISHED:
+        if end is not AttemptEnd.FINISHED:
             self.unwanted += [status.task_id for status in group.away.values()]
         if not group.running:
             self._end_gang(group)
@@ -581,7 +581,7 @@ class BatchState(BatchOrder):
         """Whether the batch still wants an attempt whose host is unreachable."""
         instance = self.running[status.task_id]
         _, index = instance
-        is_gang_broken = any(end is not End.FINISHED for end in group.rank_ends.values())
+        is_gang_broken = any(end is not AttemptEnd.FINISHED for end in group.rank_ends.values())
         if status.task_id in self.killed or self.instances[instance].state != "launched":
             return False
         if self.outcome or group.given_up or is_gang_broken:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ....actors.actor import Context
-from ....actors.inspection.queries import Candidate, View, number_place
+from ....actors.inspection.queries import Candidate, View, number_position
 from ....actors.leader_term import LeaderTerm
 from ....protocol.ids import local
 from ....protocol.messages.jobs import SendNotice
@@ -22,7 +22,7 @@ class Notifier:
     """A part only of masters that have a mail program."""
 
     def __init__(self, term: LeaderTerm) -> None:
-        term.operators.sources[NOTIFY_QUERY] = (self._answer, number_place)
+        term.operators.sources[NOTIFY_QUERY] = (self._answer, number_position)
         term.registry.commit_listeners.append(self._committed)
 
     def _answer(self, _view: View, _match: Mapping[str, str], _after: int) -> list[Candidate]:

@@ -7,7 +7,7 @@ import msgspec
 from ....actors.actor import Context, handles
 from ....actors.composition import after_commit
 from ....actors.leader_term import LeaderTerm
-from ....actors.registry_client import Operation, Request, request_of
+from ....actors.registry_client import Operation, PendingRequest, request_of
 from ....protocol.ids import Address, Principal, id_number
 from ....protocol.messages.bounds import MAX_ALL
 from ....protocol.messages.jobs import KINDS, MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob
@@ -71,7 +71,7 @@ class Jobs:
         command = CreateJob(admit, job, _size_bytes(message))
         self.registry.propose(ctx, _subject(request, message), command, request)
 
-    def _refusal(self, ctx: Context, request: Request, message: SubmitJob) -> tuple[str, str] | None:
+    def _refusal(self, ctx: Context, request: PendingRequest, message: SubmitJob) -> tuple[str, str] | None:
         """Return the reason and text with which the submission is refused, or None."""
         if request.principal.startswith("executor:"):
             return "unauthorized", "An executor's key does not let it submit a job"
@@ -99,7 +99,7 @@ class Jobs:
             return "unavailable", "The leader is behind with starting the jobs that it has; submit again later"
         return None
 
-    def _must_wait(self, ctx: Context, request: Request, message: SubmitJob) -> bool:
+    def _must_wait(self, ctx: Context, request: PendingRequest, message: SubmitJob) -> bool:
         """Whether the owner submits faster than schedulers start. That never delays an owner who has none waiting."""
         unstarted = self.processes.unstarted(message.kind, request.principal)
         is_overloaded = unstarted.of_all >= MAX_UNSTARTED or self.tables.lag.is_behind(ctx)
@@ -144,7 +144,9 @@ class Jobs:
             elif isinstance(request.message, WriteJob):
                 ctx.send(request.sender, OperationResult(request.message.operation_id, ok=True))
 
-    def _continue_submission(self, ctx: Context, request: Request, message: SubmitJob, record: FrameworkRecord) -> None:
+    def _continue_submission(
+        self, ctx: Context, request: PendingRequest, message: SubmitJob, record: FrameworkRecord
+    ) -> None:
         """Propose the next chunk, or confirm the submission if none is left."""
         job = record.job
         if job is None or job.is_complete or record.removed:
@@ -207,7 +209,7 @@ def _page(job: Job, index: int) -> JobPage:
     return JobPage(job.chunks[start:end], job.first_index + end, has_more=end < len(job.chunks))
 
 
-def _subject(request: Request, message: SubmitJob) -> tuple[str, ...]:
+def _subject(request: PendingRequest, message: SubmitJob) -> tuple[str, ...]:
     return ("submit", request.principal, message.operation_id)
 
 

@@ -9,7 +9,7 @@ from ....protocol.resources.bundle import total
 from ....protocol.resources.operations import redacted
 from ...gateway.answers import only_reading
 from ...gateway.routes import query_of
-from ..conversion.terms import AGENT_CAPABILITIES, is_multi_role
+from ..conversion.mesos_names import AGENT_CAPABILITIES, is_multi_role
 from ..conversion.translation import Json, domain_field
 from ..master.endpoint_json import attributes_json, by_role, full, resources_json, task_json
 from ..master.process_endpoints import VERSION, answer_json

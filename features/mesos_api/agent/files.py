@@ -49,7 +49,7 @@ VIRTUAL_PATH = re.compile(r"/frameworks/([^/]+)/executors/([^/]+)/runs/([^/]+)(?
 Then = Callable[[Context, PathContents], None]
 
 
-class Files:
+class FileServer:
     """Serves files. Every method that takes a request raises CallError if the request is refused at once."""
 
     def __init__(self, view: AgentView) -> None:

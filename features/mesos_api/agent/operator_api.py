@@ -15,7 +15,7 @@ from ..conversion.translation import Json
 from ..encoding.codec import PROTOBUF, READERS, check_post
 from ..master.operator_messages import framework_info, plain, task_message
 from ..master.process_endpoints import ProcessEndpoints, Reply, reply_to
-from .files import Files
+from .files import FileServer
 from .measurements import Measurements, container_status
 from .nested_containers import RECORDIO, NestedContainers
 from .view import AgentView, ExecutorView, FrameworkView
@@ -32,7 +32,7 @@ class AgentOperatorApi:
         self,
         view: AgentView,
         process: ProcessEndpoints,
-        files: Files,
+        files: FileServer,
         measurements: Measurements,
         nested: NestedContainers,
     ) -> None:

@@ -49,7 +49,7 @@ def read_protobuf(kind: str, body: bytes) -> dict[str, Any]:
     _check_size(body)
     try:
         value = wire.read(kind, body)
-    except wire.Broken:
+    except wire.MalformedMessage:
         raise CallError(400, f"Failed to parse body into {_last(kind)} protobuf") from None
     return _checked(kind, value)
 

@@ -21,18 +21,18 @@ FLOAT = 5
 """Wire types."""
 
 
-class Broken(ValueError):
+class MalformedMessage(ValueError):
     """The bytes are not a valid encoding of the message type."""
 
 
 def read(kind: str, data: bytes) -> dict[str, Any]:
-    """Return the message of this kind in `data`. Raises Broken."""
+    """Return the message of this kind in `data`. Raises MalformedMessage."""
     try:
         if len(data) > 2 * MAX_VALUES:  # a field takes two bytes or more
             _check_count(message(kind), data)
         return normal(kind, _as_dict(message(kind), _class(kind).FromString(data)))
     except (DecodeError, IndexError, UnicodeDecodeError, msgspec.MsgspecError) as error:  # Unicode: the key of a map
-        raise Broken(str(error)) from None
+        raise MalformedMessage(str(error)) from None
 
 
 def write(kind: str, value: dict[str, Any]) -> bytes:
@@ -68,7 +68,7 @@ def _value(field: Field, value: Any) -> Any:
 
 
 def _check_count(kind: Message, data: bytes) -> None:
-    """Raises Broken if `data` has more than MAX_VALUES values, and IndexError if it is cut short. The library has no
+    """Raises MalformedMessage if `data` has more than MAX_VALUES values, and IndexError if it is cut short. The library has no
     such limit, and would build a gigabyte from 16 MiB of empty messages."""
     left = MAX_VALUES
     spans = [(kind.by_number, 0, len(data))]
@@ -81,7 +81,7 @@ def _check_count(kind: Message, data: bytes) -> None:
             elif tag & 7 == VARINT:
                 at = _varint(data, at)[1]
             elif tag & 7 != BYTES:
-                raise Broken(f"field {tag >> 3} is of wire type {tag & 7}, which Mesos does not use")
+                raise MalformedMessage(f"field {tag >> 3} is of wire type {tag & 7}, which Mesos does not use")
             else:
                 length, start = _varint(data, at)
                 at = start + length
@@ -93,7 +93,7 @@ def _check_count(kind: Message, data: bytes) -> None:
                 elif field is not None and field.type not in ("string", "bytes"):
                     left -= length  # packed numbers, of a byte or more each
             if (left := left - 1) < 0:
-                raise Broken(f"more than {MAX_VALUES} values")
+                raise MalformedMessage(f"more than {MAX_VALUES} values")
 
 
 def _varint(data: bytes, at: int) -> tuple[int, int]:
@@ -104,4 +104,4 @@ def _varint(data: bytes, at: int) -> tuple[int, int]:
         at = at + 1
         if data[at - 1] < 128:
             return value, at
-    raise Broken("a number has more than ten bytes")
+    raise MalformedMessage("a number has more than ten bytes")

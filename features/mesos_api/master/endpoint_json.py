@@ -21,7 +21,7 @@ from ....protocol.resources.bundle import MILLI, Attributes, Resource, Resources
 from ....protocol.resources.entry import json_of
 from ...gateway.mirroring.mirror import Mirror
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
-from ..conversion.terms import (
+from ..conversion.mesos_names import (
     AGENT_CAPABILITIES,
     MESOS_VERSION,
     agent_port,

@@ -25,7 +25,7 @@ from ....protocol.resources.bundle import MILLI, Resources, total
 from ...gateway.answers import JSON, CallError, answer, check_method, only_reading
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from ...gateway.routes import READONLY, READWRITE, Route, query_of
-from ..conversion.terms import RECOVERING, is_active, is_listed, offered_by, used_by
+from ..conversion.mesos_names import RECOVERING, is_active, is_listed, offered_by, used_by
 from ..conversion.translation import Json
 from ..encoding.codec import READERS
 from .endpoint_json import (

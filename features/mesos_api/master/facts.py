@@ -16,7 +16,7 @@ from ...gateway.answers import CallError
 from ...gateway.mirroring.feed import Feed
 from ...gateway.mirroring.mirror import Event
 from ...gateway.mirroring.mirrored_state import MirroredState
-from ..conversion.terms import MESOS_VERSION
+from ..conversion.mesos_names import MESOS_VERSION
 from ..conversion.translation import Json, domain_field
 from . import metrics
 from .event_streams import MAX_STREAMS, EventStreams

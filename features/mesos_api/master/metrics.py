@@ -39,7 +39,7 @@ from ...gateway.mirroring.mirror import (
     TaskUpdated,
 )
 from ...gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
-from ..conversion.terms import is_active, is_listed
+from ..conversion.mesos_names import is_active, is_listed
 
 MEASURED = ("cpus", "mem", "disk", "gpus")
 ENDS = ("dropped", "error", "failed", "finished", "gone", "gone_by_operator", "killed", "lost")

@@ -12,7 +12,7 @@ from ....protocol.messages.watching import AgentRow, ExecutorRow, FrameworkRow, 
 from ....protocol.resources.bundle import MILLI, Resource, Resources, total
 from ...gateway.mirroring.mirror import Mirror, Transition
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework, MirroredState
-from ..conversion.terms import (
+from ..conversion.mesos_names import (
     AGENT_CAPABILITIES,
     MESOS_VERSION,
     RECOVERING,

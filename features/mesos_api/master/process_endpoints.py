@@ -14,7 +14,7 @@ from ....protocol.messages.http import HttpRequest
 from ....protocol.ownership import TRUSTED
 from ...gateway.answers import STATUS_TEXTS, CallError, answer, answer_data
 from ...gateway.routes import Route, query_of
-from ..conversion.terms import MESOS_VERSION
+from ..conversion.mesos_names import MESOS_VERSION
 from ..conversion.translation import Json
 from ..encoding.codec import WRITERS, accepted_kind
 from .metrics import Family

@@ -64,8 +64,8 @@ from ....protocol.resources.operations import ResourceOperation
 from ....protocol.senders import Sender
 from ....protocol.task_state import LATEST_STATE, Reason, Source, TaskState
 from ..conversion.container_translation import ignored_fields
+from ..conversion.mesos_names import as_in_mesos
 from ..conversion.operations import KINDS, operation_of, status_event
-from ..conversion.terms import as_in_mesos
 from ..conversion.translation import (
     LOST_STATES,
     REMOTE,
@@ -134,7 +134,7 @@ class HttpFramework(Actor):
         self.tearing_down = False
         """Whether the client has sent TEARDOWN, which is retried until a leader confirms it."""
         self.updates = UpdateQueue(self, request.is_known)
-        self.calls = Calls(self)
+        self.calls = CallTranslator(self)
         self.constraints = OfferConstraints(subscribe, self.info.roles)
         self.unchecked: dict[str, Offer] = {}
         """The offers that wait to be checked against the region and the constraints, by id."""
@@ -570,7 +570,7 @@ MAX_ERROR_CHARS = 500
 """An error's text can quote the call, and is sent for each of its tasks or operations."""
 
 
-class Calls:
+class CallTranslator:
     """Translates calls into messages to the leader. Call types without a method are only logged."""
 
     def __init__(self, proxy: HttpFramework) -> None:

@@ -31,7 +31,7 @@ from ...gateway.answers import HTTP, CallError
 from ...gateway.shell.credentials import PROXY_HEADERS, Credentials
 from ...gateway.shell.driver_marks import DriverMarks
 from ...gateway.shell.fair_queue import FairQueue
-from ...gateway.shell.http_connection import HttpConnection, Request
+from ...gateway.shell.http_connection import HttpConnection, PartialRequest
 from ...gateway.shell.http_server import HttpServer
 from ..conversion.translation import Json
 from ..encoding.codec import read_protobuf, write_protobuf
@@ -88,7 +88,7 @@ class SaslServer(HttpServer):
         name, secret = self._proved[connection]
         return name if self._secrets.sasl_secret(name) == secret else Principal("")
 
-    def identify(self, connection: HttpConnection, request: Request) -> Principal:
+    def identify(self, connection: HttpConnection, request: PartialRequest) -> Principal:
         if request.target.startswith(PREFIX):
             request.stranger_body_bytes = MAX_MESSAGE_BYTES
         return super().identify(connection, request)
@@ -114,7 +114,7 @@ class SaslServer(HttpServer):
         self._drivers.setdefault(connection, {})[gone] = None
         self._disconnect_drivers(connection, keep=MAX_DRIVERS)
 
-    def dispatch(self, exchange: int, connection: HttpConnection, request: Request) -> None:
+    def dispatch(self, exchange: int, connection: HttpConnection, request: PartialRequest) -> None:
         if not request.target.startswith(PREFIX):
             if request.principal and DRIVER.fullmatch(driver := request.headers.get("libprocess-from", "")):
                 self.marks.note(connection, driver)
@@ -135,7 +135,7 @@ class SaslServer(HttpServer):
             response = HttpResponse(exchange, 403, body=str(error).encode())
         self._outlet.send(HTTP, response)
 
-    def _step(self, connection: HttpConnection, request: Request) -> None:
+    def _step(self, connection: HttpConnection, request: PartialRequest) -> None:
         """Answer one message. Raises CallError, whose text holds nothing that the client has chosen."""
         kind = request.path.removeprefix("/master/")
         pending = self._pending.get(connection)
@@ -168,7 +168,7 @@ class SaslServer(HttpServer):
         else:
             raise CallError(403, "The SASL messages are out of order")
 
-    def _peer_of(self, connection: HttpConnection, request: Request) -> str:
+    def _peer_of(self, connection: HttpConnection, request: PartialRequest) -> str:
         if request.principal != ANONYMOUS and not self._secrets.has_sasl():
             raise CallError(403, "No principal has a SASL secret; create one with `mesos-actor init --sasl NAME`")
         # Other clients may share a proxy's connection. A driver sends an empty Host, which no browser can do.

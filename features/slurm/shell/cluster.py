@@ -22,7 +22,7 @@ from ...jobs.shell import orders
 from ...jobs.summary import has_ended, instance_of
 from ..allocation import REQUEST
 from ..hosts import Host, hosts_of, hosts_to_come, kinds_of
-from ..listing import QUERY, Entry, Job, JobId, is_personal, jobs_of
+from ..listing import QUERY, Job, JobId, ListingEntry, is_personal, jobs_of
 from ..options import BadOption
 from ..request import Request
 
@@ -192,7 +192,7 @@ async def read_jobs(
     return jobs
 
 
-def entries_of(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[Entry]:
+def entries_of(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[ListingEntry]:
     """Return the entries that `ids` name; without ids, all."""
     if not ids:
         return [entry for job in jobs for entry in job.entries]

@@ -13,7 +13,7 @@ from ....protocol.errors import InvalidInput
 from .. import hostlist
 from ..allocation import Allocation, Node
 from ..hosts import natural
-from ..listing import LIVE, PENDING, STATES, Entry
+from ..listing import LIVE, PENDING, STATES, ListingEntry
 from ..options import Options, split_gres
 from ..tables.fields import NULL as NULL
 from ..tables.fields import Constant
@@ -72,7 +72,7 @@ def duration(seconds: int, is_short: bool = False) -> str:
     return f"{minutes}:{seconds:02}"
 
 
-def limit(entry: Entry, is_short: bool = False) -> str:
+def limit(entry: ListingEntry, is_short: bool = False) -> str:
     """The time limit."""
     if not entry.job.limit_s:
         return "UNLIMITED"
@@ -116,12 +116,12 @@ def cpu_time(total_ms: int) -> str:
     return duration(seconds)
 
 
-def started_s(entry: Entry) -> int:
+def started_s(entry: ListingEntry) -> int:
     """When it started; 0 if that is not known."""
     return min((run.started_us for run in entry.runs), default=0) // 1_000_000
 
 
-def ended_s(entry: Entry) -> int:
+def ended_s(entry: ListingEntry) -> int:
     """When it ended; 0 if it has not."""
     if entry.state in LIVE:
         return 0
@@ -131,7 +131,7 @@ def ended_s(entry: Entry) -> int:
     return last_task_s or entry.job.ended_s or entry.job.now_s
 
 
-def elapsed_s(entry: Entry) -> int:
+def elapsed_s(entry: ListingEntry) -> int:
     """How long it has run."""
     start_s = started_s(entry)
     if not start_s:
@@ -141,14 +141,14 @@ def elapsed_s(entry: Entry) -> int:
     return max(0, end_s - start_s)
 
 
-def eligible_s(entry: Entry) -> int:
+def eligible_s(entry: ListingEntry) -> int:
     """When it was submitted, or its `--begin`; 0 while it is held or waits for other jobs."""
     if entry.reason.startswith(("JobHeld", "Dependency")):
         return 0
     return max(entry.job.request.submitted_s, entry.job.begin_s)
 
 
-def waited_s(entry: Entry, since_s: int) -> int:
+def waited_s(entry: ListingEntry, since_s: int) -> int:
     """How long it has waited for its start after `since_s`; 0 without that."""
     if not since_s:
         return 0
@@ -156,7 +156,7 @@ def waited_s(entry: Entry, since_s: int) -> int:
     return max(0, until_s - since_s)
 
 
-def array_task_id(entry: Entry) -> str:
+def array_task_id(entry: ListingEntry) -> str:
     """Its indexes in its array."""
     if not entry.job.request.array:
         return "N/A"
@@ -168,12 +168,12 @@ def account_name(role: str) -> str:
     return "default" if role == "*" else role
 
 
-def qos(entry: Entry) -> str:
+def qos(entry: ListingEntry) -> str:
     """The quality of service that it has named."""
     return entry.job.request.variables.get("SLURM_JOB_QOS", "normal")
 
 
-def resources(entry: Entry) -> str:
+def resources(entry: ListingEntry) -> str:
     """What it has on all nodes, as `cpu=2,mem=1G,node=1`."""
     request = entry.job.request
     node_count = len(request.layout)
@@ -187,12 +187,12 @@ def resources(entry: Entry) -> str:
     return ",".join(items)
 
 
-def nodes(entry: Entry) -> str:
+def nodes(entry: ListingEntry) -> str:
     """The list of its nodes; empty before its start."""
     return hostlist.compress(run.host for run in entry.runs)
 
 
-def cpus(entry: Entry) -> int:
+def cpus(entry: ListingEntry) -> int:
     """Its CPUs on all nodes."""
     request = entry.job.request
     allocated = sum(run.cpus_milli for run in entry.runs) // 1_000
@@ -200,14 +200,14 @@ def cpus(entry: Entry) -> int:
     return allocated or requested
 
 
-def batch_host(entry: Entry, otherwise: str) -> str:
+def batch_host(entry: ListingEntry, otherwise: str) -> str:
     """The node that runs its script."""
     if not entry.runs:
         return otherwise
     return entry.runs[0].host
 
 
-def dependency(entry: Entry) -> str:
+def dependency(entry: ListingEntry) -> str:
     """What it waits for."""
     if not entry.reason.startswith("Dependency"):
         return NULL
@@ -218,7 +218,7 @@ def dependency(entry: Entry) -> str:
     return separator.join([*on_ends, *map(str, request.task_dependencies)])
 
 
-def file(entry: Entry, stream: int) -> str:
+def file(entry: ListingEntry, stream: int) -> str:
     """The path of the script's input (0), output (1) or error (2)."""
     job = entry.job
     node = Node(batch_host(entry, otherwise="%N"), cpus=0)
@@ -226,7 +226,7 @@ def file(entry: Entry, stream: int) -> str:
     return posixpath.join(job.request.directory, allocation.file_name(job.request.files[stream]))
 
 
-_FILTERS: dict[str, Callable[[Entry], Iterable[str]]] = {
+_FILTERS: dict[str, Callable[[ListingEntry], Iterable[str]]] = {
     "name": lambda entry: [entry.job.request.name],
     "account": lambda entry: [entry.job.request.account],
     "partition": lambda entry: entry.job.request.partition.split(","),
@@ -240,7 +240,9 @@ _FILTERS: dict[str, Callable[[Entry], Iterable[str]]] = {
 """By option, the values of an entry. It passes if the option lists one of them."""
 
 
-def filter_entries(entries: Iterable[Entry], options: Options, states: str, expands: bool = False) -> list[Entry]:
+def filter_entries(
+    entries: Iterable[ListingEntry], options: Options, states: str, expands: bool = False
+) -> list[ListingEntry]:
     """Return the entries in these states that pass the filters among `options`, one for each line. `expands` gives
     waiting tasks a line each. Raises InvalidInput."""
     wanted_states = set(states.upper().split(","))
@@ -253,7 +255,7 @@ def filter_entries(entries: Iterable[Entry], options: Options, states: str, expa
         users = options["user"].split(",")
         entries = [entry for entry in entries if any(belongs_to(entry.job, user) for user in users)]
 
-    selected: list[Entry] = []
+    selected: list[ListingEntry] = []
     for entry in entries:
         if wanted_states.isdisjoint({entry.state, STATES.get(entry.state), "ALL"}):
             continue
@@ -388,23 +390,23 @@ def _find_field(fields: Mapping[str, T], name: str, option: str) -> T:
     return fields[name]
 
 
-def _real_or_expected_start_s(entry: Entry) -> int:
+def _real_or_expected_start_s(entry: ListingEntry) -> int:
     return started_s(entry) or (entry.place.start_us or 0) // 1_000_000
 
 
-def start_s(entry: Entry) -> int:
+def start_s(entry: ListingEntry) -> int:
     """When it has started, is expected to, or may at the earliest; 0 if that is not known."""
     if entry.place.place:  # its --begin has passed
         return _real_or_expected_start_s(entry)
     return started_s(entry) or entry.job.begin_s
 
 
-def scheduled_nodes(entry: Entry) -> str:
+def scheduled_nodes(entry: ListingEntry) -> str:
     """Where it is expected to start."""
     return hostlist.compress(sorted(entry.place.hosts, key=natural)) or NULL
 
 
-def priority(entry: Entry) -> int:
+def priority(entry: ListingEntry) -> int:
     """As in Slurm, the highest goes first, and a held job has 0. Any other job outside the queue has 1."""
     if entry.job.is_held:
         return 0
@@ -413,7 +415,7 @@ def priority(entry: Entry) -> int:
     return 2 + entry.place.length - entry.place.place
 
 
-def end_s(entry: Entry) -> int:
+def end_s(entry: ListingEntry) -> int:
     """When it has ended, or will reach its time limit; 0 if that is not known."""
     if entry.state not in LIVE:
         return ended_s(entry)
@@ -424,7 +426,7 @@ def end_s(entry: Entry) -> int:
     return 0
 
 
-def gres(entry: Entry) -> str:
+def gres(entry: ListingEntry) -> str:
     """Its generic resources on each node."""
     asked = split_gres(entry.job.request.noted.get("gres", ""))
     if asked:

@@ -14,7 +14,7 @@ from ....protocol.messages.history import QueryHistory
 from ....runtime.client import Client, new_id
 from ..allocation import CLUSTER_NAME
 from ..hosts import natural
-from ..listing import CANCELLED, COMPLETING, LIVE, Entry, Job, JobId, Run
+from ..listing import CANCELLED, COMPLETING, LIVE, Job, JobId, ListingEntry, TaskAttempt
 from ..options import Options, parse_count, parse_time_limit, read_choice
 from ..tables.fields import SACCT_EMPTY
 from ..tables.queries import SACCT
@@ -45,14 +45,14 @@ _HISTORY_KEYS = (
     "agent_id",
     "run_id",
 )
-"""The history's names for the fields of a `Run`."""
+"""The history's names for the fields of a `TaskAttempt`."""
 
 
 class Field(NamedTuple):
     """What `--format` can name. A negative width aligns it left, as it does in that option."""
 
     width: int
-    value: Callable[[Entry], object]
+    value: Callable[[ListingEntry], object]
 
 
 class Column(NamedTuple):
@@ -71,17 +71,17 @@ class Column(NamedTuple):
         return cell.rjust(self.width)
 
 
-def _reserved_s(entry: Entry) -> int:
+def _reserved_s(entry: ListingEntry) -> int:
     return formats.waited_s(entry, formats.eligible_s(entry))
 
 
-def _start(entry: Entry) -> str:
+def _start(entry: ListingEntry) -> str:
     if entry.state in LIVE:
         return date(started_s(entry), otherwise="Unknown")
     return date(started_s(entry), otherwise="None")
 
 
-def _state(entry: Entry) -> str:
+def _state(entry: ListingEntry) -> str:
     if entry.state == COMPLETING:  # only the tasks of a cancelled job are still stopping
         return CANCELLED
     return entry.state
@@ -180,7 +180,7 @@ def parse_column(item: str, widths: Mapping[str, int], command: str) -> Column:
 
 
 def _cells_by_step(
-    entry: Entry, steps: Sequence[JobStep], unit: str, *, with_steps: bool
+    entry: ListingEntry, steps: Sequence[JobStep], unit: str, *, with_steps: bool
 ) -> dict[str, dict[str, object]]:
     """Return a job's lines by the ids of their steps, its own by an empty one. Each has the cells that replace those of
     FIELDS."""
@@ -198,7 +198,7 @@ def _cells_by_step(
     return lines
 
 
-def _cell(name: str, entry: Entry, cells: Mapping[str, object], options: Options) -> str:
+def _cell(name: str, entry: ListingEntry, cells: Mapping[str, object], options: Options) -> str:
     value = cells[name] if name in cells else FIELDS[name].value(entry)
     text = formats.text_of(value)
     if name in ("ReqMem", "ReqTRES", "AllocTRES") and options.keys() & {"units", "noconvert"}:
@@ -226,13 +226,13 @@ async def _add_history(client: Client, jobs: Sequence[Job]) -> None:
     while True:
         rows, cursor = await client.page(QueryHistory(new_id(), "tasks", match, after=cursor))
         for row in rows:
-            run = Run._make(row[key] or 0 for key in _HISTORY_KEYS)
+            run = TaskAttempt._make(row[key] or 0 for key in _HISTORY_KEYS)
             by_id[row["framework_id"]].add_runs([run])
         if not cursor:
             return
 
 
-def _read_entries(options: Options, ids: Sequence[JobId], needs_history: bool) -> list[Entry]:
+def _read_entries(options: Options, ids: Sequence[JobId], needs_history: bool) -> list[ListingEntry]:
     """Return the entries that pass the filters, and that waited or ran between `--starttime` and `--endtime`."""
     since_s = 0
     if "starttime" in options or not ids:
@@ -256,7 +256,7 @@ def _read_entries(options: Options, ids: Sequence[JobId], needs_history: bool) -
     return [entry for entry in entries if _overlaps(entry, since_s, until_s) and _has_wanted_size(entry, options)]
 
 
-def _has_wanted_size(entry: Entry, options: Options) -> bool:
+def _has_wanted_size(entry: ListingEntry, options: Options) -> bool:
     for name, count in (("nnodes", len(entry.job.request.layout)), ("ncpus", formats.cpus(entry))):
         if name in options:
             least, _, most = options[name].partition("-")
@@ -271,7 +271,7 @@ def _has_wanted_size(entry: Entry, options: Options) -> bool:
     return parse_time_limit(shortest) <= entry.job.limit_s <= parse_time_limit(longest)
 
 
-def _overlaps(entry: Entry, since_s: float, until_s: float) -> bool:
+def _overlaps(entry: ListingEntry, since_s: float, until_s: float) -> bool:
     end_s = ended_s(entry) or math.inf
     return entry.job.request.submitted_s <= until_s and end_s >= since_s
 

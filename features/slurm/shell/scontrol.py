@@ -21,7 +21,7 @@ from ...jobs.summary import task_id_of
 from .. import hostlist
 from ..allocation import CLUSTER_NAME
 from ..hosts import Host, natural, partitions_of
-from ..listing import LIVE, RUNNING, Entry, Job, parse_ids
+from ..listing import LIVE, RUNNING, Job, ListingEntry, parse_ids
 from ..options import Options, parse_time_limit, read_count, read_nice
 from ..request import MAX_ARRAY_TASKS
 from ..tables.queries import SCONTROL, SCONTROL_COMMANDS, SCONTROL_SUBJECTS
@@ -55,7 +55,7 @@ Record = Sequence[Mapping[str, object]]
 """The lines of one thing, each with its keys and values."""
 
 
-def _job_record(entry: Entry) -> Record:
+def _job_record(entry: ListingEntry) -> Record:
     request = entry.job.request
     ids: dict[str, object] = {"JobId": entry.raw_id}
     if request.array:
@@ -208,7 +208,7 @@ def _print_records(records: Iterable[Record], is_one_line: bool) -> None:
             print("\n   ".join(lines) + "\n")
 
 
-def _entries(text: str) -> list[Entry]:
+def _entries(text: str) -> list[ListingEntry]:
     """The entries of the jobs in a list; without any, of all recent ones. Raises NotFound."""
     ids = parse_ids(text)
     age_s = None if ids else cluster.MIN_JOB_AGE_S
@@ -267,7 +267,7 @@ def _new_time_limit_s(text: str, present_s: int) -> int:
     return max(60, present_s + change_s)  # 0 would lift the limit
 
 
-def _update_instruction(settings: Options, entry: Entry) -> JsonObject:
+def _update_instruction(settings: Options, entry: ListingEntry) -> JsonObject:
     """The instruction for `scontrol update`."""
     unknown = settings.keys() - {"timelimit", "starttime", "nice", "arraytaskthrottle"}
     if unknown:
@@ -289,7 +289,7 @@ def _update_instruction(settings: Options, entry: Entry) -> JsonObject:
     return changes
 
 
-async def _change_jobs(client: Client, verb: str, entries: Sequence[Entry], settings: Options) -> None:
+async def _change_jobs(client: Client, verb: str, entries: Sequence[ListingEntry], settings: Options) -> None:
     for job, group in groupby(entries, lambda entry: entry.job):
         job_entries = list(group)
         _check_change(verb, job, job_entries)
@@ -311,7 +311,7 @@ async def _change_jobs(client: Client, verb: str, entries: Sequence[Entry], sett
                 await cluster.instruct(client, job, {"do": "requeue", "tasks": tasks})
 
 
-def _check_change(verb: str, job: Job, entries: Sequence[Entry]) -> None:
+def _check_change(verb: str, job: Job, entries: Sequence[ListingEntry]) -> None:
     if not any(entry.state in LIVE for entry in entries):
         raise InvalidInput(f"Job has already finished for job {job.number}; submit it anew")
 

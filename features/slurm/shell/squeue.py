@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from ..allocation import CLUSTER_NAME
-from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, Entry, parse_ids
+from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, ListingEntry, parse_ids
 from ..options import BadOption, Options
 from ..tables.fields import SQUEUE_CONSTANTS
 from ..tables.queries import SQUEUE
@@ -31,101 +31,103 @@ LONG = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R"
 START = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %20Y %R"
 
 
-def _time_left(entry: Entry) -> str:
+def _time_left(entry: ListingEntry) -> str:
     if not entry.job.limit_s:
         return "UNLIMITED"
     return duration(max(0, entry.job.limit_s - elapsed_s(entry)), is_short=True)
 
 
-def _of_component(entry: Entry, value: object) -> object:
+def _of_component(entry: ListingEntry, value: object) -> object:
     return "N/A" if entry.job.component is None else value
 
 
-def _nodes_or_reason(entry: Entry) -> str:
+def _nodes_or_reason(entry: ListingEntry) -> str:
     if entry.state in (RUNNING, COMPLETING, COMPLETED) or entry.reason == "None":
         return formats.nodes(entry)
     return f"({entry.reason})"
 
 
-def _noted_field(letter: str, name: str, header: str, option: str, otherwise: str) -> Field[Entry]:
+def _noted_field(letter: str, name: str, header: str, option: str, otherwise: str) -> Field[ListingEntry]:
     return Field(letter, name, header, lambda entry: entry.job.request.noted.get(option, otherwise))
 
 
-def _variable_field(name: str, header: str, variable: str, otherwise: str = "N/A", prefix: str = "") -> Field[Entry]:
-    def value(entry: Entry) -> str:
+def _variable_field(
+    name: str, header: str, variable: str, otherwise: str = "N/A", prefix: str = ""
+) -> Field[ListingEntry]:
+    def value(entry: ListingEntry) -> str:
         text = entry.job.request.variables.get(variable)
         return prefix + text if text else otherwise
 
     return Field("", name, header, value)
 
 
-def _oversubscribe(entry: Entry) -> str:
+def _oversubscribe(entry: ListingEntry) -> str:
     return "NO" if "exclusive" in entry.job.request.noted else "OK"
 
 
-def _temporary_disk(entry: Entry) -> str:
+def _temporary_disk(entry: ListingEntry) -> str:
     tmp_mib = entry.job.request.tmp_mib
     return formats.size(tmp_mib) if tmp_mib else "0"
 
 
 FIELDS = [
-    Field[Entry]("i", "JobArrayID", "JOBID", lambda entry: entry.id),
-    Field[Entry]("A", "JobID", "JOBID", lambda entry: entry.raw_id),
-    Field[Entry]("F", "ArrayJobID", "ARRAY_JOB_ID", lambda entry: entry.job.number),
-    Field[Entry]("K", "ArrayTaskID", "ARRAY_TASK_ID", formats.array_task_id),
-    Field[Entry]("j", "Name", "NAME", lambda entry: entry.job.request.name),
-    Field[Entry]("u", "UserName", "USER", lambda entry: entry.job.user),
-    Field[Entry]("P", "Partition", "PARTITION", lambda entry: entry.job.request.partition),
-    Field[Entry]("a", "Account", "ACCOUNT", lambda entry: entry.job.request.account or NULL),
-    Field[Entry]("q", "QOS", "QOS", formats.qos),
-    Field[Entry]("k", "Comment", "COMMENT", lambda entry: entry.job.request.comment or NULL),
-    Field[Entry]("o", "Command", "COMMAND", lambda entry: entry.job.request.command),
-    Field[Entry]("Z", "WorkDir", "WORK_DIR", lambda entry: entry.job.request.directory),
-    Field[Entry]("t", "StateCompact", "ST", lambda entry: STATES.get(entry.state, "F")),
-    Field[Entry]("T", "State", "STATE", lambda entry: entry.state),
-    Field[Entry]("r", "Reason", "REASON", lambda entry: entry.reason),
-    Field[Entry]("R", "ReasonList", "NODELIST(REASON)", _nodes_or_reason),
-    Field[Entry]("N", "NodeList", "NODELIST", formats.nodes),
-    Field[Entry]("B", "BatchHost", "EXEC_HOST", lambda entry: formats.batch_host(entry, otherwise="n/a")),
-    Field[Entry]("Y", "SchedNodes", "SCHEDNODES", scheduled_nodes),
-    Field[Entry]("D", "NumNodes", "NODES", lambda entry: len(entry.job.request.layout)),
-    Field[Entry]("C", "NumCPUs", "CPUS", formats.cpus),
-    Field[Entry]("c", "MinCpus", "MIN_CPUS", lambda entry: entry.job.request.cpus),
-    Field[Entry]("", "NumTasks", "TASKS", lambda entry: sum(entry.job.request.layout)),
-    Field[Entry]("m", "MinMemory", "MIN_MEMORY", lambda entry: formats.size(entry.job.request.mem_mib)),
-    Field[Entry]("b", "tres-per-node Gres", "TRES_PER_NODE", gres),
-    Field[Entry]("E", "Dependency", "DEPENDENCY", formats.dependency),
-    Field[Entry]("Q", "PriorityLong", "PRIORITY", priority),
-    Field[Entry]("p", "Priority", "PRIORITY", lambda entry: f"{priority(entry) / 0xFFFF_FFFF:.14f}"),
-    Field[Entry]("y", "Nice", "NICE", lambda entry: entry.job.nice),
-    Field[Entry]("M", "TimeUsed", "TIME", lambda entry: duration(elapsed_s(entry), is_short=True)),
-    Field[Entry]("l", "TimeLimit", "TIME_LIMIT", lambda entry: formats.limit(entry, is_short=True)),
-    Field[Entry]("L", "TimeLeft", "TIME_LEFT", _time_left),
-    Field[Entry]("V", "SubmitTime", "SUBMIT_TIME", lambda entry: date(entry.job.request.submitted_s)),
-    Field[Entry]("S", "StartTime", "START_TIME", lambda entry: date(start_s(entry), "N/A")),
-    Field[Entry]("e", "EndTime", "END_TIME", lambda entry: date(end_s(entry), "N/A")),
-    Field[Entry]("", "exit_code", "EXIT_CODE", lambda entry: entry.exit_code),
-    Field[Entry]("", "HetJobID", "HET_JOB_ID", lambda entry: _of_component(entry, entry.job.number)),
-    Field[Entry]("", "HetJobIDSet", "HET_JOB_ID_SET", lambda entry: _of_component(entry, entry.job.number)),
-    Field[Entry]("", "HetJobOffset", "HET_JOB_OFFSET", lambda entry: _of_component(entry, entry.job.component)),
-    Field[Entry]("", "RestartCnt", "RESTART_COUNT", lambda entry: entry.restarts),
-    Field[Entry]("", "StdOut", "STDOUT", lambda entry: formats.file(entry, 1)),
-    Field[Entry]("", "StdErr", "STDERR", lambda entry: formats.file(entry, 2)),
-    Field[Entry]("", "StdIn", "STDIN", lambda entry: formats.file(entry, 0)),
-    Field[Entry]("", "AccrueTime", "ACCRUE_TIME", lambda entry: date(formats.eligible_s(entry), "N/A")),
-    Field[Entry]("", "EligibleTime", "ELIGIBLE_TIME", lambda entry: date(formats.eligible_s(entry), "N/A")),
-    Field[Entry](
+    Field[ListingEntry]("i", "JobArrayID", "JOBID", lambda entry: entry.id),
+    Field[ListingEntry]("A", "JobID", "JOBID", lambda entry: entry.raw_id),
+    Field[ListingEntry]("F", "ArrayJobID", "ARRAY_JOB_ID", lambda entry: entry.job.number),
+    Field[ListingEntry]("K", "ArrayTaskID", "ARRAY_TASK_ID", formats.array_task_id),
+    Field[ListingEntry]("j", "Name", "NAME", lambda entry: entry.job.request.name),
+    Field[ListingEntry]("u", "UserName", "USER", lambda entry: entry.job.user),
+    Field[ListingEntry]("P", "Partition", "PARTITION", lambda entry: entry.job.request.partition),
+    Field[ListingEntry]("a", "Account", "ACCOUNT", lambda entry: entry.job.request.account or NULL),
+    Field[ListingEntry]("q", "QOS", "QOS", formats.qos),
+    Field[ListingEntry]("k", "Comment", "COMMENT", lambda entry: entry.job.request.comment or NULL),
+    Field[ListingEntry]("o", "Command", "COMMAND", lambda entry: entry.job.request.command),
+    Field[ListingEntry]("Z", "WorkDir", "WORK_DIR", lambda entry: entry.job.request.directory),
+    Field[ListingEntry]("t", "StateCompact", "ST", lambda entry: STATES.get(entry.state, "F")),
+    Field[ListingEntry]("T", "State", "STATE", lambda entry: entry.state),
+    Field[ListingEntry]("r", "Reason", "REASON", lambda entry: entry.reason),
+    Field[ListingEntry]("R", "ReasonList", "NODELIST(REASON)", _nodes_or_reason),
+    Field[ListingEntry]("N", "NodeList", "NODELIST", formats.nodes),
+    Field[ListingEntry]("B", "BatchHost", "EXEC_HOST", lambda entry: formats.batch_host(entry, otherwise="n/a")),
+    Field[ListingEntry]("Y", "SchedNodes", "SCHEDNODES", scheduled_nodes),
+    Field[ListingEntry]("D", "NumNodes", "NODES", lambda entry: len(entry.job.request.layout)),
+    Field[ListingEntry]("C", "NumCPUs", "CPUS", formats.cpus),
+    Field[ListingEntry]("c", "MinCpus", "MIN_CPUS", lambda entry: entry.job.request.cpus),
+    Field[ListingEntry]("", "NumTasks", "TASKS", lambda entry: sum(entry.job.request.layout)),
+    Field[ListingEntry]("m", "MinMemory", "MIN_MEMORY", lambda entry: formats.size(entry.job.request.mem_mib)),
+    Field[ListingEntry]("b", "tres-per-node Gres", "TRES_PER_NODE", gres),
+    Field[ListingEntry]("E", "Dependency", "DEPENDENCY", formats.dependency),
+    Field[ListingEntry]("Q", "PriorityLong", "PRIORITY", priority),
+    Field[ListingEntry]("p", "Priority", "PRIORITY", lambda entry: f"{priority(entry) / 0xFFFF_FFFF:.14f}"),
+    Field[ListingEntry]("y", "Nice", "NICE", lambda entry: entry.job.nice),
+    Field[ListingEntry]("M", "TimeUsed", "TIME", lambda entry: duration(elapsed_s(entry), is_short=True)),
+    Field[ListingEntry]("l", "TimeLimit", "TIME_LIMIT", lambda entry: formats.limit(entry, is_short=True)),
+    Field[ListingEntry]("L", "TimeLeft", "TIME_LEFT", _time_left),
+    Field[ListingEntry]("V", "SubmitTime", "SUBMIT_TIME", lambda entry: date(entry.job.request.submitted_s)),
+    Field[ListingEntry]("S", "StartTime", "START_TIME", lambda entry: date(start_s(entry), "N/A")),
+    Field[ListingEntry]("e", "EndTime", "END_TIME", lambda entry: date(end_s(entry), "N/A")),
+    Field[ListingEntry]("", "exit_code", "EXIT_CODE", lambda entry: entry.exit_code),
+    Field[ListingEntry]("", "HetJobID", "HET_JOB_ID", lambda entry: _of_component(entry, entry.job.number)),
+    Field[ListingEntry]("", "HetJobIDSet", "HET_JOB_ID_SET", lambda entry: _of_component(entry, entry.job.number)),
+    Field[ListingEntry]("", "HetJobOffset", "HET_JOB_OFFSET", lambda entry: _of_component(entry, entry.job.component)),
+    Field[ListingEntry]("", "RestartCnt", "RESTART_COUNT", lambda entry: entry.restarts),
+    Field[ListingEntry]("", "StdOut", "STDOUT", lambda entry: formats.file(entry, 1)),
+    Field[ListingEntry]("", "StdErr", "STDERR", lambda entry: formats.file(entry, 2)),
+    Field[ListingEntry]("", "StdIn", "STDIN", lambda entry: formats.file(entry, 0)),
+    Field[ListingEntry]("", "AccrueTime", "ACCRUE_TIME", lambda entry: date(formats.eligible_s(entry), "N/A")),
+    Field[ListingEntry]("", "EligibleTime", "ELIGIBLE_TIME", lambda entry: date(formats.eligible_s(entry), "N/A")),
+    Field[ListingEntry](
         "", "PendingTime", "PENDING_TIME", lambda entry: formats.waited_s(entry, entry.job.request.submitted_s)
     ),
-    Field[Entry]("", "AllocNodes", "ALLOC_NODES", lambda entry: entry.job.request.submit_host),
-    Field[Entry]("", "BatchFlag", "BATCH_FLAG", lambda entry: int(entry.job.request.is_batch)),
-    Field[Entry]("", "Cluster", "CLUSTER", lambda _: CLUSTER_NAME),
-    Field[Entry]("", "MaxCPUs", "MAX_CPUS", formats.cpus),
-    Field[Entry]("", "MaxNodes", "MAX_NODES", lambda entry: len(entry.job.request.layout)),
-    Field[Entry]("", "Requeue", "REQUEUE", lambda entry: int(entry.job.request.may_requeue)),
-    Field[Entry]("", "tres-alloc tres", "TRES_ALLOC", formats.resources),
-    Field[Entry]("d", "MinTmpDisk", "MIN_TMP_DISK", _temporary_disk),
-    Field[Entry]("h", "OverSubscribe", "OVER_SUBSCRIBE", _oversubscribe),
+    Field[ListingEntry]("", "AllocNodes", "ALLOC_NODES", lambda entry: entry.job.request.submit_host),
+    Field[ListingEntry]("", "BatchFlag", "BATCH_FLAG", lambda entry: int(entry.job.request.is_batch)),
+    Field[ListingEntry]("", "Cluster", "CLUSTER", lambda _: CLUSTER_NAME),
+    Field[ListingEntry]("", "MaxCPUs", "MAX_CPUS", formats.cpus),
+    Field[ListingEntry]("", "MaxNodes", "MAX_NODES", lambda entry: len(entry.job.request.layout)),
+    Field[ListingEntry]("", "Requeue", "REQUEUE", lambda entry: int(entry.job.request.may_requeue)),
+    Field[ListingEntry]("", "tres-alloc tres", "TRES_ALLOC", formats.resources),
+    Field[ListingEntry]("d", "MinTmpDisk", "MIN_TMP_DISK", _temporary_disk),
+    Field[ListingEntry]("h", "OverSubscribe", "OVER_SUBSCRIBE", _oversubscribe),
     _noted_field("f", "Feature", "FEATURES", "constraint", otherwise=NULL),
     _noted_field("n", "ReqNodes", "REQ_NODES", "nodelist", otherwise=""),
     _noted_field("x", "ExcNodes", "EXC_NODES", "exclude", otherwise=""),
@@ -140,7 +142,7 @@ FIELDS = [
 ]
 _UNCONVERTED_FIELDS = [
     *FIELDS,
-    Field[Entry]("m", "MinMemory", "MIN_MEMORY", lambda entry: f"{entry.job.request.mem_mib}M"),
+    Field[ListingEntry]("m", "MinMemory", "MIN_MEMORY", lambda entry: f"{entry.job.request.mem_mib}M"),
 ]
 """For `--noconvert`. Of two fields with one name, the later counts."""
 

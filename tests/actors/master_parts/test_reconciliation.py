@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.master_parts import reconciliation as reconcile
 from mesos_actor.actors.master_parts.reconciliation import Backlog
 from mesos_actor.actors.master_parts.sessions import Postponed
-from mesos_actor.actors.registry_client import MAX_REQUESTS, Pending, Request
+from mesos_actor.actors.registry_client import MAX_REQUESTS, Pending, PendingRequest
 from mesos_actor.actors.tables.entries import FrameworkEntry, TaskEntry
 from mesos_actor.actors.tables.failure_detector import FailureDetector
 from mesos_actor.actors.task_history import MAX_HISTORY, note
@@ -142,9 +142,9 @@ def test_a_history_keeps_its_beginning_and_its_end() -> None:
 # -- pending
 
 
-def request(name: str, kind: str = "who") -> Request:
+def request(name: str, kind: str = "who") -> PendingRequest:
     message = WhoLeads() if kind == "who" else Teardown("f")  # type: ignore[arg-type]
-    return Request(Address(f"{name}/x"), Principal("p"), message)
+    return PendingRequest(Address(f"{name}/x"), Principal("p"), message)
 
 
 def test_a_repeat_takes_the_place_of_what_was_sent_before() -> None:

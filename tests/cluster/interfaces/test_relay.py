@@ -28,7 +28,7 @@ def first_byte(master: str, word: str, target: str) -> bytes:
     """What the target says first through the master's relay; empty if the request is not granted."""
 
     async def ask() -> bytes:
-        with await open_connection(master, socks.Request(socks.CONNECT, word, *split(target))) as connection:
+        with await open_connection(master, socks.SocksRequest(socks.CONNECT, word, *split(target))) as connection:
             return await receive(connection, 1)
 
     try:
@@ -96,7 +96,7 @@ def test_one_address_gets_half_of_the_relays_and_closed_ones_make_room() -> None
 
         def ask(origin: str) -> bool:
             opened.enter_context(socket.create_connection(server.getsockname(), source_address=(origin, 0)))
-            return requests.add(opened.enter_context(server.accept()[0]), socks.Request(1, requests.word, "h", 1))
+            return requests.add(opened.enter_context(server.accept()[0]), socks.SocksRequest(1, requests.word, "h", 1))
 
         assert [sum(ask(f"127.0.0.{number}") for _ in range(8)) for number in (1, 2, 3)] == [4, 2, 1]
         requests.expire(float("inf"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from mesos_actor.features.commands.reads import Cursor
+from mesos_actor.features.commands.reads import OutputCursor
 from mesos_actor.features.commands.results import CommandResult, CommandState
 from mesos_actor.features.commands.runs import Chunk, CommandRun
 from mesos_actor.features.commands.scheduler import Read, Request
@@ -46,7 +46,7 @@ class Bench:
         self.sim.check()
         return self.user.records[run].results[0]
 
-    def read(self, cursor: Cursor) -> Chunk:
+    def read(self, cursor: OutputCursor) -> Chunk:
         chunks: list[Chunk] = []
         self.post(Read(cursor, chunks.append))
         self.sim.until(lambda: bool(chunks), 60)

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.features.commands.input import PIECE_BYTES, REPEATABLE_BYTES, InputRead, Window
+from mesos_actor.features.commands.input import PIECE_BYTES, REPEATABLE_BYTES, InputBuffer, InputRead
 from mesos_actor.protocol.messages.containers import FileData, WriteFile
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.simulation.world import containers as fake
@@ -149,7 +149,7 @@ def test_an_input_that_cannot_be_read_fails_the_task(monkeypatch: pytest.MonkeyP
 @pytest.mark.slow
 @given(st.lists(st.integers(1, 2 * PIECE_BYTES), max_size=12))
 def test_what_is_kept_of_a_pipe_is_bounded(sizes: list[int]) -> None:
-    window, taken = Window(repeatable=False), 0
+    window, taken = InputBuffer(repeatable=False), 0
     for size in sizes:
         window.add(InputRead(window.end_bytes, bytes(size)), taken)
         assert len(window.data) <= REPEATABLE_BYTES + 2 * PIECE_BYTES

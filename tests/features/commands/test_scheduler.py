@@ -9,11 +9,11 @@ import pytest
 
 from mesos_actor.actors.file_cursor import FileCursor
 from mesos_actor.features.commands import runs
-from mesos_actor.features.commands.reads import Cursor
+from mesos_actor.features.commands.reads import OutputCursor
 from mesos_actor.features.commands.results import CommandResult, CommandState
 from mesos_actor.features.commands.runs import Chunk, CommandRun
 from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Kill, Signal
-from mesos_actor.features.jobs.batch.attempts import End
+from mesos_actor.features.jobs.batch.attempts import AttemptEnd
 from mesos_actor.features.jobs.specs.task_shape import CarriedFile
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
@@ -244,12 +244,12 @@ def test_reads_cover_attempts_gaps_and_missing_files() -> None:
     noisy = Run(stdout=b"0123456789", dropped_bytes=4, exit_status=1, duration_us=1_000_000)
     bench = Bench(1, runs=lambda launch: noisy if launch.command.argv == ("noisy",) else run_of(launch))
     run = bench.submit("noisy", retries=1)
-    cursor = Cursor(run, "stdout", follow=True)
+    cursor = OutputCursor(run, "stdout", follow=True)
 
     assert [bench.read(cursor) for _ in range(3)] == [Chunk(b"456789", skipped_bytes=4)] * 2 + [Chunk()]
-    assert bench.read(Cursor(run, "stdout", follow=False, position=FileCursor(-2))) == Chunk(b"89")
-    assert "No such file" in bench.read(Cursor(run, "missing", follow=True)).error
-    assert bench.read(Cursor(bench.submit("no-such-program"), "stdout", follow=True)) == Chunk()
+    assert bench.read(OutputCursor(run, "stdout", follow=False, position=FileCursor(-2))) == Chunk(b"89")
+    assert "No such file" in bench.read(OutputCursor(run, "missing", follow=True)).error
+    assert bench.read(OutputCursor(bench.submit("no-such-program"), "stdout", follow=True)) == Chunk()
 
 
 @pytest.mark.parametrize(("kill", "states"), [(True, [KILLED, KILLED]), (False, [FINISHED, FINISHED])])
@@ -296,7 +296,7 @@ def every_dropped_task_counts_as_never_started(patch: pytest.MonkeyPatch) -> Non
 
 
 def lost_jobs_run_again(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(runs, "end_of_command", lambda _attempt, _status: End.LOST)
+    patch.setattr(runs, "end_of_command", lambda _attempt, _status: AttemptEnd.LOST)
 
 
 def the_result_does_not_wait_for_the_output(patch: pytest.MonkeyPatch) -> None:

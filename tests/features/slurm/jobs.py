@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from mesos_actor.features.slurm.allocation import Allocation, Node
 from mesos_actor.features.slurm.hosts import Host
 from mesos_actor.features.slurm.options import parse
-from mesos_actor.features.slurm.planning import Origin, Plan, plan
+from mesos_actor.features.slurm.planning import JobPlan, Origin, plan
 from mesos_actor.features.slurm.request import NO_INDEX
 from mesos_actor.features.slurm.tables.jobs import SBATCH
 from mesos_actor.protocol.ids import FrameworkId
@@ -17,7 +17,7 @@ def host(name: str, cpus: int = 4, mem_mib: int = 1_024, gpus: int = 0, **attrib
     return Host(name, "idle", cpus, mem_mib, gpus, 0, 0, attributes)
 
 
-def planned(line: str, hosts: Sequence[Host] = (host("n1"), host("n2"))) -> Plan:
+def planned(line: str, hosts: Sequence[Host] = (host("n1"), host("n2"))) -> JobPlan:
     options = parse(SBATCH, line.split(), True)[0]
     return plan(options, Origin("ann", "login", "/home/ann", 1, "job.sh"), hosts, 10 * ("signal" in options))
 

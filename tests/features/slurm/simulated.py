@@ -8,7 +8,7 @@ from typing import Any
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.slurm import mail
 from mesos_actor.features.slurm.allocation import Allocation
-from mesos_actor.features.slurm.listing import LIVE, QUERY, Entry, jobs_of
+from mesos_actor.features.slurm.listing import LIVE, QUERY, ListingEntry, jobs_of
 from mesos_actor.features.slurm.planning import batch_of
 from mesos_actor.features.slurm.request import LABEL
 from mesos_actor.features.slurm.scheduler import SlurmJob
@@ -46,7 +46,7 @@ def sbatch(
     return FrameworkId(data_of(ask(sim, message, principal)))
 
 
-def entries(sim: SimCluster) -> list[Entry]:
+def entries(sim: SimCluster) -> list[ListingEntry]:
     return [one for job in jobs_of(rows(sim, QUERY)) for entry in job.entries for one in entry.one_by_one()]
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.isolation.cgroups.host import SELF, Found, find
+from mesos_actor.isolation.cgroups.host import SELF, CgroupSupport, find
 
 V1 = "25 20 0:21 / {root}/{name} rw - cgroup cgroup rw,{name}\n"
 
@@ -40,7 +40,7 @@ class FakeHost:
             (directory / name).write_text(content + "\n")
         return directory
 
-    def find(self, root: str = "") -> Found:
+    def find(self, root: str = "") -> CgroupSupport:
         (self.proc / "self/mountinfo").write_text(self.mounts)
         return find(root, proc=str(self.proc), run=str(self.run))
 
@@ -50,7 +50,7 @@ def host(tmp_path: Path) -> FakeHost:
     return FakeHost(tmp_path)
 
 
-def texts(found: Found) -> list[str]:
+def texts(found: CgroupSupport) -> list[str]:
     return [str(entry) for entry in found.missing]
 
 
@@ -59,7 +59,7 @@ def test_own_cgroup_is_found(host: FakeHost) -> None:
     own = host.cgroup("/a.slice/b.service")
     host.place("/a.slice/b.service")
 
-    assert host.find() == Found(str(own), ("cpu", "memory", "pids", "io"))
+    assert host.find() == CgroupSupport(str(own), ("cpu", "memory", "pids", "io"))
 
 
 def test_agent_that_stepped_aside_before_finds_the_same_again(host: FakeHost) -> None:
@@ -67,7 +67,7 @@ def test_agent_that_stepped_aside_before_finds_the_same_again(host: FakeHost) ->
     own = host.cgroup("/b.service")
     host.place(f"/b.service/{SELF}")
 
-    assert host.find() == Found(str(own), ("cpu", "memory", "pids", "io"))
+    assert host.find() == CgroupSupport(str(own), ("cpu", "memory", "pids", "io"))
 
 
 def test_mount_of_a_part_of_the_tree(host: FakeHost) -> None:
@@ -84,7 +84,7 @@ def test_given_root_wins(host: FakeHost) -> None:
     host.mount()
     own = host.cgroup("/given")
 
-    assert host.find(f"{own}/") == Found(str(own), ("cpu", "memory", "pids", "io"))
+    assert host.find(f"{own}/") == CgroupSupport(str(own), ("cpu", "memory", "pids", "io"))
     assert "is not a cgroup of v2" in texts(host.find(str(host.proc)))[0]
 
 

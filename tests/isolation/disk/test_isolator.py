@@ -13,7 +13,7 @@ from mesos_actor.isolation.disk import usage as disk_watch
 from mesos_actor.isolation.disk.isolator import WALK_EVERY, DiskIsolator
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT, HEADROOM_BYTES
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
-from mesos_actor.isolation.disk.usage import Round, Target
+from mesos_actor.isolation.disk.usage import Round, ScanTarget
 from mesos_actor.isolation.pipeline.isolator import Contribution, IsolatorError, Limitation
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
@@ -231,7 +231,7 @@ def test_many_are_looked_at_side_by_side_and_everything_is_let_go(
         path.mkdir()
         for name in range(50 if number == 0 else 2):
             (path / str(name)).touch()
-        targets.append(Target(ContainerId(str(number)), str(path), 1 << 30))
+        targets.append(ScanTarget(ContainerId(str(number)), str(path), 1 << 30))
     order: list[str] = []
     most = 0
     with same_descriptors():

@@ -14,7 +14,7 @@ from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.network import isolator as connections
 from mesos_actor.isolation.network.commands import Connection, NetworkError, NetworkHost, Ran, run_program
 from mesos_actor.isolation.network.isolator import ConnectionSweeper, NetworkIsolator
-from mesos_actor.isolation.network.plan import Endpoint, Plan
+from mesos_actor.isolation.network.plan import Endpoint, NetworkPlan
 from mesos_actor.isolation.pipeline.isolator import IsolatorError
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.errors import InvalidInput
@@ -292,10 +292,10 @@ def test_programs_are_told_by_their_input_and_their_words_are_kept(tmp_path: Pat
     bare = NetworkHost(lambda argv, told: Ran(0, "words"), tmp_path, path="/nowhere")
     assert (bare.namespaces("ma"), bare.has_link("lo"), bare.has_link("ma0123abcd-br")) == ([], True, False)
     with pytest.raises(NetworkError, match="install iproute2"):
-        bare.make_bridge(Plan(KEY, "172.30.0.0/16"))
+        bare.make_bridge(NetworkPlan(KEY, "172.30.0.0/16"))
     lazy = NetworkHost(lambda argv, told: Ran(0, "[]"), tmp_path)
     with pytest.raises(NetworkError, match="cannot set /proc/sys/net/ipv4"):
-        lazy.make_bridge(Plan(KEY, "172.30.0.0/16"))
+        lazy.make_bridge(NetworkPlan(KEY, "172.30.0.0/16"))
 
 
 def test_a_group_shares_one_namespace_until_its_last_container_is_gone(host: PretendedNetwork) -> None:

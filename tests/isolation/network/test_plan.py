@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.isolation.network.plan import FIRST, Endpoint, Plan, described, free_number, overlap, resolver
+from mesos_actor.isolation.network.plan import FIRST, Endpoint, NetworkPlan, described, free_number, overlap, resolver
 from mesos_actor.isolation.network.rules import no_rules, rules
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.values import PortMapping
 
-PLAN = Plan("0123abcd", "172.30.0.0/16")
+PLAN = NetworkPlan("0123abcd", "172.30.0.0/16")
 
 
 def endpoint(number: int, *ports: PortMapping, made_ns: int = 0) -> Endpoint:
@@ -38,7 +38,7 @@ def test_links_are_made_in_their_order() -> None:
         "link set dev ma0123abcd-2 addrgenmode none",
         "link set dev ma0123abcd-2 master ma0123abcd-br up",
     ]
-    assert Plan("0123abcd", "172.30.0.0/16", ipv6=False).inside_lines(2) == [
+    assert NetworkPlan("0123abcd", "172.30.0.0/16", ipv6=False).inside_lines(2) == [
         "link set dev lo up",
         "address add 172.30.0.2/16 dev eth0",
         "link set dev eth0 up",

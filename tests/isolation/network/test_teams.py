@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from mesos_actor.isolation.network.isolator import NetworkIsolator
-from mesos_actor.isolation.network.plan import Endpoint, Plan
+from mesos_actor.isolation.network.plan import Endpoint, NetworkPlan
 from mesos_actor.isolation.network.rules import port_owners, rules
 from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation, PeriodicIsolator
 from mesos_actor.protocol.ids import ContainerId
@@ -122,7 +122,7 @@ def test_a_port_leads_to_its_newest_owner(owners: list[tuple[set[int], bool]]) -
         else:
             endpoints.append(replace(one, ports=tuple(PortMapping(port, port) for port in ports)))
         expected |= dict.fromkeys(ports, one.address)
-    table, found = rules(Plan(KEY, SUBNET), endpoints), dict[int, str]()
+    table, found = rules(NetworkPlan(KEY, SUBNET), endpoints), dict[int, str]()
     for span, _, address in map(str.split, elements(table, "ranges")):
         for port in range(int(span[0]), int(span[-1]) + 1):
             assert port not in found, "nftables refuses ranges that overlap"
@@ -136,6 +136,6 @@ def test_many_separate_ports_do_not_slow_every_launch() -> None:
     firsts = range(1_024, 33_024, 16)
     endpoints = [replace(one, port_ranges=tuple((at, at) for at in range(first, first + 16, 2))) for first in firsts]
     started_s = time.process_time()
-    table = rules(Plan(KEY, SUBNET), endpoints)
+    table = rules(NetworkPlan(KEY, SUBNET), endpoints)
     assert time.process_time() - started_s < 1
     assert len(elements(table, "ranges")) == 16_000

@@ -17,7 +17,7 @@ import pytest
 import zstandard
 
 from mesos_actor.isolation.pipeline.archive import unpack
-from mesos_actor.isolation.pipeline.fetch_target import Target
+from mesos_actor.isolation.pipeline.fetch_target import FetchTarget
 from mesos_actor.isolation.pipeline.helper_process import FetchError
 
 MIB = 1 << 20
@@ -31,7 +31,7 @@ def sandbox(tmp_path: Path) -> Path:
 
 
 def get(sandbox: Path, path: Path, below: str = "", max_bytes: int = MIB, max_members: int = 1_000) -> None:
-    with Target(str(sandbox), max_bytes, lambda: None) as target, path.open("rb") as source:
+    with FetchTarget(str(sandbox), max_bytes, lambda: None) as target, path.open("rb") as source:
         unpack(path.name, source, target, tuple(below.split()), max_members)
 
 

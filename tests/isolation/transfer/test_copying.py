@@ -19,7 +19,7 @@ from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.isolation.transfer import link
 from mesos_actor.isolation.transfer.owners import Owners
 from mesos_actor.isolation.transfer.reading import read_volume, survey_volumes
-from mesos_actor.isolation.transfer.records import MAX_DEPTH, Account, Begin, Data, Finish, HardLink, Record, Survey
+from mesos_actor.isolation.transfer.records import MAX_DEPTH, Begin, Data, Finish, HardLink, Record, Survey, UnixAccount
 from mesos_actor.isolation.transfer.writing import VolumeWriter
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId
@@ -137,7 +137,7 @@ def test_a_tree_that_is_too_deep_is_refused_before_anything_stops(old: Path) -> 
 
 def test_a_teams_ids_follow_its_name_and_no_others(new: Path) -> None:
     ranges = ranges_beside(new)
-    survey = Survey(accounts=[Account("7001:7002", 5001, 5002, FIRST_ID), Account("8001:8001", 6001, 6001)])
+    survey = Survey(accounts=[UnixAccount("7001:7002", 5001, 5002, FIRST_ID), UnixAccount("8001:8001", 6001, 6001)])
 
     owners = Owners(survey, ["7001:7002"], ranges)
 
@@ -149,7 +149,7 @@ def test_a_teams_ids_follow_its_name_and_no_others(new: Path) -> None:
 
 @pytest.mark.slow
 def test_an_owner_without_an_account_is_refused(new: Path) -> None:
-    survey = Survey(user_ids={5001}, accounts=[Account("no-such-user", 5001, 5001)])
+    survey = Survey(user_ids={5001}, accounts=[UnixAccount("no-such-user", 5001, 5001)])
 
     with pytest.raises(InvalidInput, match="no Unix user 'no-such-user'"):
         Owners(survey, ["no-such-user"], ranges_beside(new))

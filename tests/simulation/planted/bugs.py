@@ -345,8 +345,8 @@ SIGHTED = (
         "jobs",
         "A preemption or a drain fails a batch that has no retries.",
         "features.jobs.batch.attempts",
-        old="elif end in (End.UNFINISHED, End.FAILED, End.INVALID):",
-        new="elif end in (End.UNFINISHED, End.FAILED, End.INVALID, End.EVICTED):",
+        old="elif end in (AttemptEnd.UNFINISHED, AttemptEnd.FAILED, AttemptEnd.INVALID):",
+        new="elif end in (AttemptEnd.UNFINISHED, AttemptEnd.FAILED, AttemptEnd.INVALID, AttemptEnd.EVICTED):",
     ),
     Bug(
         "max-running-off-by-one",

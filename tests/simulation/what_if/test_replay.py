@@ -9,14 +9,16 @@ import pytest
 from mesos_actor.protocol.messages.history import TaskHistory
 from mesos_actor.simulation.what_if.history import HistoryReader
 from mesos_actor.simulation.what_if.replay import Replay
-from mesos_actor.simulation.what_if.workload import Job, Size, Workload, parse_hosts
+from mesos_actor.simulation.what_if.workload import LoggedJob, Size, Workload, parse_hosts
 
 
-def job(submit_s: float, *run_times_s: float, **fields: Any) -> Job:
-    return Job(source="", user="ada", submit_s=submit_s, run_times_s=run_times_s, size=Size(1000, 64, 0), **fields)
+def job(submit_s: float, *run_times_s: float, **fields: Any) -> LoggedJob:
+    return LoggedJob(
+        source="", user="ada", submit_s=submit_s, run_times_s=run_times_s, size=Size(1000, 64, 0), **fields
+    )
 
 
-def workload_of(*jobs: Job) -> Workload:
+def workload_of(*jobs: LoggedJob) -> Workload:
     workload = Workload()
     workload.hosts = parse_hosts(["2x1,1024"])
     workload.jobs = list(jobs)

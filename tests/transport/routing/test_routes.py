@@ -97,7 +97,10 @@ def test_a_relay_is_used_only_while_the_direct_route_does_not_work(names: NameSe
             with socket.socket() as worker:
                 worker.bind(("127.0.0.1", 0))
                 port = worker.getsockname()[1]
-                node, relayed = f"tcp://127.0.0.1:{port}", Route(address, socks.Request(1, "pass", "127.0.0.1", port))
+                node, relayed = (
+                    f"tcp://127.0.0.1:{port}",
+                    Route(address, socks.SocksRequest(1, "pass", "127.0.0.1", port)),
+                )
                 assert await ways.find(node) == ways.usual(node) == relayed
                 worker.listen()
                 assert await ways.find_other(node, relayed) == Route(f"127.0.0.1:{port}")
@@ -107,7 +110,7 @@ def test_a_relay_is_used_only_while_the_direct_route_does_not_work(names: NameSe
 
 @given(st.binary(min_size=1, max_size=20), st.integers(0, 60))
 def test_a_request_is_decoded_only_when_it_is_whole(noise: bytes, cut: int) -> None:
-    request = socks.Request(socks.CONNECT, "0" * 32, "[fd77::1]", 5050)
+    request = socks.SocksRequest(socks.CONNECT, "0" * 32, "[fd77::1]", 5050)
     data = request.encode()
 
     assert socks.decode(data[:cut]) == (request if cut >= len(data) else None)
@@ -120,7 +123,7 @@ def test_a_bridge_outlasts_a_refusal_and_passes_on_the_last_words(monkeypatch: p
     with socket.create_server(("127.0.0.1", 0)) as relay, zmq.Context() as context:
         relay.settimeout(30)
         stream = context.socket(zmq.STREAM)
-        bridge = Route("{}:{}".format(*relay.getsockname()), socks.Request(1, "pass", "h", 1)).connect(stream)
+        bridge = Route("{}:{}".format(*relay.getsockname()), socks.SocksRequest(1, "pass", "h", 1)).connect(stream)
         assert bridge is not None and not stream.socks_proxy
         relay.accept()[0].close()
         with relay.accept()[0] as granted, granted.makefile("rb") as received:

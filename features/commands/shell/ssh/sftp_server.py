@@ -59,7 +59,7 @@ class Attributes(NamedTuple):
             os.chown(file, *self.owner)
 
 
-class Request(io.BytesIO):
+class SftpPacket(io.BytesIO):
     """A packet. Each method takes its next field."""
 
     def number(self, size_bytes: int = 4) -> int:
@@ -123,7 +123,7 @@ class Server:
         #: The descriptor of a directory -> the names that the client has not got yet.
         self._unlisted: dict[int, list[str]] = {}
         #: By the number of a request, or by the name of an extension.
-        self._handlers: dict[int | bytes, Callable[[Request], Reply | None]] = {
+        self._handlers: dict[int | bytes, Callable[[SftpPacket], Reply | None]] = {
             3: self._open_file,
             4: self._close,
             5: self._read,
@@ -148,7 +148,7 @@ class Server:
             b"fsync@openssh.com": lambda request: os.fsync(self._descriptor(request)),
         }
 
-    def answer(self, request: Request) -> bytes:
+    def answer(self, request: SftpPacket) -> bytes:
         """Return the packet that answers a request."""
         kind = request.number(1)
         if kind == INIT:
@@ -159,7 +159,7 @@ class Server:
         reply = self._handle(kind, request)
         return bytes([reply.kind]) + _number(request_id) + reply.body
 
-    def _handle(self, kind: int | bytes, request: Request) -> Reply:
+    def _handle(self, kind: int | bytes, request: SftpPacket) -> Reply:
         if kind not in self._handlers:
             return _status(UNSUPPORTED, "Operation unsupported")
         try:
@@ -167,7 +167,7 @@ class Server:
         except OSError as error:
             return _status(STATUS_OF_ERROR.get(error.errno, FAILURE), error.strerror or "")
 
-    def _descriptor(self, request: Request) -> int:
+    def _descriptor(self, request: SftpPacket) -> int:
         handle = request.string()
         if handle not in self._open:
             raise OSError(errno.EBADF, "No such handle")
@@ -178,41 +178,41 @@ class Server:
         self._open[handle] = descriptor
         return Reply(HANDLE, _string(handle))
 
-    def _open_file(self, request: Request) -> Reply:
+    def _open_file(self, request: SftpPacket) -> Reply:
         path = request.string()
         asked = request.number()
         mode = request.attributes().mode
         flags = ACCESS_MODES[asked & 3] | sum(flag for bit, flag in OPEN_FLAGS.items() if asked & bit)
         return self._give_handle(os.open(path, flags, 0o666 if mode is None else mode))
 
-    def _close(self, request: Request) -> None:
+    def _close(self, request: SftpPacket) -> None:
         descriptor = self._descriptor(request)
         del self._open[_number(descriptor)]
         self._unlisted.pop(descriptor, None)
         os.close(descriptor)
 
-    def _read(self, request: Request) -> Reply:
+    def _read(self, request: SftpPacket) -> Reply:
         descriptor = self._descriptor(request)
         offset_bytes = request.number(8)
         data = os.pread(descriptor, min(request.number(), MAX_READ_BYTES), offset_bytes)
         return Reply(DATA, _string(data)) if data else _status(EOF)
 
-    def _write(self, request: Request) -> None:
+    def _write(self, request: SftpPacket) -> None:
         descriptor = self._descriptor(request)
         os.lseek(descriptor, request.number(8), os.SEEK_SET)
         data = request.string()
         while data:
             data = data[os.write(descriptor, data) :]
 
-    def _set_attributes(self, file: bytes | int, request: Request) -> None:
+    def _set_attributes(self, file: bytes | int, request: SftpPacket) -> None:
         request.attributes().apply(file)
 
-    def _open_directory(self, request: Request) -> Reply:
+    def _open_directory(self, request: SftpPacket) -> Reply:
         descriptor = os.open(request.string(), os.O_RDONLY | os.O_DIRECTORY)
         self._unlisted[descriptor] = os.listdir(descriptor)
         return self._give_handle(descriptor)
 
-    def _read_directory(self, request: Request) -> Reply:
+    def _read_directory(self, request: SftpPacket) -> Reply:
         descriptor = self._descriptor(request)
         names = self._unlisted.get(descriptor)
         entries: list[bytes] = []
@@ -222,12 +222,12 @@ class Server:
                 entries.append(_entry(name, os.lstat(name, dir_fd=descriptor)))
         return Reply(NAME, _number(len(entries)) + b"".join(entries)) if entries else _status(EOF)
 
-    def _make_directory(self, request: Request) -> None:
+    def _make_directory(self, request: SftpPacket) -> None:
         path = request.string()
         mode = request.attributes().mode
         os.mkdir(path, 0o777 if mode is None else mode)
 
-    def _rename(self, request: Request) -> None:
+    def _rename(self, request: SftpPacket) -> None:
         old = request.string()
         new = request.string()
         if os.path.lexists(new):
@@ -242,7 +242,7 @@ def main() -> None:
         packet = sys.stdin.buffer.read(size_bytes)
         if len(packet) < size_bytes:
             sys.exit("the connection ended within a request")
-        sys.stdout.buffer.write(_string(server.answer(Request(packet))))
+        sys.stdout.buffer.write(_string(server.answer(SftpPacket(packet))))
         sys.stdout.buffer.flush()
 
 

@@ -28,12 +28,12 @@ def shared_counters(file: int = -1) -> memoryview:
     return memoryview(mmap.mmap(file, 8 * MOST)).cast("Q")
 
 
-class End:
+class RelayEnd:
     """One connection of a pair."""
 
     __slots__ = ("ended", "events", "gone", "peer", "pending", "socket")
 
-    peer: End
+    peer: RelayEnd
 
     def __init__(self, connection: socket.socket) -> None:
         self.socket = connection
@@ -56,15 +56,15 @@ class Relay:
 
     def __init__(self, epoll: select.epoll, received_bytes: memoryview) -> None:
         self._received_bytes = received_bytes
-        self.ends: dict[int, End] = {}
+        self.ends: dict[int, RelayEnd] = {}
         self._epoll = epoll
         self._buffer = memoryview(bytearray(CHUNK_BYTES))
 
     def join(self, client: socket.socket, other: socket.socket, to_one: bytes = b"", to_other: bytes = b"") -> None:
         """Relay between two non-blocking connections until both directions have ended, then close them. Each is first
         sent the given bytes, and may still be connecting then."""
-        first = End(client)
-        second = End(other)
+        first = RelayEnd(client)
+        second = RelayEnd(other)
         first.pending = to_one
         second.pending = to_other
         first.peer = second
@@ -78,14 +78,14 @@ class Relay:
         except OSError:  # the kernel has no memory for another watch: drop only this pair
             self._close(first)
 
-    def on_event(self, end: End, events: int) -> None:
+    def on_event(self, end: RelayEnd, events: int) -> None:
         """Read or write as the epoll `events` allow."""
         try:
             self._move(end, events)
         except OSError:  # as in `join`; errors of the connections themselves are handled where they come up
             self._close(end)
 
-    def _move(self, end: End, events: int) -> None:
+    def _move(self, end: RelayEnd, events: int) -> None:
         if end.pending and events & ~select.EPOLLIN:
             self._send_pending(end)
         if end.ended:
@@ -99,7 +99,7 @@ class Relay:
         for end in list(self.ends.values()):
             self._close(end)
 
-    def _receive(self, end: End, events: int) -> None:
+    def _receive(self, end: RelayEnd, events: int) -> None:
         peer = end.peer
         try:
             count = end.socket.recv_into(self._buffer)
@@ -123,7 +123,7 @@ class Relay:
             self._watch(peer)
             self._watch(end)
 
-    def _send_pending(self, end: End) -> None:
+    def _send_pending(self, end: RelayEnd) -> None:
         peer = end.peer
         try:
             end.pending = end.pending[end.socket.send(end.pending) :]
@@ -140,7 +140,7 @@ class Relay:
             self._watch(end)
             self._watch(peer)
 
-    def _end(self, end: End, gone: bool = False) -> None:
+    def _end(self, end: RelayEnd, gone: bool = False) -> None:
         """Handle end of input on `end`: shut down the peer's output once it is flushed. With `gone`, `end` cannot be
         written either, so the pair is then closed."""
         peer = end.peer
@@ -161,7 +161,7 @@ class Relay:
         self._watch(end)
         self._watch(peer)
 
-    def _watch(self, end: End) -> None:
+    def _watch(self, end: RelayEnd) -> None:
         """Update the epoll registration. Hang-ups cannot be masked, so a connection that can be neither read nor
         written now is unregistered."""
         events = select.EPOLLOUT if end.pending else 0
@@ -179,7 +179,7 @@ class Relay:
             self._epoll.modify(end.socket, events)
         end.events = events
 
-    def _close(self, end: End) -> None:
+    def _close(self, end: RelayEnd) -> None:
         for side in (end, end.peer):
             if self.ends.pop(side.socket.fileno(), None) is not None:
                 side.ended = side.gone = True

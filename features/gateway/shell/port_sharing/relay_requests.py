@@ -29,7 +29,7 @@ WAIT_S = 5.0
 _KEPT_OPTIONS = (socket.TCP_NODELAY, socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_USER_TIMEOUT)
 
 
-def read_request(connection: socket.socket, received: bytearray) -> socks.Request | None:
+def read_request(connection: socket.socket, received: bytearray) -> socks.SocksRequest | None:
     """Read on, and answer the greeting. Returns the request once it is whole. Raises OSError, ValueError."""
     if not (data := connection.recv(512)):
         raise ConnectionResetError
@@ -55,12 +55,12 @@ class RelayRequests:
         #: The cluster's pass; empty until the master has told it.
         self.word = ""
         #: token -> (when it came, its connection, the request), oldest first
-        self.waiting: dict[str, tuple[float, socket.socket, socks.Request]] = {}
+        self.waiting: dict[str, tuple[float, socket.socket, socks.SocksRequest]] = {}
         #: Waiting and relayed connections, with their peers' addresses. Closed ones are removed at the limit.
         self._origins: dict[socket.socket, str] = {}
         self._counts: Counter[str] = Counter()
 
-    def add(self, connection: socket.socket, request: socks.Request) -> bool:
+    def add(self, connection: socket.socket, request: socks.SocksRequest) -> bool:
         """Take over a connection. Returns False, and closes it, if it is one too many."""
         word = request.word[: socks.PASS_CHARS]
         token = request.word[socks.PASS_CHARS :]
@@ -115,7 +115,7 @@ class RelayRequests:
         else:
             self._grant_here(connection, request)
 
-    def _grant_here(self, connection: socket.socket, request: socks.Request) -> None:
+    def _grant_here(self, connection: socket.socket, request: socks.SocksRequest) -> None:
         self._counts.subtract([self._origins.pop(connection)] if connection in self._origins else [])
         with contextlib.suppress(OSError):  # the peer has gone
             connection.send(socks.GRANTED)
@@ -124,7 +124,7 @@ class RelayRequests:
                 return
         connection.close()
 
-    def _forward(self, connection: socket.socket, request: socks.Request, ip: str, port: str) -> None:
+    def _forward(self, connection: socket.socket, request: socks.SocksRequest, ip: str, port: str) -> None:
         with contextlib.ExitStack() as on_error, contextlib.suppress(OSError):  # no descriptor or no route
             on_error.enter_context(connection)
             family = socket.AF_INET6 if ":" in ip else socket.AF_INET

@@ -7,14 +7,14 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from ...allocation import CLUSTER_NAME
-from ...listing import Entry
+from ...listing import ListingEntry
 from .. import formats
 
 if TYPE_CHECKING:
     from .....protocol.rows import JsonObject
 
 
-def print_jobs(entries: Iterable[Entry]) -> None:
+def print_jobs(entries: Iterable[ListingEntry]) -> None:
     """Print the entries as one JSON object."""
     jobs = [_identity(entry) | _progress(entry) | _request(entry) for entry in entries]
     print(json.dumps({"jobs": jobs, "errors": [], "warnings": []}, indent=2))
@@ -29,7 +29,7 @@ def _text(cell: str) -> str:
     return "" if cell in (formats.NULL, "N/A") else cell
 
 
-def _identity(entry: Entry) -> JsonObject:
+def _identity(entry: ListingEntry) -> JsonObject:
     job = entry.job
     is_array = bool(job.request.array)
     is_one_task = len(entry.indexes) == 1
@@ -48,7 +48,7 @@ def _identity(entry: Entry) -> JsonObject:
     }
 
 
-def _progress(entry: Entry) -> JsonObject:
+def _progress(entry: ListingEntry) -> JsonObject:
     return {
         "job_state": [entry.state],
         "state_reason": entry.reason,
@@ -66,7 +66,7 @@ def _progress(entry: Entry) -> JsonObject:
     }
 
 
-def _allocation(entry: Entry) -> JsonObject:
+def _allocation(entry: ListingEntry) -> JsonObject:
     memory = {"allocated": entry.job.request.mem_mib}
     nodes = [
         {"index": index, "name": run.host, "cpus": {"count": run.cpus_milli // 1_000}, "memory": memory}
@@ -78,7 +78,7 @@ def _allocation(entry: Entry) -> JsonObject:
     }
 
 
-def _request(entry: Entry) -> JsonObject:
+def _request(entry: ListingEntry) -> JsonObject:
     request = entry.job.request
     limit_minutes = -(-entry.job.limit_s // 60)
     return {

@@ -6,7 +6,7 @@ import time
 
 from .....protocol.errors import InvalidInput, NotFound
 from ...allocation import CLUSTER_NAME
-from ...listing import LIVE, Entry, JobId, parse_ids
+from ...listing import LIVE, JobId, ListingEntry, parse_ids
 from ...options import Options
 from ...tables.queries import SEFF
 from .. import cluster, formats, sacct
@@ -31,11 +31,11 @@ def _percent(part: float, whole: float) -> str:
     return f"{part / whole:.2%}" if whole else "0.00%"
 
 
-def _is_measured(entry: Entry) -> bool:
+def _is_measured(entry: ListingEntry) -> bool:
     return bool(entry.runs) and all(run.cpu_time_ms or run.memory_peak_bytes for run in entry.runs)
 
 
-def _describe_job(entry: Entry) -> list[str]:
+def _describe_job(entry: ListingEntry) -> list[str]:
     request = entry.job.request
     lines = [f"Job ID: {entry.raw_id}"]
     if request.array:
@@ -53,7 +53,7 @@ def _describe_job(entry: Entry) -> list[str]:
     return [*lines, f"Nodes: {nodes}", f"Cores per node: {formats.cpus(entry) // nodes}"]
 
 
-def _describe_use(entry: Entry) -> list[str]:
+def _describe_use(entry: ListingEntry) -> list[str]:
     if not entry.has_started:
         return [f"Efficiency not available for jobs in the {entry.state} state."]
 
@@ -81,7 +81,7 @@ def _describe_use(entry: Entry) -> list[str]:
     return lines
 
 
-def _read_entry(job_id: JobId) -> Entry:
+def _read_entry(job_id: JobId) -> ListingEntry:
     """As in Slurm, the id of an array means its last task. Raises NotFound."""
     while True:
         jobs = cluster.connection().ask(lambda client: sacct.read_jobs(client, [job_id], None, needs_history=True))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from .....protocol.errors import NotFound
 from ...allocation import CLUSTER_NAME
-from ...listing import PENDING, Entry, parse_ids
+from ...listing import PENDING, ListingEntry, parse_ids
 from ...options import Options
 from ...tables.queries import SPRIO
 from .. import cluster, formats
@@ -18,27 +18,30 @@ NORMALIZED_LONG = "%.15i %9r %.8u %10y %10a %10b %10f %10j %10p %10q %20t"
 _UNUSED_FACTORS = {"A": "AGE", "B": "ASSOC", "J": "JOBSIZE", "P": "PARTITION", "Q": "QOS", "S": "SITE"}
 
 
-def _normalized(entry: Entry) -> str:
+def _normalized(entry: ListingEntry) -> str:
     """1 for the first in the queue."""
     return f"{priority(entry) / (entry.place.length + 1):.7f}"
 
 
 FIELDS = [
-    Field[Entry]("i", "", "JOBID", lambda entry: entry.job.number),
-    Field[Entry]("r", "", "PARTITION", lambda entry: entry.job.request.partition),
-    Field[Entry]("u", "", "USER", lambda entry: entry.job.user),
-    Field[Entry]("o", "", "ACCOUNT", lambda entry: entry.job.request.account),
-    Field[Entry]("n", "", "QOSNAME", formats.qos),
-    Field[Entry]("c", "", "CLUSTER", lambda _: CLUSTER_NAME),
-    Field[Entry]("N", "", "NICE", lambda entry: entry.job.nice),
-    Field[Entry]("Y", "", "PRIORITY", priority),
-    Field[Entry]("y", "", "PRIORITY", _normalized),
-    Field[Entry]("F", "", "FAIRSHARE", priority),
-    Field[Entry]("f", "", "FAIRSHARE", _normalized),
-    *(Field[Entry](letter, "", "TRES", lambda _: "", is_constant=True) for letter in "Tt"),
-    *(Field[Entry](letter, "", header, lambda _: 0, is_constant=True) for letter, header in _UNUSED_FACTORS.items()),
+    Field[ListingEntry]("i", "", "JOBID", lambda entry: entry.job.number),
+    Field[ListingEntry]("r", "", "PARTITION", lambda entry: entry.job.request.partition),
+    Field[ListingEntry]("u", "", "USER", lambda entry: entry.job.user),
+    Field[ListingEntry]("o", "", "ACCOUNT", lambda entry: entry.job.request.account),
+    Field[ListingEntry]("n", "", "QOSNAME", formats.qos),
+    Field[ListingEntry]("c", "", "CLUSTER", lambda _: CLUSTER_NAME),
+    Field[ListingEntry]("N", "", "NICE", lambda entry: entry.job.nice),
+    Field[ListingEntry]("Y", "", "PRIORITY", priority),
+    Field[ListingEntry]("y", "", "PRIORITY", _normalized),
+    Field[ListingEntry]("F", "", "FAIRSHARE", priority),
+    Field[ListingEntry]("f", "", "FAIRSHARE", _normalized),
+    *(Field[ListingEntry](letter, "", "TRES", lambda _: "", is_constant=True) for letter in "Tt"),
     *(
-        Field[Entry](letter.lower(), "", header, lambda _: "0.0000000", is_constant=True)
+        Field[ListingEntry](letter, "", header, lambda _: 0, is_constant=True)
+        for letter, header in _UNUSED_FACTORS.items()
+    ),
+    *(
+        Field[ListingEntry](letter.lower(), "", header, lambda _: "0.0000000", is_constant=True)
         for letter, header in _UNUSED_FACTORS.items()
     ),
 ]
@@ -50,7 +53,7 @@ def _default_format(options: Options) -> str:
     return LONG if "long" in options else SHORT
 
 
-def _weight_field(field: Field[Entry]) -> Field[None]:
+def _weight_field(field: Field[ListingEntry]) -> Field[None]:
     weights = {"I": "Weights", "F": "1", **dict.fromkeys(_UNUSED_FACTORS, "0")}
     return Field[None](field.letter, "", field.header, lambda _: weights.get(field.letter.upper(), ""))
 

@@ -28,7 +28,7 @@ class Section(NamedTuple):
     argv: list[str]
 
 
-class Part(NamedTuple):
+class ComponentSection(NamedTuple):
     """A section on one component. `shape` has the positions of its nodes in the whole job."""
 
     section: Section
@@ -68,14 +68,14 @@ def job_components(options: Options, words: list[str]) -> tuple[list[Options], s
     return components, first.argv[0]
 
 
-def plan_parts(job: Allocation, options: Options, words: list[str], env: dict[str, str]) -> list[Part]:
+def plan_parts(job: Allocation, options: Options, words: list[str], env: dict[str, str]) -> list[ComponentSection]:
     """Return the parts of a step. Without `--het-group`, the sections take the components in turn. Raises
     InvalidInput."""
     count = len(job.request.components)
     if not count:
         raise InvalidInput(f"job {job.job_id} is not heterogeneous, as ':' and --het-group need; see srun --multi-prog")
 
-    parts: dict[int, Part] = {}
+    parts: dict[int, ComponentSection] = {}
     for position, section in enumerate(split_sections(options, words)):
         groups = section.options.get("het-group", str(position)).strip("[]")
         for number in parse_indexes(tuple(groups.split(",")), "--het-group"):
@@ -85,7 +85,7 @@ def plan_parts(job: Allocation, options: Options, words: list[str], env: dict[st
     return [parts[number] for number in sorted(parts)]
 
 
-def _plan_part(job: Allocation, number: int, section: Section, env: dict[str, str]) -> Part:
+def _plan_part(job: Allocation, number: int, section: Section, env: dict[str, str]) -> ComponentSection:
     component = job.component(number)
     if number:  # the script's variables describe the first
         env = {name: value for name, value in env.items() if name not in job.request.variables}
@@ -93,10 +93,10 @@ def _plan_part(job: Allocation, number: int, section: Section, env: dict[str, st
 
     _, nodes = job.request.component(number)
     shape = step_shape(component, section.options, env)
-    return Part(section, shape._replace(candidates=[nodes.start + node for node in shape.candidates]), env)
+    return ComponentSection(section, shape._replace(candidates=[nodes.start + node for node in shape.candidates]), env)
 
 
-def join_shapes(parts: Sequence[Part]) -> StepShape:
+def join_shapes(parts: Sequence[ComponentSection]) -> StepShape:
     """Return the shape of the whole step. Raises BadOption."""
     shapes = [part.shape for part in parts]
     if len(parts) == 1:

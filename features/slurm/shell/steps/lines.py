@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from .....protocol.errors import NotFound
 from ...allocation import CLUSTER_NAME
-from ...listing import Entry
+from ...listing import ListingEntry
 from ...options import Options
 from ...tables.fields import STEP_CONSTANTS
 from .. import formats
@@ -53,7 +53,7 @@ def _usage(cpu_ms: int, rss_bytes: int, unit: str) -> str:
     return f"cpu={duration(cpu_ms // 1_000)},mem={memory(rss_bytes, unit)}"
 
 
-def script_cells(entry: Entry, steps: Sequence[JobStep], unit: str) -> dict[str, object]:
+def script_cells(entry: ListingEntry, steps: Sequence[JobStep], unit: str) -> dict[str, object]:
     """Return the cells of `sacct` in which the line of a job's script differs from the job's."""
     job_ms = sum(run.cpu_time_ms for run in entry.runs)
     steps_ms = sum(step.record.user_ms + step.record.system_ms for step in steps)

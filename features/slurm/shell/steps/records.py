@@ -11,7 +11,7 @@ from .....protocol.ids import AgentId, ContainerId
 from .....protocol.messages.containers import STEP_LOG, FileData, ReadFile
 from .....runtime.client import Client, new_id
 from ... import hostlist
-from ...listing import CANCELLED, LIVE, RUNNING, Entry, JobId, Run, parse_ids
+from ...listing import CANCELLED, LIVE, RUNNING, JobId, ListingEntry, TaskAttempt, parse_ids
 from ...step_log import StepRecord, parse_log
 from .. import cluster, formats
 
@@ -32,7 +32,7 @@ SILENCE_S = 3.0
 class JobStep(NamedTuple):
     """A step with its job. `step_id` is its number, or BATCH for the script."""
 
-    entry: Entry
+    entry: ListingEntry
     step_id: str
     record: StepRecord
 
@@ -55,7 +55,7 @@ class StepId(NamedTuple):
     job: JobId
     step_id: str = ""
 
-    def names(self, entry: Entry, step_id: str) -> bool:
+    def names(self, entry: ListingEntry, step_id: str) -> bool:
         """Whether it names this step of the entry or, for an empty `step_id`, the entry itself."""
         if self.step_id not in ("", step_id):
             return False
@@ -79,12 +79,12 @@ def parse_step_ids(text: str) -> list[StepId]:
     return ids
 
 
-def has_script(entry: Entry) -> bool:
+def has_script(entry: ListingEntry) -> bool:
     """Whether it has the step BATCH. Of a heterogeneous job, the first component does."""
     return entry.job.request.is_batch and not entry.job.component
 
 
-def script_step(entry: Entry) -> JobStep:
+def script_step(entry: ListingEntry) -> JobStep:
     """Return the step BATCH of a job that has started."""
     request = entry.job.request
     cpus = request.cpus
@@ -106,7 +106,7 @@ def script_step(entry: Entry) -> JobStep:
     return JobStep(entry, BATCH, record)
 
 
-def _first_run(entry: Entry) -> Run | None:
+def _first_run(entry: ListingEntry) -> TaskAttempt | None:
     """The task that has the job's log."""
     group, index = entry.job.request.instance(entry.indexes[0])
     run = entry.job.runs.get(f"{group}.{index}")
@@ -123,7 +123,7 @@ class _LogReader:
         self._agents = {agent["agent_id"]: agent for agent in agents if agent["state"] != "gone"}
         self.silent_hosts: set[str] = set()
 
-    async def read_steps(self, entry: Entry, run: Run) -> list[JobStep]:
+    async def read_steps(self, entry: ListingEntry, run: TaskAttempt) -> list[JobStep]:
         """There are none if the job has had no step, if its sandbox is gone, or if it is not ours to read."""
         log = b""
         offset_bytes = -MAX_LOG_BYTES
@@ -145,7 +145,7 @@ class _LogReader:
             steps.append(JobStep(entry, str(record.number), record))
         return steps
 
-    async def _read(self, entry: Entry, run: Run, offset_bytes: int) -> Message | None:
+    async def _read(self, entry: ListingEntry, run: TaskAttempt, offset_bytes: int) -> Message | None:
         container_id = ContainerId(run.container_id)
         agent_id = AgentId(run.agent_id)
         request = ReadFile(
@@ -167,7 +167,9 @@ class _LogReader:
         return answer
 
 
-async def _read_logs(client: Client, located: list[tuple[Entry, Run]]) -> tuple[dict[str, list[JobStep]], set[str]]:
+async def _read_logs(
+    client: Client, located: list[tuple[ListingEntry, TaskAttempt]]
+) -> tuple[dict[str, list[JobStep]], set[str]]:
     import asyncio  # a listing without started jobs needs no loop
 
     reader = _LogReader(client, await client.query("agents"))
@@ -182,7 +184,7 @@ async def _read_logs(client: Client, located: list[tuple[Entry, Run]]) -> tuple[
     return steps, reader.silent_hosts
 
 
-def read_steps(entries: Sequence[Entry], *, needs_all: bool = False) -> dict[str, list[JobStep]]:
+def read_steps(entries: Sequence[ListingEntry], *, needs_all: bool = False) -> dict[str, list[JobStep]]:
     """Return the numbered steps by the ids of their entries, whose jobs were read with `sandboxes`. If a host is
     silent, this warns or, with `needs_all`, raises Unavailable."""
     located = [(entry, run) for entry in entries if (run := _first_run(entry)) is not None]

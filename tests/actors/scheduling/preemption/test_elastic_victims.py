@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.actors.scheduling.preemption.candidates import Holding
+from mesos_actor.actors.scheduling.preemption.candidates import VictimCandidate
 from mesos_actor.actors.scheduling.preemption.elastic_victims import ElasticTasks
 from mesos_actor.actors.scheduling.snapshot import Snapshot
 from tests.features.jobs.job_cluster import submit
@@ -23,7 +23,7 @@ class Service:
         occupants.sort(key=lambda occupant: occupant.since_us)
         tasks = sim.leader.cluster.frameworks[job].tasks.values()
         self.oldest = next(copy for copy in tasks if copy is occupants[0].subject)
-        self.holdings = [Holding(occupant, occupant.load, state.kinds.zero) for occupant in occupants]
+        self.holdings = [VictimCandidate(occupant, occupant.load, state.kinds.zero) for occupant in occupants]
 
     def read_tasks(self, now_us: int = 0) -> ElasticTasks:
         return ElasticTasks(Snapshot(self._state, now_us), MIN_AGE_S * 1_000_000)

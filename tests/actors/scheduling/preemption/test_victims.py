@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from mesos_actor.actors.scheduling.preemption.candidates import Candidate, Holding
+from mesos_actor.actors.scheduling.preemption.candidates import Candidate, VictimCandidate
 from mesos_actor.actors.scheduling.preemption.victims import Holder, VictimPlanner
 from mesos_actor.actors.scheduling.request import Request
 from mesos_actor.actors.sharing import preemption as efforts
@@ -23,9 +23,9 @@ from tests.simulation.checks.sharing_scene import preempted, running, set_quotas
 from tests.simulation.cluster.competing_teams import among_teams
 
 
-def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: Request) -> list[Holding] | None:
+def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: Request) -> list[VictimCandidate] | None:
     """The definition of `VictimPlanner._choose`. It leaves the candidate and the quotas as they were."""
-    chosen: list[Holding] = []
+    chosen: list[VictimCandidate] = []
     for holding in candidate.holdings:
         shortfall = planner._shortfall(candidate, request)
         is_helpful = shortfall is not None and holding.load.relieves(shortfall)
@@ -50,7 +50,7 @@ def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: Request
 def test_the_victims_are_those_of_one_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng, sizes, choose = random.Random(seed), list[int](), VictimPlanner._choose
 
-    def compared(planner: VictimPlanner, candidate: Candidate, request: Request) -> list[Holding] | None:
+    def compared(planner: VictimPlanner, candidate: Candidate, request: Request) -> list[VictimCandidate] | None:
         expected = one_at_a_time(planner, candidate, request)
         found = choose(planner, candidate, request)
         assert found == expected

@@ -13,7 +13,13 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.features.history.shell import store as store_module
-from mesos_actor.features.history.shell.store import MAX_FILTER_VALUES, Cursor, HistoryStore, answer, column_types
+from mesos_actor.features.history.shell.store import (
+    MAX_FILTER_VALUES,
+    HistoryStore,
+    ReplicationCursor,
+    answer,
+    column_types,
+)
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.history import (
@@ -79,7 +85,7 @@ def test_pages_of_changes_miss_nothing_and_do_not_echo(db: sqlite3.Connection, m
     store = HistoryStore(db, "s", 0)
     for number in range(8):
         store.merge([HistoryRows((task(number, exit_status=2**64 - 1),), 2 * (UsageHistory(number, "p", "r", "a"),))])
-    store.merge([HistoryRows((task(99),))], "m", Cursor("reader", 5))
+    store.merge([HistoryRows((task(99),))], "m", ReplicationCursor("reader", 5))
 
     after, tasks, days = 0, set(), set()
     while after < store.position:
@@ -88,7 +94,7 @@ def test_pages_of_changes_miss_nothing_and_do_not_echo(db: sqlite3.Connection, m
         days |= {row.day for row in rows.usage}
     assert (tasks, days) == ({f"t{number}" for number in range(8)}, set(range(8)))
     reopened = HistoryStore(db, "new", 0)
-    assert (reopened.id, reopened.position, reopened.cursors) == ("s", after, {"m": Cursor("reader", 5)})
+    assert (reopened.id, reopened.position, reopened.cursors) == ("s", after, {"m": ReplicationCursor("reader", 5)})
 
 
 def test_a_full_store_gives_up_its_oldest_ended_tasks_and_an_old_day_expires(db: sqlite3.Connection) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.jobs.batch import state
-from mesos_actor.features.jobs.batch.attempts import End, InstanceRecord, after_end
+from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord, after_end
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import TaskId
@@ -112,6 +112,6 @@ def test_all_ranks_are_told_the_address_of_rank_0() -> None:
 def test_a_gang_that_does_not_start_in_time_is_lost_and_uses_no_requeue() -> None:
     (spec,) = batch_spec({"name": "b", "task": [{"name": "g", "command": ["x"], "requeues": 1}]}).task
 
-    record = after_end(InstanceRecord("launched", 0, 0), End.WITH_GANG, spec)
+    record = after_end(InstanceRecord("launched", 0, 0), AttemptEnd.WITH_GANG, spec)
 
     assert (record.requeues, record.losses, record.awaits_retry) == (0, 1, True)

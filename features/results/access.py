@@ -15,7 +15,7 @@ from ...protocol.senders import Sender
 from .workdirs import RESULTS, workdir_reply
 
 
-class Archivist:
+class ResultsAccess:
     """Stands between the port `results` and its users. It has no state: they repeat what is not answered."""
 
     def __init__(self, term: LeaderTerm) -> None:

@@ -49,19 +49,20 @@ def limit_obstacle(quotas: Mapping[Role, Quota], needs: Needs) -> Obstacle | Non
     wanted = needs.resources.scalars()
     who = "a task" if needs.together == 1 else "the gang"
     for quota in filter(None, (quotas.get(Role(name)) for name in lineage(needs.role))):
-        for name, limit in quota.limits.items():
+        for name, limit, rule in _limits_of(quota):
             needed = needs.together * wanted.get(name, 0)
             if needed > limit:
-                text = f"{who} needs {_amount(name, needed)}, and the quota of the role '{quota.role}' allows"
-                remedy = "ask for less, or raise the quota"
-                return Obstacle(f"{text} {_amount(name, limit)} in all", remedy, command("quota", "list"))
-        for name, limit in quota.user_limits.items():
-            needed = needs.together * wanted.get(name, 0)
-            if needed > limit:
-                text = f"{who} needs {_amount(name, needed)}, and the role '{quota.role}' allows each user"
-                remedy = "ask for less, or raise the quota"
-                return Obstacle(f"{text} {_amount(name, limit)}", remedy, command("quota", "list"))
+                text = f"{who} needs {_amount(name, needed)}, and {rule}"
+                return Obstacle(text, "ask for less, or raise the quota", command("quota", "list"))
     return None
+
+
+def _limits_of(quota: Quota) -> Iterator[tuple[str, int, str]]:
+    """Yield each limit as the resource's name, the amount in thousandths, and the rule in words."""
+    for name, limit in quota.limits.items():
+        yield name, limit, f"the quota of the role '{quota.role}' allows {_amount(name, limit)} in all"
+    for name, limit in quota.user_limits.items():
+        yield name, limit, f"the role '{quota.role}' allows each user {_amount(name, limit)}"
 
 
 class ObstacleFinder:

@@ -176,7 +176,7 @@ def number_position(after: str) -> int:
     return int(after) if after else -1
 
 
-def _offer_place(after: str) -> int:
+def _offer_position(after: str) -> int:
     return int(after.rpartition("-O")[2]) if after else -1
 
 
@@ -551,7 +551,7 @@ SOURCES: Sources = {
     "agents/named": (_named_agents, number_position),
     "frameworks": (_frameworks, number_position),
     "tasks": (_tasks, _task_position),
-    "offers": (_offers, _offer_place),
+    "offers": (_offers, _offer_position),
     "endpoints": (
         lambda view, match, at: endpoints.candidates(view.viewer, view.cluster, view.term, match, at, view.now_us),
         endpoints.position,

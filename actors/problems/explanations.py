@@ -160,7 +160,7 @@ def _numbered(rows: Iterable[Mapping[str, Any]], after: int) -> Iterator[Candida
     return ((str(place), partial(dict, row), 1) for place, row in enumerate(rows) if place > after)
 
 
-def _event_place(after: str) -> tuple[int, ...]:
+def _event_position(after: str) -> tuple[int, ...]:
     return tuple(map(int, after.split(".", 1))) if after else ()
 
 
@@ -472,8 +472,8 @@ SOURCES: queries.Sources = {
     **listing.SOURCES,
     **queries.SOURCES,
     "why": (_why, number_position),
-    "events": (_events, _event_place),
-    "audit": (_audit, _event_place),
+    "events": (_events, _event_position),
+    "audit": (_audit, _event_position),
     "secrets": (_secrets, number_position),
     "keys": (_keys, str),
     "cluster-keys": (_cluster_keys, str),

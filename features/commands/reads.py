@@ -1,6 +1,7 @@
 """Reads the files of jobs' sandboxes from their agents, and waits for them to grow.
 
-A `OutputCursor` is a position in one file. Each `Reads.read` gets exactly one `Chunk`: the next bytes, the end, or an error.
+An `OutputCursor` is a position in one file. Each `Reads.read` gets exactly one `Chunk`: the next bytes, the end,
+or an error.
 """
 
 from __future__ import annotations

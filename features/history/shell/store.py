@@ -136,8 +136,11 @@ class HistoryStore:
             self._db.execute(f"CREATE INDEX IF NOT EXISTS {table.name}_by_age ON {table.name} ({table.age})")
 
     def merge(
-        self, batches: Sequence[HistoryRows], member: str = "", cursor: ReplicationCursor = ReplicationCursor()
-    ) -> None:  # noqa: B008
+        self,
+        batches: Sequence[HistoryRows],
+        member: str = "",
+        cursor: ReplicationCursor = ReplicationCursor(),  # noqa: B008
+    ) -> None:
         """Merge rows in one durable transaction. If they were pulled from a `member`, also store its new `cursor`."""
         position = self.position
         with self._db:

@@ -68,8 +68,8 @@ def _value(field: Field, value: Any) -> Any:
 
 
 def _check_count(kind: Message, data: bytes) -> None:
-    """Raises MalformedMessage if `data` has more than MAX_VALUES values, and IndexError if it is cut short. The library has no
-    such limit, and would build a gigabyte from 16 MiB of empty messages."""
+    """Raises MalformedMessage if `data` has more than MAX_VALUES values, and IndexError if it is cut short. The
+    library has no such limit, and would build a gigabyte from 16 MiB of empty messages."""
     left = MAX_VALUES
     spans = [(kind.by_number, 0, len(data))]
     while spans:

@@ -245,7 +245,7 @@ class Agent(Actor):
         why = copied(identity.location, self.settings.location)
         if why:
             text = (
-                f"this work directory is a copy ({why}): this is a new agent, and the tasks stay those of "
+                f"this work directory is a copy ({why}): this is a new agent, and the tasks still belong to "
                 f"{identity.agent_id or 'the other one'}. A directory that was moved, and is not used elsewhere any "
                 "more, must be started with --moved"
             )
@@ -271,7 +271,7 @@ class Agent(Actor):
         """The containerizer has not replied: ask again, but do not delay registration forever."""
         self.recovery.on_timer(ctx)
         if self.recovery.is_late:
-            text = "nobody has told yet what runs here since the agent was started; it launches nothing until then"
+            text = "the agent has not recovered its tasks since it was started, and launches nothing until then"
             self.conditions.report(ctx, RECOVERY, text, blocks_launches=True)
             if not (self.registration.connected or self.registration.is_searching):
                 self.registration.find_leader(ctx, at_once=True)

@@ -111,7 +111,7 @@ class Health:
             return
         # The cluster of one host has no other host to which the work could go.
         is_alone = self._settings.masters == (address(ctx.node, "master"),)
-        text = f"it has come back with {', '.join(lost)}"
+        text = f"the host has come back with {', '.join(lost)}"
         self._conditions.report(ctx, FEWER_RESOURCES, text, blocks_launches=not is_alone)
 
     @handles(AcceptResources, sender=Sender.LEADER)
@@ -209,7 +209,7 @@ class Health:
             self._conditions.clear(ctx, GPUS)
         else:
             names = f"; {', '.join(counted.missing)} cannot be found" if counted.missing else ""
-            self._conditions.report(ctx, GPUS, f"it has {counted.count} of its {self._declared_gpus} GPUs{names}")
+            self._conditions.report(ctx, GPUS, f"the host has {counted.count} of its {self._declared_gpus} GPUs{names}")
 
     def declare_held_gpus(self, ctx: Context) -> None:
         """Declare the lost GPUs that recovered tasks hold, and no others. Call this before the agent registers."""

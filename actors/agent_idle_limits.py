@@ -36,7 +36,7 @@ MAX_NOTICE_S = 900
 MAX_IDLE_CPU_PERCENT = 2
 """Of one core. A notebook server that only waits stays below this."""
 MAX_IDLE_BYTES_PER_S = 100_000
-UNMEASURED = "Its idle limit has no effect, because the use of its GPUs cannot be measured"
+UNMEASURED = "The task's idle limit has no effect, because the use of its GPUs cannot be measured"
 
 
 def _interval_us(run: TaskRun) -> int:

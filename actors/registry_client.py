@@ -232,7 +232,7 @@ class RegistryClient(TermPart):
             operation = self.pending.open(subject, operation_id, command, ctx.now_us, principal, team)
             if operation is None:
                 if request is not None:
-                    text = f"{len(self.pending)} operations wait for the registry, the most that may; ask again"
+                    text = f"{len(self.pending)} operations wait for the registry, which is the limit; ask again"
                     self.replies.refuse(ctx, request.sender, request.message, "full", text)
                 return False
             operation.request_id = request_id

@@ -38,7 +38,8 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     unreachable. Once half of the agents are back, a new leader waits only as long as for missed pings, except after an
     upgrade or a restore (Mesos: --agent_reregister_timeout, 10 min)."""
     ephemeral_timeout_ms: int = 60_000
-    """The same for an ephemeral agent, if it is shorter. One that has been unreachable for this long is removed."""
+    """Replaces `reregister_window` for an ephemeral agent, if this time is shorter. An ephemeral agent that has been
+    unreachable for this long is removed."""
     recovery_removal_limit_permille: int = 1_000
     """If more than this share of the agents known at a leader's start miss their re-registration window, none of them
     is removed, because a network fault is more likely. The master reports this and waits until enough have returned
@@ -52,29 +53,31 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     offer_patience_ms: int = 5_000
     """An offer unanswered for this long is rescinded if another framework is waiting for its resources."""
     first_offer_patience_ms: int = 400
-    """The same for a framework that has not answered any offer yet, if a framework of another principal is waiting."""
+    """Replaces `offer_patience` for a framework that has not answered any offer yet, if a framework of another
+    principal is waiting."""
     quota_recovery_timeout_ms: int = 10_000
     """How long a new leader waits for all agents to report their tasks before it makes offers to roles with a limit,
     or preempts (Mesos: 10 min or 80 % of the agents, for all roles)."""
     preemption_max_grace_ms: int = 30_000
-    """A preempted task has its own grace period between TERM and KILL, but at most this."""
+    """A preempted task has its own grace period between TERM and KILL, but at most this long."""
     preemption_min_age_ms: int = 60_000
-    """A preemptible task runs at least this long before it yields for fair share (Slurm: PreemptExemptTime)."""
+    """A preemptible task runs at least this long before it can be preempted for fair share (Slurm:
+    PreemptExemptTime)."""
     fair_share_half_life_ms: int = 7 * 24 * 3600 * 1000
     """After this time, past use counts half in the order of roles and users. 0: only present holdings count, as in
     Mesos (Slurm: PriorityDecayHalfLife, 7 days)."""
     overdue_after_ms: int = 24 * 3600 * 1000
-    """A job that has been its user's next for this long goes first, whatever the user's share."""
+    """A job that has been first among its user's waiting jobs for this long goes first, whatever the user's share."""
     max_agents: int = 100_000
-    """At this many agents, new ones are refused. An unreachable agent does not count, and may always return."""
+    """At this many agents, new agents are refused. An unreachable agent does not count, and may always return."""
     max_frameworks: int = 10_000
-    """At this many frameworks, new ones are refused. Services and cron jobs count; submitted batches do not."""
+    """At this many frameworks, new frameworks are refused. Services and cron jobs count; submitted batches do not."""
     max_frameworks_per_principal: int = 2_000
-    """Limit on concurrent frameworks per client key. It does not apply to the cluster key."""
+    """Limit on concurrent frameworks per client key. The limit does not apply to the cluster key."""
     max_batches: int = 50_000
-    """At this many submitted batches that wait or run, new ones are refused. The registry takes at most 100,000."""
+    """At this many submitted batches that wait or run, new batches are refused. The registry takes at most 100,000."""
     max_batches_per_principal: int = 20_000
-    """The same for each client key. It does not apply to the cluster key."""
+    """Limit on waiting and running batches per client key. The limit does not apply to the cluster key."""
     max_registry_bytes_per_principal: int = 96 << 20
     """Limit on the size of one client key's framework records in the registry. Records of removed frameworks are
     deleted to make room."""
@@ -85,8 +88,9 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Limit on the unanswered offers of one client key's frameworks; the offers for a gang may exceed it. 0: no
     limit."""
     max_task_bytes_per_principal: int = 256 << 20
-    """The same for the leader's memory that their labels, long messages and executors take. Unacknowledged updates may
-    take as much again, and then wait at their agents. Ended tasks get a quarter of it. 0: no limit."""
+    """Limit on the leader's memory for the labels, long messages and executors of one client key's tasks.
+    Unacknowledged updates may take as much again, and then wait at their agents. Ended tasks get a quarter of the
+    limit. 0: no limit."""
     max_tasks_per_framework: int = 1_000_000
     max_completed_frameworks: int = 50
     """Limit on remembered frameworks that have ended (Mesos: --max_completed_frameworks)."""
@@ -95,31 +99,34 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     1,000)."""
     max_pending_operations: int = 10_000
     disk_low_bytes: int = 256 << 20
-    """Minimum free space on the work directory's file system (on a small one, a twentieth of its size). Below it, a
-    master admits no new agents or frameworks and transfers leadership. The condition clears at twice this value."""
+    """Minimum free space on the work directory's file system (on a small file system, a twentieth of its size). With
+    less free space, a master admits no new agents or frameworks and transfers leadership. The condition clears at twice
+    this value."""
     registry_max_age_ms: int = 14 * 24 * 3600 * 1000
     """Unreachable agents and removed frameworks are forgotten after this (Mesos: 2 weeks)."""
     quarantine_failures: int = 5
-    """The fewest quick failures in a row after which a host may be set aside, if the same work succeeds elsewhere. 0:
-    hosts are never set aside."""
+    """The fewest quick failures in a row after which a host may be quarantined, if the same work succeeds elsewhere. 0:
+    hosts are never quarantined."""
     quarantine_ms: int = 60_000
-    """How long such a host is set aside at first. The time doubles up to five times while the host keeps failing."""
+    """How long a failing host is quarantined at first. The time doubles up to five times while the host keeps
+    failing."""
     history_max_age_ms: int = 400 * 24 * 3600 * 1000
     """How long `mesos-actor history` keeps ended tasks, frameworks and daily usage. 0: no history is recorded."""
     history_max_bytes: int = 1 << 30
-    """Limit on a master's history file. Above it, the oldest ended tasks are deleted; their usage stays."""
+    """Limit on a master's history file. Above the limit, the oldest ended tasks are deleted; their usage stays."""
     max_backups: int = 7
     """How many daily backups are kept in `backup_dir`."""
     results_max_age_ms: int = 7 * 24 * 3600 * 1000
     """How long the masters keep the output files and logs that leaving hosts have saved."""
     results_max_bytes: int = 10 << 30
-    """Limit on those and workdirs, on each master; a team may take half. A host whose files do not fit stays."""
+    """Limit on saved output files, logs and workdirs, on each master; a team may take half. A leaving host whose files
+    do not fit is not removed."""
     event_write_delay_ms: int = 1_000
     """How long events of frameworks, and floods of other events, are collected for one registry write.
     0: events and audit lines are not written, and are lost with the leader."""
     election_timeout_ms: int = 0
     """How long the leader may be silent before the masters elect another, from 500 ms to 10 s. A killed leader is
-    replaced at once. Give all masters the same. 0: 500 ms."""
+    replaced at once. Give all masters the same value. 0: 500 ms."""
     max_registry_version: int = 0
     """Keeps the registry readable for a release with this registry version, by refusing newer features. 0: no limit."""
 
@@ -139,12 +146,12 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     attributes: Attributes = Attributes()
     version: str = ""
     isolation: str = ""
-    """How its tasks are isolated (AgentInfo.isolation)."""
+    """How the agent's tasks are isolated (AgentInfo.isolation)."""
     isolation_warning: str = ""
     has_keys: bool = False
-    """Whether its process has the port `keys`, which admits users."""
+    """Whether the agent's process has the port `keys`, which admits users."""
     unenforced: tuple[str, ...] = ()
-    """What its host lacks to enforce the limits between teams (AgentInfo.unenforced)."""
+    """What the agent's host lacks to enforce the limits between teams (AgentInfo.unenforced)."""
     location: Location = Location()
     """Where the work directory is."""
     boot_id: str = ""
@@ -152,13 +159,14 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     visible_gpus: tuple[str, ...] = ()
     """The GPUs that the agent's own environment names, which the daemon fills in; empty: those from 0 on."""
     assigns_gpus: bool = False
-    """Whether its containerizer gives tasks the devices of their GPUs, so that a GPU without a device is of no use."""
+    """Whether the agent's containerizer gives tasks the devices of their GPUs, so that a GPU without a device is of no
+    use."""
     findings: tuple[ReportCondition | GpusCounted, ...] = ()
     """What the port `health` knows when the agent starts, which the daemon fills in."""
     env: dict[str, str] = {}
     """The variables that every task gets, unless it sets them itself."""
     image_types: tuple[str, ...] = ()
-    """The built-in containerizers that it has for images, which the daemon fills in."""
+    """The built-in containerizers that the agent has for images, which the daemon fills in."""
     ephemeral: bool = False
     """As in AgentInfo."""
     ends_us: int = 0
@@ -172,7 +180,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     http_endpoint: str = ""
     """`host:port` of the agent's HTTP API; empty: it has none. Follows from `--http` and `--agent-http-port`."""
     registration_backoff_ms: int = 1_000
-    """First retry after a random time up to this, then doubled (Mesos: --registration_backoff_factor, 1 s)."""
+    """An agent retries its registration after a random delay of up to this time, which then doubles (Mesos:
+    --registration_backoff_factor, 1 s)."""
     registration_backoff_max_ms: int = 60_000
     leave_timeout_ms: int = 25_000
     """How long an ephemeral agent takes at most to leave after SIGTERM. Slurm and Kubernetes allow 30 s by default."""
@@ -184,7 +193,7 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """The first retry interval of an unacknowledged update, then doubled (Mesos: 10 s)."""
     update_retry_max_ms: int = 600_000
     gc_delay_ms: int = 7 * 24 * 3600 * 1000
-    """How long an ended task's sandbox stays on an empty disk. As the disk fills, that shrinks to a seventh."""
+    """How long an ended task's sandbox stays on an empty disk. As the disk fills, this time shrinks to a seventh."""
     gc_interval_ms: int = 60_000
     max_tasks: int = 100_000
     max_completed_tasks: int = 1_000
@@ -195,16 +204,16 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     max_queued_tasks: int = 10_000
     """Limit on tasks that wait for one executor to register; further ones are DROPPED."""
     disk_low_bytes: int = 1 << 30
-    """Minimum free space on the work directory's file system (on a small one, a twentieth of its size). Below it, an
-    agent accepts no tasks, removes old sandboxes, and then terminates the container that has written the most. The
-    condition clears at twice this value."""
+    """Minimum free space on the work directory's file system (on a small file system, a twentieth of its size). With
+    less free space, an agent accepts no tasks, removes old sandboxes, and then terminates the container that has
+    written the most. The condition clears at twice this value."""
     health_check_interval_ms: int = 60_000
     """The pause between two runs of the program `health_check`."""
     health_check_timeout_ms: int = 60_000
-    """A run of that program is killed after this time, and has failed (Slurm: 60 s)."""
+    """A run of the program `health_check` is killed after this time, and has failed (Slurm: 60 s)."""
     oversubscription_permille: int = 0
     """The share of its cpus and mem up to which the agent lends unused resources to revocable tasks, such as 800. Above
-    this real usage it preempts them. 0: nothing is lent."""
+    this real usage the agent preempts the revocable tasks. 0: nothing is lent."""
 
     @property
     def http_port(self) -> int:

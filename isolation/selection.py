@@ -71,7 +71,11 @@ def choose(asked: Isolation | None, *, trial: bool, missing: Sequence[Missing]) 
     what = "; ".join(str(entry) for entry in missing)
     if asked is None and trial:
         return Choice("process", NOT_APART, what)
-    fix = "" if "--isolation process" in what else "; or start it with --isolation process, which keeps no limits"
+    fix = (
+        ""
+        if "--isolation process" in what
+        else "; or start the agent with --isolation process, which enforces no limits"
+    )
     raise ConfigError(f"isolation: cgroups cannot be used on this host: {what}{fix}")
 
 

@@ -330,5 +330,7 @@ def _union(rules: Iterable[AccessRule], field: str) -> tuple[str, ...]:
 
 
 def _refusal(principal: str, what: str, field: str, allowed: tuple[str, ...]) -> str:
-    fix = f"set the {field} to one of: {', '.join(allowed)}" if allowed else f"ask an operator to give it a {field}"
+    fix = (
+        f"set the {field} to one of: {', '.join(allowed)}" if allowed else f"ask an operator to give the user a {field}"
+    )
     return f"User '{principal}' may not {what}; {fix}"

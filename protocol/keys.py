@@ -22,9 +22,9 @@ PAGE_KINDS = ("link", "session")
 """The HTTP secrets that users make for themselves. They last only while the user has a key."""
 LINK_VALID_MS = 5 * 60_000
 SESSION_VALID_MS = 12 * 3_600_000
-SPENT_LINK = "This link has been used, or has expired. For a new one, run: mesos-actor page --link"
+SPENT_LINK = "This link has been used, or has expired. For a new link, run: mesos-actor page --link"
 NAME_ADVICE = "use letters, digits and . _ @ -, and neither 'local' nor 'anonymous'"
-ASK_FOR_ANOTHER = "ask an operator for a new one"
+ASK_FOR_ANOTHER = "ask an operator for a new invitation"
 UNKNOWN_INVITATION = (
     f"The cluster does not know this invitation: it was revoked, or expired long ago; {ASK_FOR_ANOTHER}"
 )

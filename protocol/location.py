@@ -15,14 +15,14 @@ def copied(before: Location, now: Location) -> str:
     """
     if before.hardware and now.hardware:
         if before.hardware != now.hardware:
-            return "the machine's hardware id is another one"
+            return "the machine's hardware id has changed"
     elif before.instance and now.instance and before.instance != now.instance:
         return "the cloud calls this machine by another id"
     elif before.network and now.network:
         if not set(before.network) & set(now.network):
             return "none of the machine's network cards is the same"
     elif before.system and now.system and before.system != now.system:
-        return "/etc/machine-id is another one"
+        return "/etc/machine-id has changed"
     other_disk = before.file_system and now.file_system and before.file_system != now.file_system
     if before.path and now.path and before.path != now.path and (before.inode != now.inode or other_disk):
         return f"it was made as {before.path}"

@@ -235,7 +235,7 @@ class Leadership:
             replica.send(peer, replica.members.hello(replica.engine.term, peer, storage_id, disk))
             replica.members.warnings.append(
                 f"master {peer} speaks with another disk ({storage_id[:8]}) than the registry knows ({disk[:8]}): if "
-                "that one is lost, start it with --replace on an empty directory"
+                "the known disk is lost, start that master with --replace on an empty directory"
             )
 
     def _confirmed_round(self) -> int:

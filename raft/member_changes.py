@@ -146,7 +146,7 @@ class MemberChanges:
         if (name in names) == adds:
             if not adds:
                 return UNCHANGED, f"{name} is not a master; name one of {', '.join(names)}"
-            return UNCHANGED, f"{name} is a master already; to give its address to a new one, remove it first"
+            return UNCHANGED, f"{name} is a master already; to give its address to a new master, remove it first"
         if self._change is None:
             self._begin(name, [*names, name] if adds else [member for member in names if member != name])
         change = self._change
@@ -164,7 +164,7 @@ class MemberChanges:
         replica = self._replica
         replication = self._replication
         if not after:
-            raise InvalidInput(f"{name} is the only master; add another one first")
+            raise InvalidInput(f"{name} is the only master; add another master first")
         if len(after) > MAX_REPLICAS:
             raise InvalidInput(f"a cluster has at most {MAX_REPLICAS} masters; remove one first")
         if replication.replacing:
@@ -244,7 +244,7 @@ class MemberChanges:
             silent = ", ".join(name for name in after if name not in present)
             refusal = (
                 f"this would lose the majority: {needed} of the {len(after)} masters would be needed, and there is no "
-                f"answer from {silent}; start or remove what is silent first"
+                f"answer from {silent}; start or remove the silent masters first"
             )
             return self._wait(change, f"waiting for {silent}", refusal)
         change.began_s = self._replica.now_s

@@ -328,9 +328,9 @@ class Membership:
             return self._on_founder(peer, message)
         elif message.origin.cluster_id and not message.learner and not self.machine.disk_of(identity.member):
             raise StorageError(
-                f"registry: {peer} is a master of the existing cluster {message.origin.cluster_id}, so this one is not "
-                "to found a new cluster. If the disk of this master is lost, start it with --replace on an empty "
-                "directory; if it is a further master, with --join"
+                f"registry: {peer} is a master of the existing cluster {message.origin.cluster_id}, so this master "
+                "must not found a new cluster. If the disk of this master is lost, start it with --replace on an "
+                "empty directory; if it is a further master, with --join"
             )
         return False
 

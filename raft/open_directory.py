@@ -100,8 +100,8 @@ def check_start(identity: Identity | None, me: str, members: tuple[str, ...], st
     if start != "moved" and (why := copied(identity.location, location)):
         raise ConfigError(
             f"work_dir: this registry of {identity.member} is a copy ({why}). A master that has forgotten a vote or a "
-            "write can make the cluster lose data: start this one with --replace on an empty directory, or, if this is "
-            "the newest state and nobody uses the other any more, once with --moved"
+            "write can make the cluster lose data: start this master with --replace on an empty directory, or, if "
+            "this is the newest state and nobody uses the original any more, once with --moved"
         )
 
 
@@ -113,7 +113,9 @@ def _check_first_start(members: tuple[str, ...], start: Start) -> None:
             "Else: is this the right --work-dir?"
         )
     if start == "join" and len(members) == 1:
-        raise ConfigError(f"join: --masters names only this master, {members[0]}; name one that the cluster has now")
+        raise ConfigError(
+            f"join: --masters names only this master, {members[0]}; name a master that the cluster has now"
+        )
     if start == "replace" and len(members) == 1:
         raise ConfigError(
             "replace: a single master has nobody to learn from; restore a backup with: mesos-actor registry import, or "

@@ -203,7 +203,7 @@ class OperatorRequests:
         elif len(self._readers) < MAX_READERS and replica.leadership.read(message.operation_id):
             self._readers[message.operation_id] = order
         else:
-            text = "This master does not lead; ask the leader, or this one with --stale"
+            text = "This master does not lead; ask the leader, or this master with --stale"
             self._refuse(sender, message.operation_id, "not-leading", text, leader)
 
     @property
@@ -225,7 +225,7 @@ class OperatorRequests:
         for operation_id, (order, term) in list(self._transfers.items()):
             leads = replica.engine.leads and replica.engine.term == term
             if not leads or not replica.leadership.transferring:
-                text = "" if not leads else "The other master did not take over in time; this one still leads"
+                text = "" if not leads else "The other master did not take over in time; this master still leads"
                 self._outlet.send(
                     order.sender, OperationResult(operation_id, not leads, "unavailable" if leads else "", text)
                 )

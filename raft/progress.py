@@ -172,7 +172,7 @@ class MasterConditions:
             if seconds == reported or (reported and seconds and abs(seconds - reported) == 1):
                 continue
             self._ahead_s[name] = seconds
-            how = f"{abs(seconds)} s {'ahead of' if seconds > 0 else 'behind'} that of the leading one"
+            how = f"{abs(seconds)} s {'ahead of' if seconds > 0 else 'behind'} that of the leading master"
             text = f"the clock of master {name} is {how}: set it (NTP), then start that master anew"
             yield ReportCondition(f"clock of {name}", text if seconds else "")
 

@@ -263,7 +263,7 @@ class RegistryState:
 
     def full_text(self) -> str:
         """The error text for a full registry."""
-        return f"The registry holds {self.size_bytes} bytes, the most that it may; cancel jobs or remove agents"
+        return f"The registry holds {self.size_bytes} bytes, which is its limit; cancel jobs or remove agents"
 
     def team_accounts(self, principal: Principal) -> list[RegistryUsage]:
         """The accounts that count towards the principal's limits: its own and those of its teammates."""
@@ -285,7 +285,7 @@ class RegistryState:
             )
         if self.accounts.live_bytes + needed > self.max_bytes // 2:
             taken = self.accounts.live_bytes
-            return f"All jobs take {taken} bytes of the registry, the most they may: cancel some"
+            return f"All jobs take {taken} bytes of the registry, which is the limit: cancel some jobs"
         return None
 
     def make_room(self, principal: Principal = LOCAL, max_bytes: int = 0) -> tuple[str, ...]:

@@ -203,7 +203,11 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
     if len(state.agents) >= state.max_agents:
         forgettable = _oldest((r for r in state.agents.values() if r.state == "unreachable"), 1)
         if not forgettable:
-            return NotApplied("full", f"The registry holds {len(state.agents)} agents, the most it may")
+            return NotApplied(
+                "full",
+                f"The registry holds {len(state.agents)} agents, which is its limit; remove agents that are no longer "
+                "needed",
+            )
         removed = (state.drop(forgettable[0]),)
     state.put(new)
     cluster = replace(cluster, next_agent=cluster.next_agent + 1)
@@ -310,11 +314,17 @@ def _count_error(state: RegistryState, job: Job | None) -> str | None:
     """Why the registry takes no further framework with this job, or None."""
     batches = state.accounts.batches if state.version >= 7 else 0
     if state.version >= 7 and is_batch(job):
-        return f"The registry holds {batches} batches, the most it may" if batches >= MAX_BATCHES else None
+        return (
+            f"The registry holds {batches} batches, which is its limit; let some batches end"
+            if batches >= MAX_BATCHES
+            else None
+        )
 
     others = state.live_frameworks - batches
     return (
-        f"The registry holds {others} jobs besides batches, the most it may" if others >= state.max_frameworks else None
+        f"The registry holds {others} jobs besides batches, which is its limit; cancel some jobs"
+        if others >= state.max_frameworks
+        else None
     )
 
 
@@ -501,10 +511,10 @@ def _put_pool(state: RegistryState, _cluster: ClusterRecord, command: PutPool) -
     if problem := pool_error(pool):
         return NotApplied("invalid", problem)
     if pool.name not in records and len(records) >= MAX_POOLS:
-        return NotApplied("invalid", f"There are {MAX_POOLS} pools, the most there may be; remove one")
+        return NotApplied("invalid", f"There are {MAX_POOLS} pools, which is the limit; remove a pool")
     if before.state.hosts and before.pool.provider != pool.provider:
         text = f"The pool has hosts at {before.pool.provider}, which it could not end any more"
-        return NotApplied("invalid", f"{text}; give the new pool another name, or remove this one first")
+        return NotApplied("invalid", f"{text}; give the new pool another name, or remove the old pool first")
 
     record = PoolRecord(pool.name, pool, replace(before.state, failures=0, error="", retry_us=0), before.revision + 1)
     if problem := state.room_error(record):
@@ -558,7 +568,7 @@ def _set_weight(state: RegistryState, _cluster: ClusterRecord, command: SetWeigh
     if problem := weight_error(command.role, command.weight_milli):
         return NotApplied("invalid", problem)
     if command.role not in state.weights and len(state.weights) >= MAX_WEIGHTS:
-        return NotApplied("full", f"{MAX_WEIGHTS} roles have a weight, the most there may be")
+        return NotApplied("full", f"{MAX_WEIGHTS} roles have a weight, which is the limit")
     record = WeightRecord(command.role, command.weight_milli)
     if state.version > 1 and (problem := state.room_error(record)):
         return NotApplied("full", problem)
@@ -675,14 +685,14 @@ def _secrets_error(state: RegistryState, secret: SecretRecord, replaced: SecretR
     if state.version >= 7 and passed_variables.is_passed(secret.path):
         advice = "let some jobs end, or pass on fewer variables"
         if sum(state.passed_bytes[name] for name in team) + passed_bytes(secret) > MAX_PASSED_BYTES:
-            return f"{holder} has jobs with {MAX_PASSED_BYTES >> 20} MiB of variables, the most it may; {advice}"
+            return f"{holder} has jobs with {MAX_PASSED_BYTES >> 20} MiB of variables, which is the limit; {advice}"
         if state.passed_bytes.total() + passed_bytes(secret) > MAX_ALL_PASSED_BYTES:
-            return f"All jobs have {MAX_ALL_PASSED_BYTES >> 20} MiB of variables, the most they may; {advice}"
+            return f"All jobs have {MAX_ALL_PASSED_BYTES >> 20} MiB of variables, which is the limit; {advice}"
         return None
 
     others = (other for other in state.tables[SecretRecord].values() if other is not replaced)
     if sum(_weight(state, other) for other in others if other.principal in team) >= MAX_SECRETS * MAX_SECRET_BYTES:
-        return f"{holder} has set {MAX_SECRETS} secrets, the most it may; remove some"
+        return f"{holder} has set {MAX_SECRETS} secrets, which is the limit; remove some"
     return None
 
 

@@ -72,9 +72,8 @@ UPLOAD_BYTES_PER_S = 512 << 10
 """A large job gets additional time at this rate. Sending it again too early would overload the masters."""
 NO_KEY = f"this user has no key: {ASK_FOR_INVITATION}"
 NOT_ADMITTED = (
-    "it does not know our key: ask an operator for an invitation if that has expired, was revoked or never admitted "
-    "(masters that "
-    "have restarted know it only once a majority runs)"
+    "the master does not know our key: ask an operator for an invitation if the key has expired, was revoked or "
+    "never admitted (masters that have restarted know it only once a majority runs)"
 )
 HOLD_S = 2.0
 """How long the leader may hold a query back. That also delays noticing a leader that has hung."""
@@ -348,7 +347,10 @@ class Client:
         if self.keys is not None and self.keys.is_stand_in:
             return f"{self._absent[self.masters[0]]}; or {ASK_FOR_INVITATION}" if self._is_nobody_there() else NO_KEY
         if self._reported == "handshakes_failed":
-            return "something is there, but the handshake failed: is this its key, and are both --insecure or neither?"
+            return (
+                "something is there, but the handshake failed: is this the cluster's key, and do both sides agree on "
+                "--insecure?"
+            )
         if self._reported == "refused.by-peer":
             return NOT_ADMITTED
         if self._is_nobody_there():

@@ -87,7 +87,7 @@ async def describe(client: Client) -> list[MasterStatus]:
     if not answered:
         refusals = [standing.problem for standing in found.values() if standing.problem != "no answer"]
         if refusals:
-            raise MesosActorError(f"the masters refuse to say how they stand: {refusals[0]}")
+            raise MesosActorError(f"the masters refuse to report their state: {refusals[0]}")
         raise Unavailable(f"no master answered within {_patience_s(client):g} s at {', '.join(found)}; {client.hint()}")
     leader = leader_of(answered)
     removed = leader.removed if leader is not None else ()

@@ -37,8 +37,8 @@ APPLICATION_ID = 0x6D616374
 """In the file's header, so that no other program's database is taken for ours ("mact")."""
 MARK_ENDING = ".mark"
 REPAIR = (
-    "restore it from a backup, or move it and the files beside it whose names begin with its own away to begin anew "
-    "without what it held"
+    "restore it from a backup, or start with empty state: move away this file and the files whose names begin with "
+    "its name"
 )
 NAMED = 5
 """The maximum number of damaged records listed in an error."""
@@ -538,7 +538,7 @@ def lock_directory(path: Path) -> int:
         os.close(descriptor)
         raise StorageError(
             f"{path.parent}: in use by process {holder}: two processes on one work directory would destroy each "
-            f"other's state; stop that one, or give this one a directory of its own"
+            "other's state; stop that process, or give the new process a directory of its own"
         ) from None
     except OSError:
         os.close(descriptor)

@@ -228,7 +228,7 @@ def _problem(gauge: Gauge, command: Command) -> str:
     text = f"holds {-(-gauge.used_bytes // MIB)} MB, and its size is {gauge.size_bytes // MIB} MB"
     if gauge.incomplete:
         text = f"cannot be measured, because {gauge.incomplete}"
-    fix = "destroy it" if gauge.incomplete else "grow or destroy it"
+    fix = "destroy it" if gauge.incomplete else "grow or destroy the volume"
     cleaner = ", or delete files in a task with the rlimit fsize=0" if gauge.admits_cleaner else ""
     return f"Volume '{gauge.directory.volume_id}' {text}; {fix}{cleaner}"
 
@@ -324,7 +324,7 @@ class AgentResources:
         total = self.total
         version = message.status.version
         if message.attempt != self._registration.attempt:
-            raise InvalidInput("it was sent before the latest registration")
+            raise InvalidInput("the operation was sent before the latest registration")
         if message.base_version != record.version:
             raise InvalidInput(f"the master expects version {message.base_version!r}, not {record.version!r}")
         directories = {(directory.role, directory.volume_id): directory for directory in record.directories}

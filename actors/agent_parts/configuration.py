@@ -130,7 +130,7 @@ class Configuration:
             return
         if problem := next(filter(None, (self._lack(entry, name) for name in entry.services)), None):
             if ctx.now_us - entry.since_us >= WAIT_US:
-                self._fail(ctx, entry, f"It has waited {WAIT_US // SECOND_US} s for {problem}")
+                self._fail(ctx, entry, f"The task has waited {WAIT_US // SECOND_US} s for {problem}")
             elif not self._is_polling:
                 self._poll_in(ctx, 0)
             return
@@ -321,7 +321,7 @@ class Configuration:
         if message.error:
             entry.render_at_us = ctx.now_us + SLOW_POLL_US
             if is_new:
-                self._complain(ctx, run, f"Its files stay as they are: {message.error}")
+                self._complain(ctx, run, f"The task's files stay as they are: {message.error}")
             return
         rendered = [choice.with_digest_of(text) for choice, text in zip(before, message.texts, strict=True)]
         changed = [new for new in rendered if new not in before]
@@ -335,7 +335,7 @@ class Configuration:
 
         def on_signalled(ctx: Context, result: ExecResult) -> None:
             if result.error and run.container_id in self._entries:
-                self._complain(ctx, run, f"It could not be told of its new files: {result.error}")
+                self._complain(ctx, run, f"The task could not be told of its new files: {result.error}")
 
         for number in sorted({template.signal for template in changed} - {0}):
             self._sessions.send_signal(ctx, run, number, on_signalled)

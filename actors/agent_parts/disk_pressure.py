@@ -109,7 +109,7 @@ class DiskPressure:
         found = biggest_writer(sizes, asked, self.space.lacking, missing)
         if found is None:
             self._not_before_us = ctx.now_us + MEASURE_AGAIN_US
-            text = f"{self.space.text}; what runs here takes little of it: free some space"
+            text = f"{self.space.text}; the tasks use little of this disk: free some space"
             self._conditions.report(ctx, CONDITION, text, blocks_launches=True)
             return
         self._ending = found.container_id

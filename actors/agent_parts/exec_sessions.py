@@ -483,7 +483,9 @@ def _order_for(request: Start, entry: TaskRun | Executor, launch: LaunchContaine
         return OpenForward(NO_ID, request.session, launch, entry.pid, number, refusal, request.as_task)
 
     if request.input and not launch.command.terminal:
-        raise ExecRefused("invalid", "input: the task has no terminal; attach without input, or launch it with one")
+        raise ExecRefused(
+            "invalid", "input: the task has no terminal; attach without input, or launch the task with a terminal"
+        )
     return OpenAttachment(NO_ID, request.session, launch, entry.pid, request.input, request.from_start)
 
 
@@ -507,7 +509,7 @@ def _find_port(task: Task, word: str) -> NamedPort:
 def _no_port_text(task: Task, word: str) -> str:
     own = ", ".join(f"{port.name} ({port.number})" for port in listed_ports(task.discovery, task.resources))
     if not own:
-        return f"{task.task_id} has no ports; give its job one with `ports = 1`, and listen on $PORT0"
+        return f"{task.task_id} has no ports; give its job a port with `ports = 1`, and listen on $PORT0"
     return f"{task.task_id} has no port {word:.100}; choose among {own:.500}, or add it to the job's `ports`"
 
 

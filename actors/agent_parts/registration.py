@@ -330,7 +330,10 @@ class Registration:
             self._search.current = sender
             self._send_request(ctx, term)
         elif term < self.term:
-            text = "it leads in an older term than this agent has heard of: another one leads, or its disk was put back"
+            text = (
+                "that master leads in an older term than this agent has heard of: another master leads, or its disk "
+                "was put back"
+            )
             ctx.warn("master_of_the_past", sender=sender, term=term, newest_term=self.term, text=text)
 
     def on_ping(self, ctx: Context, sender: Address, message: Ping, answer: Pong) -> None:

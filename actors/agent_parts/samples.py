@@ -48,7 +48,7 @@ class Samples:
         run = self._workload.containers.get(order.container_id)
         problem = gauge_error(order.gauge)
         if problem or not isinstance(run, TaskRun) or not run.pid:
-            self._fail(ctx, order, problem or "it is not a running command")
+            self._fail(ctx, order, problem or "the task is not a running command")
         elif order.gauge.check.kind == CPU:
             self._measure(ctx, order, None)
         else:
@@ -115,4 +115,4 @@ def _find_port(task: Task, name: str) -> int:
         names = ("", port.name.lower(), f"port{index}", str(port.number), str(inner))
         if name.lower() in names and holds_port(task, port.number):
             return inner
-    raise InvalidInput(f"it has no port {name or 'PORT0'!r}; add that to its `ports`")
+    raise InvalidInput(f"the task has no port {name or 'PORT0'!r}; add the port to its `ports`")

@@ -61,7 +61,7 @@ from .task_queues import NOT_STARTED, TaskQueues
 from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
 
 NO_LIMITS_HERE = (
-    "The task has limits, and this agent keeps none (it does not use cgroup v2): launch it without "
+    "The task has limits, and this agent cannot enforce them (it does not use cgroup v2): launch the task without "
     "limits, or on an agent with cgroups"
 )
 REFUSALS = {

@@ -501,8 +501,8 @@ class Workload:
             else ""
         )
         return (
-            f"{len(self.containers)} of its containers run on without an agent: {first}{more}. Have this agent let in "
-            "again, or end their processes, which have MESOS_CONTAINER_ID in their environment"
+            f"{len(self.containers)} of its containers run on without an agent: {first}{more}. Let this agent rejoin "
+            "the cluster, or end the containers' processes, which have MESOS_CONTAINER_ID in their environment"
         )
 
     def runs(self) -> Iterator[TaskRun]:

@@ -69,7 +69,7 @@ class Absence:
     @timer("absence-report")
     def report(self, ctx: Context, _rest: str) -> None:
         if left_s := self._left_s(ctx):
-            text = f"no master answers; this program's work goes on if one does within {rounded_up(left_s)}"
+            text = f"no master answers; this program's work goes on if a master answers within {rounded_up(left_s)}"
             ctx.warn("no_contact", text=text)
 
     @timer("absence")

@@ -48,9 +48,7 @@ class OfferBook:
         agents = {self.offers.get(i) or _agent_of(offer) for i, offer in zip(ids, offers, strict=True)}
         agents.discard(AgentId(""))
         if len(agents) > 1:
-            raise LocalError(
-                f"accept: the offers are of {len(agents)} agents; accept those of each agent by themselves"
-            )
+            raise LocalError(f"accept: the offers are of {len(agents)} agents; accept each agent's offers separately")
         agent = agents.pop() if agents else AgentId("")
         message = Accept(self.link.framework_id, ids, tuple(operations), Filters(refuse_ms))
         encoded("accept", message, MAX_ACCEPT_BYTES)

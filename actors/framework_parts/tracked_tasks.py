@@ -349,7 +349,7 @@ class TrackedTasks:
             raise LocalError("accept: two of the tasks have the same id; every task needs its own")
         taken = next((task_id for task_id in tasks if task_id in self.tasks), None)
         if taken is not None:
-            raise LocalError(f"accept: a task {taken!r} has not ended yet; give the new one another id")
+            raise LocalError(f"accept: a task {taken!r} has not ended yet; give the new task another id")
         if len(self.tasks) + len(wanted) > MAX_TASKS:
             raise LocalError(f"accept: more than {MAX_TASKS} tasks that have not ended")
         return tasks

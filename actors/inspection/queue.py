@@ -42,15 +42,15 @@ if TYPE_CHECKING:
 MAX_BARS = 64
 """For one host; the earliest are kept."""
 _TEXTS: dict[WaitReason, str] = {
-    "resources": "it waits for running tasks to end",
-    "priority": "jobs ahead of it go first",
-    "quota": "a quota leaves no room for it",
-    "maintenance": "it would run into a maintenance",
-    "outlasts": "the hosts that have room end before its time limit",
-    "unavailable": "hosts that it needs take no tasks now",
-    "occupied": "services hold the room that it needs",
-    "declined": "it turns down the hosts that could hold it",
-    "unfit": "the hosts could not hold it even if they were empty",
+    "resources": "the job waits for running tasks to end",
+    "priority": "jobs ahead in the queue go first",
+    "quota": "a quota leaves no room for the job",
+    "maintenance": "the job would run into a host's maintenance",
+    "outlasts": "the hosts that have room end before the job's time limit",
+    "unavailable": "hosts that the job needs take no tasks now",
+    "occupied": "services hold the room that the job needs",
+    "declined": "the job turns down the hosts that could hold it",
+    "unfit": "the hosts could not hold the job even if they were empty",
 }
 
 
@@ -95,7 +95,7 @@ def _queue_row(view: View, status: QueueStatus) -> QueueRow:
     if wait is not None:
         row["text"] += f"; {wait.text}"
     if status.awaits_unlimited:
-        row["text"] += "; its start depends on a task without a time limit"
+        row["text"] += "; the start depends on a task without a time limit"
     if status.start is not None:
         agents = (view.cluster.agents.get(host.agent_id) for host in status.start.hosts)
         row["start_us"] = status.start.start_us

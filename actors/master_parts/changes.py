@@ -333,7 +333,7 @@ class Watchers(TermPart):
         others = [watcher for watcher in self.watchers.values() if watcher.client or not client]
         if len(others) < most:
             return True
-        text = f"{len(others)} watch this master already, and leave no place for this key; ask again later"
+        text = f"{len(others)} clients watch this master already, and leave no place for this key; ask again later"
         self.replies.refuse(ctx, sender, message, "full", text)
         return False
 

@@ -49,7 +49,7 @@ class _Lookup(msgspec.Struct):
     asked_us: int | None = None
     digest: str = ""
     data_paths: tuple[str, ...] = ()
-    error: str = "no host that could run it is connected"
+    error: str = "no host that could run the image is connected"
     denial: str = ""
     """It counts only if no other host finds the tag: each agent may have logins of its own."""
 
@@ -148,7 +148,9 @@ class ImageLookups(TermPart):
 
     def _ask_next_agent(self, ctx: Context, lookup: _Lookup) -> None:
         if lookup.asked_us is not None and ctx.now_us - lookup.asked_us > ANSWER_US:
-            lookup.give_up_agent(f"no host has had an answer from its registry within {ANSWER_US // SECOND_US} s")
+            lookup.give_up_agent(
+                f"no host has had an answer from the image's registry within {ANSWER_US // SECOND_US} s"
+            )
 
         while lookup.agents and lookup.asked_us is None:
             agent = self.cluster.agents.get(lookup.agents[0])

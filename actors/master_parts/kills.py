@@ -247,12 +247,12 @@ class Kills(TermPart):
     def _why_late(self, order: KillOrder, task: TaskEntry | None) -> str:
         if task is None:
             return (
-                f"Task '{order.message.task_id}' is not known, and {len(self.cluster.not_reregistered)} agents "
-                "have not said yet what they run, since this master leads: ask again"
+                f"Task '{order.message.task_id}' is not known, and {len(self.cluster.not_reregistered)} agents have "
+                "not yet reported their tasks to the new leader: ask again"
             )
         return (
-            f"Its host has not confirmed that it ends '{task.task_id}'. This master repeats the order; "
-            "the next one would not know of it: look at `mesos-actor tasks`, and ask again"
+            f"The task's host has not confirmed that it ends '{task.task_id}'. This master repeats the order; a new "
+            "leader would not: look at `mesos-actor tasks`, and ask again"
         )
 
     def _tasks_named(self, framework_id: FrameworkId, task_id: TaskId) -> list[TaskEntry]:

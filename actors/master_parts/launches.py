@@ -178,7 +178,7 @@ class Launches(TermPart):
                     return
 
         if sum(map(_cost, message.operations)) > budget and not self._may_postpone(framework):
-            text = f"Too many accepts of more than {budget} tasks are under way: send this one again later"
+            text = f"Too many accepts of more than {budget} tasks are under way: send this accept again later"
             self._refuse_message(ctx, framework, message, "full", text)
             return
 
@@ -357,7 +357,10 @@ class Launches(TermPart):
 
         unqueued = ranges.subtract(launch.queued_indexes, target.queued_indexes)
         if unqueued:
-            text = "The task was not queued: another of its launch was refused, or its id or its owner's share is taken"
+            text = (
+                "The task was not queued: another task of its launch was refused, or its id or its owner's share is "
+                "taken"
+            )
             self._drop_array(ctx, framework, _Rejection(target.agent.agent_id, DROP_REASON, text), launch, unqueued)
         return outcome
 
@@ -569,7 +572,7 @@ class Launches(TermPart):
         if task.group != group:
             return MIXED
         if task_count >= self.settings.max_tasks_per_framework:
-            return f"The job has {task_count} tasks, the most it may"
+            return f"The job has {task_count} tasks, which is the limit; wait for tasks to end"
         if plan.time_limits is not None and (problem := plan.time_limits.error([task])):
             return problem
         if task.command is None or task.command.mounts:

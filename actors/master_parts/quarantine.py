@@ -212,7 +212,7 @@ class Quarantine(TermPart):
         self.offers.schedule_allocation(ctx)
 
     def _set_condition(self, ctx: Context, agent: AgentEntry, suspect: Suspect, why_ended: str) -> None:
-        text = f"it fails the tasks of {len(suspect.blames)} jobs quickly, which succeed on other hosts"
+        text = f"the host fails the tasks of {len(suspect.blames)} jobs quickly, which succeed on other hosts"
         agent.quarantine = (
             Condition(CONDITION, text, ctx.now_us - agent.shift_us, blocks_launches=True) if suspect.until_us else None
         )
@@ -226,7 +226,7 @@ class Quarantine(TermPart):
     @timer("quarantine")
     def try_again(self, ctx: Context, agent_id: str) -> None:
         """A measure has run out. The streak stays, so the next failure brings a longer one."""
-        self._enforce(ctx, AgentId(agent_id), "its time is over; the next tasks show whether it works")
+        self._enforce(ctx, AgentId(agent_id), "the quarantine is over; the next tasks show whether the host works")
 
     def release(self, ctx: Context, agent_id: AgentId, why: str) -> None:
         """Forget the agent's streak, and end all measures against it."""

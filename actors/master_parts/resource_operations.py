@@ -346,7 +346,9 @@ class ResourceOperations(TermPart):
             if problem := operation.error() or principal_error(operation, principal):
                 raise InvalidInput(problem)
             if operation.kind == "CREATE" and agent.info.ephemeral:
-                raise InvalidInput(f"{agent.info.hostname} is ephemeral, and so takes no volume; choose a lasting host")
+                raise InvalidInput(
+                    f"{agent.info.hostname} is ephemeral, and so takes no volume; choose a host that is not ephemeral"
+                )
         statuses = agent.ledger.statuses() if agent.ledger else ()
         mine = [
             status

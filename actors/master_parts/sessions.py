@@ -232,7 +232,9 @@ class Sessions(TermPart):
         first = self.catching_up == framework.framework_id
         team = self.cluster.access.team_of(framework.info.principal)
         if not self.postponed.put(framework.framework_id, team, message, first):
-            text = "Too many messages of this framework or its principal wait for launches: send this one again later"
+            text = (
+                "Too many messages of this framework or its principal wait for launches: send this message again later"
+            )
             self.replies.refuse(ctx, framework.address, message, "full", text)
 
     @timer("postponed")

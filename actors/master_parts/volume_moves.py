@@ -144,14 +144,16 @@ class VolumeMoves(TermPart):
     def _plan_creation(self, source: AgentEntry, target: AgentEntry, volumes: Sequence[Resource]) -> plans.Plan:
         """Raises InvalidInput unless the target has room for the volumes, and for the tasks that will follow them."""
         if target.info.ephemeral or not target.ready:
-            raise InvalidInput("it is ephemeral, cordoned or unhealthy; see `mesos-actor hosts`")
+            raise InvalidInput("the host is ephemeral, cordoned or unhealthy; see `mesos-actor hosts`")
 
         role = volumes[0].role
         free = target.total.without(self.cluster.in_use(target)).for_role(role)
         plan: plans.Plan = []
         for volume in volumes:
             if target.total.reserved(role).volumes(volume.volume_id):
-                raise InvalidInput(f"it has a volume '{volume.volume_id}', or is still deleting that of a failed move")
+                raise InvalidInput(
+                    f"the host has a volume '{volume.volume_id}', or is still deleting the copy from a failed move"
+                )
             details = volume.details or NO_DETAILS
             steps = plans.creation(
                 free,
@@ -169,7 +171,9 @@ class VolumeMoves(TermPart):
         needed = total(task.resources - task.resources.volumes() for task in _tasks_using(source, volumes))
         for name, amount in needed.scalars().items():
             if amount > room.get(name, 0):
-                raise InvalidInput(f"it lacks the free {name} for the tasks that use the volume; make room there first")
+                raise InvalidInput(
+                    f"the host lacks the free {name} for the tasks that use the volume; make room there first"
+                )
         return plan
 
     # -- the phases

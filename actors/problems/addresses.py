@@ -29,7 +29,7 @@ def of_addresses(view: View) -> Iterator[Problem]:
             found,
             "agent-loopback",
             "Other hosts cannot reach {}",
-            f"It announces {host_of(found[0].info.address)}, so the endpoints of its tasks are wrong elsewhere.",
+            f"The agent announces {host_of(found[0].info.address)}, so the endpoints of its tasks are wrong elsewhere.",
             f"Start the agent with the masters' real addresses, or {_ADVERTISE}. Its tasks keep running.",
         )
     for found in _sharing(view, since_us)[:MAX_SHARED]:
@@ -37,7 +37,8 @@ def of_addresses(view: View) -> Iterator[Problem]:
             found,
             "agent-address-shared",
             "{} announce the same address",
-            f"They are different hosts, but each announces {host_of(found[0].info.address)}, as containers do.",
+            f"The agents are on different hosts, but each announces {host_of(found[0].info.address)}, as containers "
+            "do.",
             f"Start each agent {_ADVERTISE}; behind NAT, any name of its own will do.",
         )
     breaking = [
@@ -72,12 +73,12 @@ def _of_breaks(agents: Sequence[AgentEntry], since_us: int) -> Problem:
     problem = partial(_problem, agents, "agent-link-unstable", "The link to {} keeps breaking")
     if 2 * sum(lost) > len(lost):
         return problem(
-            f"It broke {times}, while tasks were sent. Small messages pass, so probably large packets are lost.",
+            f"The link broke {times}, while tasks were sent. Small messages pass, so probably large packets are lost.",
             f"Try `ping -M do -s 1472 {host_of(agents[0].info.address)}` on a master. If only smaller sizes pass, "
             "lower the MTU of the host's interface or tunnel, or let ICMP through.",
         )
     return problem(
-        f"It broke {times}, although the agent kept running.",
+        f"The link broke {times}, although the agent kept running.",
         "Look for lost packets (only large ones: lower the MTU), a firewall that ends connections, or overload.",
     )
 

@@ -53,7 +53,8 @@ def of_drivers(view: View) -> Iterator[Problem]:
         severity="critical",
         title="Drivers hold the room that their own jobs wait for",
         text=f"{names}: the jobs of these {tasks} cannot start until a driver ends.",
-        remedy="Cancel one. Then run fewer at once, or give each its workers as a [[service]] of its job file.",
+        remedy="Cancel a driver. Then run fewer drivers at once, or give each driver its workers as a "
+        "[[service]] of its job file.",
         command=command("cancel", str(id_number(stuck[-1].framework_id))),
         since_us=min(blocked[driver].admitted_us for driver in stuck),
         count=len(stuck),

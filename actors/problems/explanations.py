@@ -67,7 +67,7 @@ _UNNAMED = {
     "reserved": "what is free is reserved for other roles",
     "every-host": "the services with every_host start first",
     "claimed": "what is free is kept for another waiting task",
-    "quota": "a quota leaves too little of it",
+    "quota": "a quota leaves too little of what is free",
 }
 """Reason -> its text for a viewer that does not see all teams."""
 _NAMES_NOBODY = frozenset(
@@ -84,9 +84,9 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
     borrowed = total(demand.shape.revocable() for demand in framework.demands if demand.role == role)
     if borrowed:
         lends = (
-            f"it lends {agent.revocable} in all"
+            f"the host lends {agent.revocable} in all"
             if agent.revocable
-            else "it lends nothing: see oversubscription_permille"
+            else "the host lends nothing: see oversubscription_permille"
         )
         return {"missing": {}, "holders": [], "advice": f"revocable tasks need unused resources; {lends}"}
     capacity = agent.total.for_role(role).scalars()
@@ -97,7 +97,7 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
     possible = [shape for shape in shapes if not _lack(shape, capacity)]
     if shapes and not possible:
         missing = _lack(shapes[0], capacity)
-        advice = f"even when empty, it lacks {_text(missing)}: "
+        advice = f"even when empty, the host lacks {_text(missing)}: "
         advice += (
             "wait for another host" if _needs_only_patience(view, framework) else "ask for less, or add a larger host"
         )
@@ -257,7 +257,9 @@ def _why_agent(view: View, match: Mapping[str, str]) -> Iterator[Explanation]:
                 "framework_id": framework_id,
                 "name": framework.info.name,
                 "tasks": tasks[framework_id],
-                "text": _eviction(view, agent, framework) if busy else "it has yet to acknowledge the end of a task",
+                "text": _eviction(view, agent, framework)
+                if busy
+                else "the job has yet to acknowledge the end of a task",
             }
 
 
@@ -276,7 +278,7 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
     if "stranded" in framework.faults_since_us and view.now_us < agent.deadline_us:
         return "nowhere to go yet, so they run until the deadline"
     number = id_number(framework.framework_id)
-    return f"its scheduler ends them when that is safe; if it takes long, see: mesos-actor why {number}"
+    return f"the job's scheduler ends the tasks when that is safe; if this takes long, see: mesos-actor why {number}"
 
 
 def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Explanation]:
@@ -420,7 +422,9 @@ def _without_names(refusal: Refusal) -> Refusal:
         return replace(refusal, text=f"{kind}{KEPT_FOR} other roles")
     if refusal.reason in _NAMES_NOBODY or (refusal.reason == "quota" and refusal.text.startswith(_OWN_QUOTA)):
         return refusal
-    return replace(refusal, text=_UNNAMED.get(refusal.reason, "it is not offered now; the right 'view' shows why"))
+    return replace(
+        refusal, text=_UNNAMED.get(refusal.reason, "the host is not offered now; the right 'view' shows why")
+    )
 
 
 def _add_details(view: View, framework: FrameworkEntry, agent: AgentEntry, row: HostRefusal) -> None:
@@ -447,11 +451,11 @@ def _add_details(view: View, framework: FrameworkEntry, agent: AgentEntry, row: 
 def _standing(view: View, framework: FrameworkEntry) -> str:
     """One sentence on what blocks all offers to the framework."""
     if not framework.is_active:
-        return "It is not connected: nothing is offered until it subscribes again"
+        return "Its scheduler is not connected: nothing is offered until the scheduler subscribes again"
     if not framework.info.roles:
         return "It has no roles: nothing can be offered to it"
     if set(framework.info.roles) <= set(framework.suppressed):
-        return "It has suppressed offers for all its roles: it must revive to get some"
+        return "It has suppressed offers for all its roles: its scheduler must revive offers to get more"
     offers = view.offers.count_of(framework.framework_id)
     if offers:
         return f"It has {counted(offers, 'offer')} to answer"
@@ -460,8 +464,8 @@ def _standing(view: View, framework: FrameworkEntry) -> str:
         return limits.text(framework.info.principal)
     if not view.backoff.is_eligible(framework.framework_id, framework.info.principal):
         return (
-            "Its next offer comes later: it, or another job of its owner, left offers unanswered, or it gives"
-            " all back at once and uses nothing"
+            "Its next offer is delayed, because this job or another job of its owner left offers unanswered, or "
+            "because this job declines every offer at once"
         )
     if not any(agent.connected for agent in view.cluster.agents.values()):
         return "No host is connected"

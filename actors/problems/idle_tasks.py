@@ -28,7 +28,7 @@ def of_idle_tasks(view: View) -> Iterator[Problem]:
             severity="warning",
             title=f"{counted(len(tasks), 'task')} of {name} will soon reach the idle limit",
             text=f"Nothing computes in {named([task.task_id for task in tasks])}, and no session has traffic.",
-            remedy="To keep a task, use it: any `exec` begins the count anew.",
+            remedy="To keep a task, use it: any `exec` resets the idle time.",
             command=command("show", str(id_number(framework_id))),
             since_us=min(task.updated_us for task in tasks),
             count=len(tasks),

@@ -67,9 +67,12 @@ _CONDITIONS = {
     "address-taken": ("the address of another agent", "Start the agent with --advertise and an address of its own."),
     "clock": ("a changed clock", "Restart the agent; its tasks keep running."),
     "exit-log": ("a damaged exit log", "Check the host's disk."),
-    HEALTH_CHECK: ("failed the health check", "Repair the host. It takes work again when the check passes."),
+    HEALTH_CHECK: ("failed the health check", "Repair the host. The host takes work again when the check passes."),
     UNCHECKED: ("not finished the first health check", "Wait for the check, at most for health_check_timeout."),
-    NOEXEC: ("a work directory with noexec", "Mount it without noexec, or give the agent another work directory."),
+    NOEXEC: (
+        "a work directory with noexec",
+        "Mount the work directory without noexec, or give the agent another work directory.",
+    ),
     FIREWALL: ("a firewall that drops forwarded packets", "Let the firewall forward to and from the links ma*."),
     GPUS: ("lost GPUs", "Check the cards and their driver. The GPUs that are left are still used."),
     FEWER_RESOURCES: ("fewer resources than last time", "Repair the host, or accept that with: mesos-actor uncordon"),
@@ -118,26 +121,28 @@ def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool)
     problem = partial(
         Problem,
         title=f"{host} fails every task quickly",
-        remedy="Cordon it, and repair it. An uncordon then returns it to service at once.",
+        remedy="Cordon the host, and repair it. An uncordon then returns the host to service at once.",
         command=command("cordon", host),
         since_us=min((suspect.streak[0].task.launched_us, *(blame.since_us for blame in suspect.blames.values()))),
         agent_id=agent.agent_id,
     )
     if suspect.until_us:
-        text = f"The same tasks succeed elsewhere. It is quarantined {lasting(view.now_us, suspect.until_us)} more."
+        text = (
+            f"The same tasks succeed elsewhere. The host is quarantined {lasting(view.now_us, suspect.until_us)} more."
+        )
         yield problem(kind="agent-quarantined", severity="critical", text=text)
     elif suspect.blames:
         for framework_id, blame in reversed(suspect.blames.items()):
             task = blame.failure.task
             text = f"Tasks of {blame.framework.info.name} fail there, and succeed on other hosts."
             if blame.until_us > view.now_us:
-                text += f" It is withheld from that work {lasting(view.now_us, blame.until_us)} more."
+                text += f" The host is withheld from that job {lasting(view.now_us, blame.until_us)} more."
             text += f" Last, {task.task_id}: {(task.last_change.message or task.last_change.reason)[:300]}."
             yield problem(
                 kind="agent-withheld", severity="warning", text=text, framework_id=framework_id, task_id=task.task_id
             )
     elif is_alone and frameworks >= SUSPICIOUS_FRAMEWORKS:
-        text = f"Its last {len(suspect.streak)} tasks, of {frameworks} jobs, all failed. It still gets new ones."
+        text = f"Its last {len(suspect.streak)} tasks, of {frameworks} jobs, all failed. The host still gets new tasks."
         yield problem(kind="agent-failing", severity="warning", text=text)
 
 
@@ -158,7 +163,9 @@ def of_masters(view: View) -> Iterator[Problem]:
             severity="warning",
             title=f"Master {name} does not answer" if is_silent else f"The {what} of master {name} needs attention",
             text=sentence(condition.text.partition(" is silent: ")[2] or condition.text),
-            remedy="Start it again on its work directory, or repair the network." if is_silent else "Check that host.",
+            remedy="Start the master again on its work directory, or repair the network."
+            if is_silent
+            else "Check that host.",
             command=command("masters"),
             since_us=condition.since_us,
         )
@@ -169,7 +176,8 @@ def _of_backlog(view: View) -> Problem:
         kind="master-behind",
         severity="warning",
         title="The leading master is behind",
-        text="Messages come faster than it handles them. Running tasks go on, but submissions and starts are slower.",
+        text="Messages come faster than the master handles them. Running tasks go on, but submissions and starts are "
+        "slower.",
         remedy="If this lasts, give the master a core of its own, or combine short jobs into arrays.",
         command=command("masters"),
         since_us=view.behind_since_us,
@@ -279,9 +287,11 @@ def _disconnected(view: View, away: Sequence[AgentEntry]) -> Problem:
     text = f"The state of {counted(tasks, 'task')} is unknown." if tasks else "No new task starts there."
     if view.now_us < view.outage_until_us and 2 * len(away) > len(view.cluster.agents):
         left = lasting(view.now_us, view.outage_until_us)
-        text += f" Most hosts are missing at once, so the leader suspects the network, and gives none up {left} more."
+        text += (
+            f" Most hosts are missing at once, so the leader suspects the network, and gives no host up {left} more."
+        )
     elif view.held_removals:
-        text += " So many are missing that none is marked unreachable (recovery_removal_limit_permille)."
+        text += " So many hosts are missing that no host is marked unreachable (recovery_removal_limit_permille)."
     return Problem(
         kind="agent-disconnected",
         severity="critical" if tasks or 2 * len(away) >= len(view.cluster.agents) else "warning",
@@ -303,7 +313,7 @@ def _explain_superseded(
     if former is None:
         return problem
 
-    text = f"{problem.text} {former.info.hostname} has a new agent, but its former one still has tasks or data."
+    text = f"{problem.text} {former.info.hostname} has a new agent, but its former agent still has tasks or data."
     remedy = (
         "If the disk of its work directory was not mounted, stop the new agent, mount the disk, and start the agent. "
         "If the host was installed anew, mark the former agent gone."
@@ -328,8 +338,8 @@ def _unreachable(view: View, superseded: Container[AgentId], unlisted: Container
             kind="agent-unreachable",
             severity="warning",
             title=_subject(names, "is unreachable", "are unreachable"),
-            text=_listed(names) + "Its jobs may run their tasks elsewhere.",
-            remedy=f"Start the agent again. If it will never return, mark it gone.{warning}",
+            text=_listed(names) + "Jobs may now run this host's tasks elsewhere.",
+            remedy=f"Start the agent again. If the host will never return, mark it gone.{warning}",
             command=command("volume", "list") if has_volumes else command("gone", lost[0].agent_id),
             since_us=min(agent.since_us for agent in lost),
             count=len(lost),
@@ -344,7 +354,7 @@ def _stopped(stopped: Sequence[AgentRecord]) -> Problem:
         kind="agent-unreachable",
         severity="warning",
         title=_subject(names, "is stopped", "are stopped"),
-        text=_listed(names) + "The stop was in order, and has cost no job a retry.",
+        text=_listed(names) + "The host was stopped cleanly, so no job has used a retry.",
         remedy="Start the host or its agent again.",
         command=command("hosts"),
         since_us=min(agent.since_us for agent in stopped),
@@ -387,7 +397,7 @@ def _held_removals(view: View) -> Iterator[Problem]:
                 kind="removal-held",
                 severity="warning",
                 title=f"{agent.info.hostname} is not removed",
-                text=sentence(f"That would destroy {'; '.join(losses.values())}"),
+                text=sentence(f"Removing the host would destroy {'; '.join(losses.values())}"),
                 remedy="Save volumes with `mesos-actor volume move`, or copy what you need and accept the loss.",
                 command=command("gone", agent.agent_id, *options),
                 since_us=cordon.since_us,
@@ -491,7 +501,7 @@ def _of_loopback(framework: FrameworkEntry) -> Iterator[Problem]:
                     severity="warning",
                     title=f"{framework.info.name} does not answer at its address",
                     text=sentence(quoted(message)),
-                    remedy="If only you need it, leave it so, and forward its port.",
+                    remedy="If only you need the service, leave it as it is, and forward its port.",
                     command=command("forward", _number(framework)),
                     since_us=time_us,
                     framework_id=framework.framework_id,
@@ -504,7 +514,9 @@ def _obstacle(finder: ObstacleFinder, framework: FrameworkEntry) -> Obstacle | N
     """What keeps one of the tasks that the framework has declared from every host."""
     if framework.time_refusal:
         cause, _, _ = framework.time_refusal.partition("; ")
-        return Obstacle(cause, "shorten it with `update`, or raise the maximum", command("time-limit", "list"))
+        return Obstacle(
+            cause, "shorten the time limit with `update`, or raise the maximum", command("time-limit", "list")
+        )
 
     written = {text for pending in (framework.progress or Progress()).pending for text in pending.constraints}
     is_service = framework.job is not None and framework.job.properties.has_copies
@@ -520,7 +532,7 @@ def _obstacle(finder: ObstacleFinder, framework: FrameworkEntry) -> Obstacle | N
 def _of_quota(view: View, framework: FrameworkEntry, progress: Progress) -> Obstacle | None:
     text = limit_in_the_way(view, framework.info, (pending.resources for pending in progress.pending))
     remedy = "wait for the role's other tasks to end, or raise the quota"
-    return Obstacle(f"a quota holds it back: {text}", remedy, command("quota", "list")) if text else None
+    return Obstacle(f"a quota holds the job back: {text}", remedy, command("quota", "list")) if text else None
 
 
 def _advice(obstacle: Obstacle) -> dict[str, Any]:
@@ -532,14 +544,14 @@ def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
     job = framework.job
     framework_id = framework.framework_id
     left = lasting(now_us, framework.deadline_us).removeprefix("for ")
-    text = f"Nothing new is launched. In {left} it is cancelled, with its {counted(len(framework.tasks), 'task')}."
-    remedy = "Wait for its program to return, or cancel it."
+    text = f"Nothing new is launched. In {left} the job is cancelled, with its {counted(len(framework.tasks), 'task')}."
+    remedy = "Wait for the job's program to reconnect, or cancel the job."
     line = command("cancel", _number(framework))
     if job is not None and not job.is_complete:
-        text = "Its submission is incomplete."
+        text = "The job's submission is incomplete."
         remedy = "If the submission was interrupted, cancel the job."
     elif job is not None:
-        text = f"The leading master is starting it. {sentence(framework.scheduler_problem)}".strip()
+        text = f"The leading master is starting the scheduler. {sentence(framework.scheduler_problem)}".strip()
         remedy = "Read the leading master's log."
         line = command("why", _number(framework))
     return Problem(
@@ -582,18 +594,18 @@ def _of_fault(
         case "failing" if refusal := _refusal(framework, fault.task_id):
             title = f"{name} cannot start"
             text = f"{ready}. {refusal} {sentence(fault.text)}".strip()
-            remedy = "Correct that. The next attempt comes by itself."
+            remedy = "Correct the cause. The cluster tries again automatically."
             line = command("service", "retry", name)
         case "failing":
             title = f"{name} keeps failing"
             text = " ".join(filter(None, (f"{ready}.", _last_end(framework, fault.task_id), sentence(fault.text))))
-            remedy = "Read the output of the last attempt. The next attempt comes by itself."
+            remedy = "Read the output of the last attempt. The cluster tries again automatically."
             line = logs
         case "unready":
             cause = _failed_check(framework, fault.task_id) or fault.text
             title = ready
             text = f"{fault.task_id} runs but is not ready. {sentence(cause)}"
-            remedy = "Read its output, and check what its checks depend on."
+            remedy = "Read the task's output, and check what its checks depend on."
             line = logs
         case "given-up":
             title = ready
@@ -615,7 +627,7 @@ def _of_fault(
         case "stranded":
             title = f"{name} has {copies} on a draining host with nowhere to go"
             text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
-            remedy = "Make room on another host, or uncordon this one. For a volume: mesos-actor volume move"
+            remedy = "Make room on another host, or uncordon the draining host. For a volume: mesos-actor volume move"
             line = why
         case _:
             return _of_warning(problem, name, progress, fault, why)
@@ -629,13 +641,13 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
             title = f"{name} has no running task"
             text = f"Waiting will make no room for its {counted(fault.count, 'task')} of {_needs(progress)}."
             if fault.text:
-                text += f" It starts only together with the minimum of its services: {quoted(fault.text)}."
-            remedy = "See the reason. Then ask for less, or add hosts."
+                text += f" The job starts only together with the minimum of its services: {quoted(fault.text)}."
+            remedy = "See why no host fits. Then ask for less, or add hosts."
             line = why
         case "not-scaling":
             title = f"{name} cannot read the number by which it scales"
-            text = sentence(f"It keeps {counted(progress.wanted, 'copy', 'copies')}: {fault.text}")
-            remedy = "Correct the source, or the table `scale` in its file."
+            text = sentence(f"The service keeps {counted(progress.wanted, 'copy', 'copies')}: {fault.text}")
+            remedy = "Correct the source of the number, or the table `scale` in the service's file."
             line = command("show", name)
         case _:
             title = f"The last run of {name} did not finish"
@@ -655,8 +667,8 @@ def _explain_unplaced(view: View, framework: FrameworkEntry, progress: Progress,
     cause = cause or next(reversed(framework.declines.values()), "")
     if cause:
         return (
-            f"{text} One with room was passed over: {quoted(cause)}.",
-            "Change that in the job's file, or on the hosts.",
+            f"{text} A host with room was passed over: {quoted(cause)}.",
+            "Remove the cause in the job's file, or on the hosts.",
         )
 
     if any(demand.is_replacement for demand in framework.demands):
@@ -802,8 +814,8 @@ def _of_limits(view: View) -> Iterator[Problem]:
                 kind=f"{what}-limit",
                 severity="critical" if what == "framework" else "warning",
                 title=f"The cluster refuses new {shown}",
-                text=f"It has {count:,} of them, and max_{plural} is {limit:,}.",
-                remedy=f"Remove some, or raise max_{plural} on every master and reload.",
+                text=f"The cluster has {count:,}, and max_{plural} is {limit:,}.",
+                remedy=f"Remove what is no longer needed, or raise max_{plural} on every master and reload.",
                 command=command(listing),
             )
 

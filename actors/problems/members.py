@@ -33,7 +33,7 @@ def of_root_users(view: View) -> Iterator[Problem]:
             severity="warning",
             title=f"{counted(len(names), 'user')} can run tasks as root",
             text=f"The tasks of {named(names)} can change any file on {counted(hosts, 'host')}.",
-            remedy="Create a Unix user for each team on the hosts, and allow the team no other.",
+            remedy="Create a Unix user for each team on the hosts, and allow the team no other Unix user.",
             command=command("access", "set", "@TEAM", "--members", names[0], "--roles", "TEAM", "--users", "TEAM"),
             count=len(names),
         )
@@ -80,7 +80,7 @@ def of_lost_role(framework: FrameworkEntry) -> Problem:
     remedy = "Give the role back, or cancel the job."
     line = command("cancel", framework.framework_id)
     if job is not None and job.can_change_owner and "*" not in info.roles:
-        remedy = "Any member of the team takes it over by applying its file."
+        remedy = "Any member of the team can take the job over by applying its file."
         line = command(job.kind, "apply", "FILE")
 
     progress = framework.progress

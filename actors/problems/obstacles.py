@@ -115,14 +115,14 @@ class ObstacleFinder:
             if any(relation.operator in (Operator.CLUSTER, Operator.GROUP_BY) for relation in request.relations):
                 return None
             text = f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {room} at once"
-            return Obstacle(text, "ask for fewer or smaller ones, or add hosts", command("agents"))
+            return Obstacle(text, "ask for fewer or smaller tasks, or add hosts", command("agents"))
         if closed:
             return self._of_closed(closed, of_volume)
         if too_small:
-            return _of_size(needs, too_small, "no host that meets its constraints" if unmet else "no host")
+            return _of_size(needs, too_small, "no host that meets the task's constraints" if unmet else "no host")
         if needs.needs_lasting_host and self._hosts and all(host.info.ephemeral for host in self._hosts):
-            text = "all hosts are ephemeral, and those take no volume and no service with at_most_one"
-            return Obstacle(text, "add a lasting host", command("hosts"))
+            text = "all hosts are ephemeral, and ephemeral hosts take no volume and no service with at_most_one"
+            return Obstacle(text, "add a host that is not ephemeral", command("hosts"))
         return _of_constraints(list(unmet)) if unmet else None
 
     def _of_closed(self, hosts: Sequence[AnyAgent], of_volume: bool) -> Obstacle:
@@ -131,11 +131,11 @@ class ObstacleFinder:
         mode = agent_mode(self._cluster, host)
         if mode == "down":
             state = "down for maintenance"
-            remedy = "end its maintenance"
+            remedy = "end the host's maintenance"
             line = command("maintenance", "up", name)
         elif host.cordon is not None:
             state = mode
-            remedy = "let it take tasks again"
+            remedy = "let the host take tasks again"
             line = command("uncordon", name)
         elif host.has_condition(HOST_STOPS) if isinstance(host, AgentEntry) else host.agent_id in self._cluster.stopped:
             state = "being stopped" if isinstance(host, AgentEntry) and host.connected else "stopped"
@@ -145,11 +145,11 @@ class ObstacleFinder:
             state = "unhealthy" if isinstance(host, AgentEntry) and host.connected else "away"
             remedy = "bring that host back"
             line = command("why", name)
-        text = f"the only host that can hold it, {name}, is {state}"
+        text = f"the only host that can hold the task, {name}, is {state}"
         if of_volume:
-            text = f"its volume is on {name}, which is {state}"
+            text = f"the task's volume is on {name}, which is {state}"
         elif len(hosts) > 1:
-            text = f"none of the {len(hosts):,} hosts that can hold it takes tasks: {name} is {state}"
+            text = f"none of the {len(hosts):,} hosts that can hold the task takes tasks: {name} is {state}"
         return Obstacle(text, remedy, line, is_lasting=False)
 
 
@@ -162,11 +162,11 @@ def _imagine(possible: PossibleHosts) -> Iterator[AgentEntry]:
 
 def _of_constraints(unmet: Sequence[Constraint]) -> Obstacle:
     if unmet == [KEEPS_LIMITS]:
-        text = "it has limits, and no host can enforce them: that needs cgroup v2"
-        return Obstacle(text, "leave the limits out, or add such a host", command("hosts"))
+        text = "the task has limits, and no host can enforce them: that needs cgroup v2"
+        return Obstacle(text, "leave the limits out, or add a host with cgroup v2", command("hosts"))
     which = "the constraint" if len(unmet) == 1 else "all of the constraints"
     text = f"no host meets {which} {quoted(', '.join(map(str, unmet)))}"
-    return Obstacle(text, "change that, or add such a host", command("hosts"))
+    return Obstacle(text, "change the constraints, or add such a host", command("hosts"))
 
 
 def _of_size(needs: Needs, hosts: Sequence[Resources], nobody: str) -> Obstacle:
@@ -180,7 +180,7 @@ def _of_size(needs: Needs, hosts: Sequence[Resources], nobody: str) -> Obstacle:
     for name, milli in wanted.items():
         if milli > (most := max(size.get(name, 0) for size in sizes)):
             if not most:
-                return Obstacle(f"{nobody} has any {name}", "leave that out, or add such a host", line)
+                return Obstacle(f"{nobody} has any {name}", "leave that resource out, or add such a host", line)
             return Obstacle(f"{nobody} has {_amount(name, milli)}: the largest has {_amount(name, most)}", remedy, line)
     if needs.resources.ranges("ports"):
         remedy = "choose ports among the hosts' resources, or add them there"

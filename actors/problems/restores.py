@@ -17,8 +17,9 @@ def of_orphan(orphan: FrameworkEntry) -> Problem:
         kind="job-newer-than-backup",
         severity="warning",
         title=f"{orphan.info.name} is newer than the restored backup",
-        text=f"It keeps its {counted(running, 'running task')}, but its definition is lost, so no other starts.",
-        remedy="Cancel it when that suits you, and apply or submit it again. Its volumes stay.",
+        text=f"The job keeps its {counted(running, 'running task')}, but its definition is lost, so no other task "
+        "starts.",
+        remedy="Cancel the job when that suits you, and apply or submit it again. Its volumes stay.",
         command=command("cancel", str(id_number(orphan.framework_id))),
         since_us=orphan.admitted_us,
         framework_id=orphan.framework_id,
@@ -38,8 +39,9 @@ def of_newer_copies(cluster: ClusterState, frameworks: Iterable[FrameworkEntry])
                 kind="copies-newer-than-backup",
                 severity="warning",
                 title=f"{service.info.name} has copies that are newer than the restored backup",
-                text=f"They run on, but a replacement would get the definition in the backup: {named(newer)}.",
-                remedy="Apply the service's latest file. If that changes nothing, restart it.",
+                text="The copies keep running, but a replacement would get the definition in the backup: "
+                f"{named(newer)}.",
+                remedy="Apply the service's latest file. If that changes nothing, restart the service.",
                 command=command("why", str(id_number(service.framework_id))),
                 since_us=cluster.founded_us,
                 count=len(newer),

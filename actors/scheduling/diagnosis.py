@@ -216,7 +216,7 @@ def _describe_occupation(search: Search, rooms: Mapping[Host, Room], peers: Mapp
     need = search.needs[0]
     results = [fit(need.request, host.spec, rooms[host], peers[need]) for host in search.hosts[need]]
     if results and all(result.reason is Misfit.RELATION for result in results):
-        return f"its constraint {results[0].constraint} allows no further task on any host"
+        return f"the job's constraint {results[0].constraint} allows no further task on any host"
 
     port = next((result.port for result in results if result.reason is Misfit.PORT_TAKEN), 0)
-    return f"services hold its port {port}" if port else ""
+    return f"services hold the job's port {port}" if port else ""

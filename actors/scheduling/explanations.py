@@ -41,7 +41,7 @@ _REASON_OF = {
 _WITHHELD_TEXTS = {
     Withheld.EVERY_HOST: "the host has just opened, and the services with every_host start first",
     Withheld.EXCLUSIVE: "an exclusive task has the whole host",
-    Withheld.HOARDING: "with this host its unanswered offers would hold more of the cluster than they may",
+    Withheld.HOARDING: "with this host, the job's unanswered offers would hold too much of the cluster",
 }
 
 
@@ -97,11 +97,13 @@ class Explainer:
         job = self._job
         framework = self._state.frameworks[job.framework_id]
         if job.preferences.driver and not job.has_driver:
-            return _Cause("gang", f"it starts together with job {id_number(job.preferences.driver)}")
+            return _Cause("gang", f"this job starts together with job {id_number(job.preferences.driver)}")
         if not framework.is_active:
-            return _Cause("inactive-framework", "its scheduler is not connected, or has to wait for its next offer")
+            return _Cause(
+                "inactive-framework", "the job's scheduler is not connected, or has to wait for its next offer"
+            )
         if job.role in framework.suppressed:
-            return _Cause("suppressed", f"its scheduler suppressed offers for the role '{job.role}'")
+            return _Cause("suppressed", f"the job's scheduler suppressed offers for the role '{job.role}'")
         return None
 
     def _cause_in_constraints(self, host: Host) -> _Cause | None:
@@ -127,7 +129,7 @@ class Explainer:
         if job.pending is not None and job.pending.is_met:
             return _Cause("demand", "the job has been given all that it asked for")
         if state.frameworks[job.framework_id].is_full:
-            return _Cause("hoarding", "its unanswered offers hold as much of the cluster as they may")
+            return _Cause("hoarding", "the job's unanswered offers hold as much of the cluster as they may")
         if not any(host.free_vector):
             return _Cause("taken", f"nothing is free: {_describe_holders(host)}")
 
@@ -139,7 +141,7 @@ class Explainer:
         if not state.is_allocatable(vector):
             return _Cause("too-small", f"what is free ({resources}) is too little for any task")
         if job.pending is not None and not job.pending.is_large_enough(vector):
-            return _Cause("too-small", "too little is free for any of its waiting tasks")
+            return _Cause("too-small", "too little is free for any of the job's waiting tasks")
         return (
             self._cause_in_fit(host, bundle) or self._cause_in_offer(host, bundle) or self._cause_in_queue(host, bundle)
         )
@@ -191,12 +193,12 @@ class Explainer:
     def _cause_in_queue(self, host: Host, bundle: Bundle) -> _Cause:
         job = self._job
         if self._is_kept_for_plan(host, bundle):
-            return _Cause("planned", "what is free is kept for a job ahead of it; a shorter time limit may help")
+            return _Cause("planned", "what is free is kept for a job ahead in the queue; a shorter time limit may help")
         if job.pending is not None and job.pending.is_gang:
-            return _Cause("gang", "a part of its gang fits here; nothing starts until all of it fits somewhere")
+            return _Cause("gang", "a part of the gang fits here; nothing starts until the whole gang fits somewhere")
         if self._is_outranked:
-            return _Cause("priority", "it has room; higher priorities in its role go first")
-        return _Cause("share", "it has room; jobs ahead of it in the queue go first")
+            return _Cause("priority", "the host has room; higher priorities in the job's role go first")
+        return _Cause("share", "the host has room; jobs ahead in the queue go first")
 
     def _is_kept_for_plan(self, host: Host, bundle: Bundle) -> bool:
         state = self._state

@@ -212,10 +212,10 @@ def describe_misfit(result: Fit, request: Request, host: HostSpec) -> str:
         case Misfit.TOO_FEW_PORTS:
             return "the host has too few free ports"
         case Misfit.MAINTENANCE:
-            return "it could still run when the host's maintenance begins; a shorter time limit may help"
+            return "the task could still run when the host's maintenance begins; a shorter time limit may help"
         case Misfit.OUTLASTS_HOST:
             return "the host ends before the task's time limit; a shorter time limit may help"
         case _ if request.shape[0] == NOWHERE:
-            return "no host has all the kinds of resources that it needs"
+            return "no host has all the kinds of resources that the task needs"
         case _:
-            return "too little is free for any of its waiting tasks"
+            return "too little is free for any of the job's waiting tasks"

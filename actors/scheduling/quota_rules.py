@@ -103,7 +103,7 @@ def quota_text(book: QuotaBook, account: QuotaAccount, pending: Vector) -> str:
 
 
 def _paused_text(account: QuotaAccount) -> str:
-    return f"role '{account.role}' has a limit, and not all agents have told the new leader what it consumes"
+    return f"role '{account.role}' has a limit, and not all agents have told the new leader what the role consumes"
 
 
 def user_limit_text(role: str, name: str, meter: Meter) -> str:

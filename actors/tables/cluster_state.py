@@ -232,7 +232,7 @@ class ClusterState:
     def why_withheld(self, framework_id: FrameworkId, agent_id: AgentId) -> str:
         """Return why the agent is not offered to this framework, although it is to others; empty if it is."""
         if framework_id in self.withheld.get(agent_id, ()):
-            return "its tasks fail on this host"
+            return "the job's tasks fail on this host"
 
         framework = self.frameworks.get(framework_id) if agent_id in self.firewalled else None
         if framework is not None and framework.uses_bridge:

@@ -92,14 +92,14 @@ class BackupPort:
         try:
             self._child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         except OSError as error:
-            self._fail(f"its process does not start: {error.strerror}")
+            self._fail(f"the backup process does not start: {error.strerror}")
 
     def _check(self, child: subprocess.Popen[bytes]) -> None:
         is_overdue = self._outlet.now_us() - self._started_us >= TIME_LIMIT_US
         if child.poll() is None:
             if is_overdue:
                 child.kill()
-                self._fail("it has not ended within an hour")
+                self._fail("the backup has not ended within an hour")
             return
 
         self._child = None
@@ -109,7 +109,7 @@ class BackupPort:
             self._problem = ""
             self._report()
         elif not (is_overdue and self._problem):
-            self._fail(line or f"its process ended with status {child.returncode}")
+            self._fail(line or f"the backup process ended with status {child.returncode}")
 
     def _fail(self, cause: str) -> None:
         problem = f"the daily backup to {self._plan().directory} failed: {cause}"[:MAX_PROBLEM_CHARS]

@@ -126,7 +126,7 @@ class Options:
         if self.kills and not self.kill:
             raise InvalidInput(f"--kills {self.kills}: nothing is killed without --kill")
         if self.keep is not None and self.keep.exists() and any(self.keep.iterdir()):
-            raise InvalidInput(f"--keep {self.keep}: is not empty; name a directory that is, or a new one")
+            raise InvalidInput(f"--keep {self.keep}: is not empty; name an empty or new directory")
 
     def faults(self) -> list[tuple[Fault, Kind]]:
         """Return the enabled pairs of fault and process kind."""

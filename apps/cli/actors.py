@@ -31,7 +31,7 @@ ACTORS = (
 
 @listing
 def list_actors(namespace: Namespace = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """List running and recently ended actors. REASON says why one waits, or why it ended last."""
+    """List running and recently ended actors. REASON says why an actor waits, or why it last ended."""
 
     rows = _actors(cluster, namespace)
     print_rows(rows, ACTORS, as_json, "no actors to show; spawn one from Python with mesos_actor.Cluster")
@@ -40,7 +40,9 @@ def list_actors(namespace: Namespace = "", cluster: Connection = CLUSTER, as_jso
 def stop(
     name: Annotated[str, Argument(help="The actor's name.")],
     namespace: Namespace = "",
-    keep_state: Annotated[bool, Option("--keep-state", help="Keep its state for the next such actor.")] = False,
+    keep_state: Annotated[
+        bool, Option("--keep-state", help="Keep the actor's state for the next actor of this name.")
+    ] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""

@@ -27,9 +27,9 @@ def _kinds(text: str) -> frozenset[Kind]:
     words = [word.strip() for word in text.split(",") if word.strip()]
     for word in words:
         if word not in KINDS:
-            raise BadParameter(f"--kill: {word!r} is not one of {', '.join(KINDS)}; write some, commas between")
+            raise BadParameter(f"--kill: {word!r} is not one of {', '.join(KINDS)}; separate several with commas")
     if not words:
-        raise BadParameter(f"--kill: nothing is named; write some of {', '.join(KINDS)}, commas between")
+        raise BadParameter(f"--kill: nothing is named; write some of {', '.join(KINDS)}, separated by commas")
     return frozenset(KINDS[word] for word in words)
 
 
@@ -41,18 +41,18 @@ def _duration_s(text: str) -> float:
 
 
 def chaos(
-    duration: Annotated[str, Option(metavar="TIME", help="How long to do harm: 60s, 10m.")] = "60s",
+    duration: Annotated[str, Option(metavar="TIME", help="How long to inject faults, such as 60s or 10m.")] = "60s",
     kill: Annotated[
         str | None,
-        Option(metavar="KIND[,…]", help="Kill these with kill -9 and start them again: masters, agents, frameworks."),
+        Option(metavar="KIND[,…]", help="What to kill with kill -9 and start again: masters, agents, frameworks."),
     ] = None,
-    kills: Annotated[int | None, number_option("Do harm until so many were killed, instead of for a time.", 1)] = None,
+    kills: Annotated[int | None, number_option("Stop after this many kills, instead of after --duration.", 1)] = None,
     pause: Annotated[bool, Option("--pause", help="Stop processes for 0.5 to 4 s (SIGSTOP).")] = False,
     cut: Annotated[
         bool, Option("--cut", help="Cut hosts off, each in a network namespace of its own. Needs root.")
     ] = False,
     disk_full: Annotated[
-        bool, Option("--disk-full", help="Fill the disks of masters and agents, small ones. Needs root.")
+        bool, Option("--disk-full", help="Give masters and agents small disks, and fill the disks. Needs root.")
     ] = False,
     bit_rot: Annotated[
         bool,
@@ -62,26 +62,28 @@ def chaos(
         bool, Option("--flood", help="Have a client flood the masters with messages, all the time.")
     ] = False,
     clone: Annotated[
-        bool, Option("--clone", help="Have copies of agents' work directories begin beside them.")
+        bool, Option("--clone", help="Start further agents on copies of the agents' work directories.")
     ] = False,
     drain: Annotated[bool, Option("--drain", help="Cordon and drain hosts, and plan maintenance.")] = False,
     masters: Annotated[int, number_option("How many masters, an odd number.", 1)] = 3,
     agents: Annotated[int, number_option("How many agents.", 1)] = 3,
-    seed: Annotated[int | None, number_option("Of what is done when; without it another each time.", 0)] = None,
+    seed: Annotated[
+        int | None, number_option("The seed that chooses the faults and their times. Default: random.", 0)
+    ] = None,
     keep: Annotated[
         Path | None,
         Option(metavar="DIR", help="Leave logs, state and report.json in this empty or new directory."),
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Start a cluster of real processes, do it harm under load, let it heal, and judge what was lost.
+    """Start a cluster of real processes, inject faults under load, let the cluster recover, and check for losses.
 
-    Touches no cluster but its own, in a temporary directory, and no process that it did not start. Built-in batches, a
-    service, and frameworks that remember everything keep it busy meanwhile. Afterwards what they were told is compared
-    with what their tasks did: no task may be lost, run twice or be told wrongly, no acknowledged write may be lost, no
-    term may have two leaders. The exit status is 0 when all is well, 1 when something is not. Logs and state are kept
-    then, or with --keep. Without any of --kill, --pause, --cut, --disk-full, --bit-rot, --flood, --clone, --drain
-    everything is killed.
+    The test cluster runs in a temporary directory; no other cluster or process is touched. Built-in batches, a service,
+    and frameworks that remember everything keep the cluster busy. Afterwards the reported task states are compared with
+    what the tasks really did: no task may be lost, run twice or be reported wrongly, no acknowledged write may be lost,
+    no term may have two leaders. The exit status is 0 if all checks pass, and 1 otherwise. Logs and state are kept
+    after a failure, or with --keep. Without any of --kill, --pause, --cut, --disk-full, --bit-rot, --flood, --clone,
+    --drain everything is killed.
 
     \b
     Examples:

@@ -62,13 +62,15 @@ SECTIONS = {
         "ssh-config": CommandEntry(
             "exec_client.ssh_config_command", "Print the lines with which `ssh JOB.mesos` works."
         ),
-        "ssh-proxy": CommandEntry("exec_client.ssh_proxy_command", "Connect ssh to a job; those lines run it."),
+        "ssh-proxy": CommandEntry(
+            "exec_client.ssh_proxy_command", "Connect ssh to a job; used by the lines of ssh-config."
+        ),
         "files": CommandEntry("files.files", "List, read and copy the files in a task's sandbox."),
     },
     "Watch the cluster": {
         "status": CommandEntry("views.status_view.status", "Show the cluster's problems, its leader and its usage."),
         "hosts": CommandEntry("show.agents", "List the hosts, with their used and total resources."),
-        "agents": CommandEntry("show.agents", "The same as hosts, by Mesos' word for them."),
+        "agents": CommandEntry("show.agents", "List the hosts; Mesos calls them agents."),
         "page": CommandEntry("page.page", "Serve the web page here, or print a link to it."),
         "events": CommandEntry("events.events", "List changes of masters, hosts and jobs, and failures."),
         "audit": CommandEntry("operators.access.audit", "List who gave which order."),
@@ -83,7 +85,7 @@ SECTIONS = {
         "join": CommandEntry("operators.invitations.join", "Join a cluster as a user or an agent, with an invitation."),
         "context": CommandEntry("contexts.context", "List the clusters that you have joined, and choose one."),
         "masters": CommandEntry("operators.masters.masters", "List, add or remove masters, or transfer leadership."),
-        "keys": CommandEntry("operators.keys.keys", "List and revoke keys, and rotate the cluster's."),
+        "keys": CommandEntry("operators.keys.keys", "List and revoke keys, and rotate the cluster key."),
         "reload": CommandEntry("operators.reload.reload", "Make masters and agents read their configuration again."),
         "registry": CommandEntry("operators.registry.registry", "Show, back up and restore the masters' state."),
         "dns": CommandEntry("discovery.dns", "Serve the endpoints of services by DNS."),
@@ -94,7 +96,7 @@ SECTIONS = {
         "uncordon": CommandEntry("operators.hosts.uncordon", "Let a host take tasks again."),
         "maintenance": CommandEntry("operators.hosts.maintenance", "Plan maintenance, and take hosts down and up."),
         "gone": CommandEntry("operators.hosts.gone", "Remove an agent for good."),
-        "pool": CommandEntry("operators.pool.pool", "Start and end hosts by demand."),
+        "pool": CommandEntry("operators.pool.pool", "Start and end hosts automatically (autoscaling)."),
         "demand": CommandEntry("operators.pool.demand", "List the waiting tasks that more hosts would start."),
     },
     "Share the cluster": {

@@ -38,11 +38,11 @@ def use(name: Name) -> None:
     print(f"the current context is {name}")
     for variable in (CONTEXT_VARIABLE, "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_MASTERS"):
         if os.environ.get(variable):
-            print(f"but {variable} is set, and comes first; unset it")
+            print(f"but {variable} is set, and overrides the context; unset it")
 
 
 def remove(name: Name) -> None:
-    """Delete a context with its key. Only a new invitation brings it back."""
+    """Delete a context with its key. To use that cluster again, you need a new invitation."""
     if name == LOCAL_CONTEXT:
         fail(f"{name} holds the key of this host's own cluster, and stays")
     directory = credentials.existing_context(name)

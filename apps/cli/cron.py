@@ -47,7 +47,7 @@ def apply(
     role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Create a cron job, or change the future runs of the one with this name; prints its number.
+    """Create a cron job, or change the future runs of the cron job with this name; prints its number.
 
     `mesos-actor apply` does the same, and also takes the other kinds of file.
 
@@ -124,7 +124,7 @@ def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) 
 
 
 def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
-    """Start a run now, also of a suspended job. Exits with status 1 if the overlap policy skips the run."""
+    """Start a run now, even if the cron job is suspended. Exits with status 1 if the overlap policy skips the run."""
     run = _instruct(name, "trigger", cluster)["runs"][-1]
     if run["outcome"].startswith("skipped"):
         fail(f"{name}: run {run['run']} {run['outcome']}")

@@ -69,7 +69,7 @@ def dns(
     bind: Annotated[
         str, Option(metavar="HOST", help="The address to listen on. DNS clients are not authenticated.")
     ] = "127.0.0.1",
-    port: Annotated[int, number_option("The UDP and TCP port; 0: any free one.", 0, 65_535)] = 8053,
+    port: Annotated[int, number_option("The UDP and TCP port; 0: any free port.", 0, 65_535)] = 8053,
     domain: Annotated[str, Option(metavar="NAME", help="The zone to serve.")] = "mesos",
     ttl: Annotated[int, Option(metavar="DURATION", parser=_ttl_s, help="How long clients may cache an answer.")] = 1,
     cluster: Connection = CLUSTER,

@@ -47,7 +47,8 @@ def events(
     as_json: Annotated[bool, Option("--json", help="Print one JSON object per line.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """The event journal: changes of masters, hosts and jobs, and tasks that did not finish, with their causes."""
+    """List the cluster's events: changes of masters, hosts and jobs, and tasks that did not finish, with their
+    causes."""
     from ...protocol.messages.events import TOPIC_OF
 
     kinds = {*TOPIC_OF, *(kind.partition("-")[0] for kind in TOPIC_OF)}

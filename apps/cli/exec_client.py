@@ -81,14 +81,14 @@ def forward_command(
     port: Annotated[
         str, Argument(metavar="[PORT]", help="The name or number of the job's port; by default its first.")
     ] = "",
-    local_port: Annotated[int, number_option("The port to listen on at 127.0.0.1; 0: any free one.", 0, 65_535)] = 0,
+    local_port: Annotated[int, number_option("The port to listen on at 127.0.0.1; 0: any free port.", 0, 65_535)] = 0,
     job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Print an address on this machine that leads to a TCP port of a job, and serve it until Ctrl-C.
 
-    It needs only the masters' port, and the same rights as `exec`. When the copy is replaced or moves, new connections
-    go to its successor. Every user of this machine can connect to the address.
+    Forwarding needs only the masters' port, and the same rights as `exec`. When the copy is replaced or moves, new
+    connections go to the new copy. Every user of this machine can connect to the address.
     """
     from ...features.commands.shell.forwarding import Forwarder
 
@@ -113,8 +113,8 @@ def forward_command(
 def ssh_config_command(cluster: Connection = CLUSTER) -> None:
     """Print the lines for ~/.ssh/config with which `ssh JOB.mesos` enters a job. So do scp, sftp and rsync.
 
-    That needs no sshd and no SSH key, but only the masters' port and the same rights as `exec`. The lines keep the
-    masters and the keys that are named now, by options or variables. Otherwise they follow the current context.
+    You need no sshd and no SSH key, but only the masters' port and the same rights as `exec`. The lines keep the
+    masters and the keys that are named now, by options or variables. Otherwise the lines follow the current context.
 
     Example: mesos-actor ssh-config >> ~/.ssh/config
     """

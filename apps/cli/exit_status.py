@@ -30,9 +30,9 @@ class Exit(enum.IntEnum):
 MEANINGS = {
     Exit.DONE: "done; of `run` and `wait`: the work has finished",
     Exit.FAILED: "failed, or there is nothing of the name given; a line on standard error says which",
-    Exit.WRONG_USE: "wrong use: an option, a value, a file or a setting that can never be right as it is",
-    Exit.CRITICAL: "`status`: it shows a critical problem",
-    Exit.AWAY: "the cluster is away: nobody answered in time, or no master leads; the same may work later",
+    Exit.WRONG_USE: "wrong use: an option, a value, a file or a setting is invalid",
+    Exit.CRITICAL: "`status`: there is a critical problem",
+    Exit.AWAY: "the cluster is unavailable: no master answered in time, or no master leads; the command may work later",
     Exit.OUTPUT_LOST: "`run`, `wait`: the work has finished, but a part of its output could not be brought here",
     Exit.NOT_YET: "`wait --for`: the time is over, and the work still runs",
     Exit.OUT_OF_TIME: "`run`: the task went past its `--time-limit` and was ended",

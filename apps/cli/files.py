@@ -65,7 +65,7 @@ def cat(
 def tail(
     task: TaskName,
     path: InSandbox = "stdout",
-    lines: Annotated[int, Option("--lines", "-n", metavar="N", parser=whole(0), help="How many lines.")] = 10,
+    lines: Annotated[int, Option("--lines", "-n", metavar="N", parser=whole(0), help="How many lines to print.")] = 10,
     follow: Annotated[bool, Option("--follow", "-f", help="Continue until the task has ended.")] = False,
     raw: Raw = False,
     job: OfJob = "",
@@ -88,8 +88,8 @@ def cp(
 ) -> None:
     """Copy a file or a directory from a task's sandbox to this host.
 
-    Of a job with several tasks, each instance's goes to TARGET/INSTANCE/. Existing files are replaced. To send files to
-    a task, use --uri of run and submit.
+    If the job has several tasks, the files of each instance go to TARGET/INSTANCE/. Existing files are replaced. To
+    send files to a task, use --uri of run and submit.
     """
 
     async def copy(client: Client) -> None:

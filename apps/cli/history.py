@@ -182,7 +182,7 @@ def history(
     since: Since = "",
     until: Until = "",
     principal: Annotated[str, Option("--owner", metavar="NAME[,…]", help="Only the work of these users.")] = "",
-    role: Annotated[str, _filter("Only these roles, and those below them.")] = "",
+    role: Annotated[str, _filter("Only these roles, and their sub-roles.")] = "",
     state: Annotated[str, _filter("Only tasks in these states, such as failed,lost.")] = "",
     host: Annotated[str, _filter("Only these host names.")] = "",
     job: Annotated[str, _filter("Only jobs with these names.")] = "",
@@ -196,7 +196,8 @@ def history(
     as_json: AsJson = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Past and running tasks, batches, and usage by day, owner and role. Days are in UTC, other times are local."""
+    """List past and running tasks, batches, and usage by day, owner and role. Days are in UTC, other times are
+    local."""
     table = TABLES[choice(*TABLES)(what) or "tasks"]
     states = ",".join(map(choice(*STATES), state.split(",")))
     given = {"principal": principal, "role": role, "state": states, "host": host, "framework": framework, "task": task}
@@ -263,7 +264,7 @@ def trace(
     as_json: AsJson = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Each step of one task, from its submission to its exit, with its time."""
+    """Show each step of one task, from its submission to its exit, with its time."""
     found = cluster.ask(lambda client: find_task(client, task, job))
     task = found["task_id"]
     match: dict[str, str] = {"task_id": task, "framework_id": found["framework_id"]}

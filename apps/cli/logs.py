@@ -36,22 +36,23 @@ FAILURES = ("FAILED", "ERROR")
 def logs(
     name: JobOrTask,
     follow: Annotated[bool, Option("--follow", "-f", help="Go on until the job or task has ended.")] = False,
-    failed: Annotated[bool, Option("--failed", help="Only attempts that failed, also retried ones.")] = False,
+    failed: Annotated[
+        bool, Option("--failed", help="Only attempts that failed, including attempts that were retried.")
+    ] = False,
     tail: Annotated[
         int | None,
         Option("--tail", "-n", metavar="LINES", help="Only each stream's last lines.", parser=whole(0)),
     ] = None,
     stdout: Annotated[bool, Option("--stdout", help="Only standard output.")] = False,
     stderr: Annotated[bool, Option("--stderr", help="Only standard error, printed on standard output.")] = False,
-    file: Annotated[str, Option(help="Another file in the sandbox instead, as a relative path.")] = "",
+    file: Annotated[str, Option(help="Print this file instead, given by its path relative to the sandbox.")] = "",
     raw: Raw = False,
     job: OfJob = "",
     failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Print what a job or a task wrote, while it runs or afterwards: its standard output here, its errors on standard
-    error. Of a job it prints the latest attempt of every instance or copy, with the task's id before each line; of a
-    cron job, the latest run.
+    """Print the standard output and standard error of a job or a task, running or ended. For a job, this prints the
+    latest attempt of every instance or copy, with the task's id before each line; for a cron job, the latest run.
 
     \b
     Examples:

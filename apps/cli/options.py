@@ -81,7 +81,7 @@ Masters = Annotated[
         "--masters",
         metavar="HOST:PORT[,…]",
         envvar="MESOS_ACTOR_MASTERS",
-        help="Where masters may be found. Without it: those of the context, or else 127.0.0.1:5050.",
+        help="The masters' addresses. Default: the current context's masters, or else 127.0.0.1:5050.",
     ),
 ]
 KeyDir = Annotated[
@@ -90,7 +90,7 @@ KeyDir = Annotated[
         "--key-dir",
         metavar="DIR",
         envvar="MESOS_ACTOR_KEY_DIR",
-        help="The directory with this cluster's keys. Without it: the context's, or else ~/.config/mesos-actor/keys.",
+        help="The directory with this cluster's keys. Default: the context's, or else ~/.config/mesos-actor/keys.",
     ),
 ]
 ContextName = Annotated[
@@ -98,18 +98,22 @@ ContextName = Annotated[
 ]
 Insecure = Annotated[
     bool,
-    Option("--insecure", envvar="MESOS_ACTOR_INSECURE", help="Talk without encryption to a cluster started so."),
+    Option(
+        "--insecure",
+        envvar="MESOS_ACTOR_INSECURE",
+        help="Connect without encryption, to a cluster that was started with --insecure.",
+    ),
 ]
 Timeout = Annotated[
     float,
-    Option("--timeout", metavar="DURATION", help="Give up when no master answers for so long.", parser=seconds(0.1)),
+    Option("--timeout", metavar="DURATION", help="Give up when no master answers for this long.", parser=seconds(0.1)),
 ]
 FailoverTimeout = Annotated[
     float,
     Option(
         "--failover-timeout",
         metavar="DURATION",
-        help="Once begun, go on through so long without contact with the cluster; by default 11m.",
+        help="How long to keep trying after contact with the cluster is lost. Default: 11m.",
         parser=seconds(0),
         show_default=False,
     ),
@@ -162,13 +166,13 @@ def _connection(context_name: str, **fields: Any) -> Connection:
 
 
 FileRole = Annotated[
-    str, Option("--role", metavar="ROLE", help="The role, where the file names none. *: your default.")
+    str, Option("--role", metavar="ROLE", help="The role to use if the file names no role. *: your default role.")
 ]
 AsJson = Annotated[bool, Option("--json", help="Print JSON for programs instead of a table.")]
 TaskName = Annotated[str, Argument(metavar="TASK", help="A task's id, a copy (web.0), or a job with one task.")]
 JobOrTask = Annotated[str, Argument(metavar="JOB|TASK", help="A job's name or number, or a task such as web.0.")]
 OfJob = Annotated[str, Option("--job", metavar="JOB", help="The task's job, if that is unclear.")]
-OnlyJob = Annotated[str, Option("--job", metavar="JOB", help="Only those of this job.")]
+OnlyJob = Annotated[str, Option("--job", metavar="JOB", help="Show only this job.")]
 Raw = Annotated[bool, Option("--raw", help="Pass the control characters of another user's task to the terminal.")]
 
 

@@ -20,20 +20,21 @@ DEFAULT_PORT = 8050
 
 def page(
     link: Annotated[
-        bool, Option("--link", help="Only print a link for one use, into the page that the masters serve.")
+        bool, Option("--link", help="Only print a single-use sign-in link to the page that the masters serve.")
     ] = False,
-    port: Annotated[int, number_option("The port on 127.0.0.1; 0: any free one.", 0, 65_535)] = DEFAULT_PORT,
-    read_only: Annotated[bool, Option("--read-only", help="Allow no actions, as for a shared screen.")] = False,
+    port: Annotated[int, number_option("The port on 127.0.0.1; 0: any free port.", 0, 65_535)] = DEFAULT_PORT,
+    read_only: Annotated[bool, Option("--read-only", help="Allow no actions, for example on a shared screen.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Serve the cluster's web page on this host, and print its address. It has the rights of your key.
+    """Serve the cluster's web page on this host, and print its address. The page has the rights of your key.
 
     The masters need no HTTP port. From another host, forward the port: ssh -L 8050:127.0.0.1:8050 HOST
     """
     if link:
         if read_only or port != DEFAULT_PORT or cluster.insecure:
             raise BadParameter(
-                "--port, --read-only and --insecure are for the page on this host; leave out them or --link"
+                "--port, --read-only and --insecure are for the page on this host; leave out either these options or "
+                "--link"
             )
         _print_link(cluster)
         return

@@ -51,7 +51,10 @@ LOOK_AGAIN_S = 0.5
 PATIENCE_S = 3.0
 """Shorter delays of an update are not reported, because every copy has to wait for an offer."""
 Name = Annotated[str, Argument(help="The service's name.")]
-Wait = Annotated[bool, Option("--wait", help="Return when every copy runs it; with status 1 when it does not come up.")]
+Wait = Annotated[
+    bool,
+    Option("--wait", help="Wait until every copy runs the new version; exit with 1 if that version does not come up."),
+]
 
 
 class _Wanted(NamedTuple):
@@ -70,12 +73,12 @@ def apply(
     role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Start a service, or change the one of this name copy by copy; prints its number.
+    """Start a service, or update the service of this name copy by copy; prints its number.
 
-    No copy is ended before its replacement is healthy, and a failed update returns to the last good version. What
-    concerns no task (instances, update, labels, …) replaces none. Without `instances`, the number of copies stays.
-    A file can have several [[service]] tables, which `after` puts in order. `mesos-actor apply` does the same, and
-    also takes the other kinds of file.
+    No copy is ended before its replacement is healthy, and a failed update returns to the last good version. Changing a
+    key that does not affect tasks (instances, update, labels, …) replaces no copy. Without `instances`, the number of
+    copies stays. A file can have several [[service]] tables, which `after` puts in order. `mesos-actor apply` does the
+    same, and also takes the other kinds of file.
 
     \b
     Example: mesos-actor service apply web.toml        with web.toml:
@@ -200,8 +203,8 @@ def _print_plan(cluster: Connection, spec: ServiceSpec, data: Any, running: list
 
 @listing
 def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The services and their copies. FAILURES counts how often in a row copies have ended by their own fault: look at
-    mesos-actor tasks, and at their logs."""
+    """List the services and their copies. FAILURES counts how often in a row copies have ended by their own fault: look
+    at mesos-actor tasks, and at their logs."""
     rows: list[Row] = []
     found = _services(cluster, "")
     for framework, shown in zip(found, jobs.describe(cluster, found), strict=True):
@@ -332,7 +335,7 @@ def scale(
     instances: Annotated[int, Argument(help="How many copies.", parser=whole(0))],
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Have another number of copies; those that run are not replaced."""
+    """Change the number of a service's copies. Running copies are not replaced."""
     _instruct(cluster, _the_service(cluster, name), {"do": "scale", "instances": instances})
     print(f"{name}: {instances} wanted")
 
@@ -342,7 +345,7 @@ def retire(
     job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Stop one chosen copy gracefully, and have one fewer."""
+    """Stop one chosen copy gracefully, and lower the service's number of copies by one."""
     service_name = instance_of(task).rpartition(".")[0]
     if not service_name:
         raise InvalidInput(f"{task!r} is not a copy; give one like {task}.0, from: mesos-actor show {task}")
@@ -352,17 +355,17 @@ def retire(
 
 
 def restart(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
-    """Replace every copy by a new one of the same version, as an update does."""
+    """Replace every copy by a new copy of the same version, as an update does."""
     _change(cluster, name, "restart", wait)
 
 
 def retry(
     name: Name,
     wait: Wait = False,
-    empty: Annotated[bool, Option("--empty", help="Start with an empty volume in place of one that is lost.")] = False,
+    empty: Annotated[bool, Option("--empty", help="Start with an empty volume in place of a lost volume.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Try now what waits after failures, was given up, or belongs to an update that has stopped.
+    """Retry now: start the copies that wait after failures or were given up, and resume a stopped update.
 
     A service whose only volume was lost waits for this command too. Restore the volume first, or give --empty.
     """
@@ -375,7 +378,7 @@ def promote(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> No
 
 
 def pause(name: Name, cluster: Connection = CLUSTER) -> None:
-    """Hold an update until `resume`. If its new copies fail meanwhile, it still rolls back."""
+    """Hold an update until `resume`. If the new copies fail meanwhile, the update still rolls back."""
     _instruct(cluster, _the_service(cluster, name), {"do": "pause"})
     print(f"{name}: the update is paused")
 
@@ -387,7 +390,7 @@ def resume(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> Non
 
 @listing
 def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The last ten versions, how each fared, and which keys it changed."""
+    """List a service's last ten versions, with the outcome and the changed keys of each version."""
     versions = _instruct(cluster, _the_service(cluster, name), {"do": "history"})["versions"]
     print_rows(versions, VERSIONS, as_json, "no versions")
 
@@ -503,8 +506,8 @@ def _instruct(cluster: Connection, framework: JobRow, wanted: dict[str, Any]) ->
     if framework["state"] != "active" and "job" not in framework:
         fail(
             f"the scheduler of service {framework['name']} is {framework['state']}, and the cluster has no definition "
-            f"of it. If it is newer than a restored backup, run `mesos-actor cancel {framework['number']}` and apply "
-            "it again; its volumes stay. If a program of yours runs it, start that"
+            f"of it. If the service is newer than a restored backup, run `mesos-actor cancel {framework['number']}` "
+            "and apply it again; its volumes stay. If a program of yours runs the service, start that program"
         )
     return jobs.instruct(cluster, framework["framework_id"], wanted)
 

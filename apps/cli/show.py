@@ -56,7 +56,7 @@ def agents(
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """The hosts: where, what they have, what is used."""
+    """List the hosts, with their addresses and their used and total resources."""
     match = _match(state=state)
     rows = [row for row in cluster.query("agents", match) if state or row["state"] != "gone"]
     start = "no agents; start one with: mesos-actor start --masters HOST:PORT --as agent"
@@ -66,11 +66,13 @@ def agents(
 @listing
 def jobs(
     state: Annotated[str, _state_option(JOB_STATES)] = "",
-    in_full: Annotated[bool, Option("--all", "-a", help=f"All that have ended, not the last {MAX_ENDED}.")] = False,
+    in_full: Annotated[
+        bool, Option("--all", "-a", help=f"List all ended jobs, not only the last {MAX_ENDED}.")
+    ] = False,
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """The jobs that wait or run, and the last that ended. Every command takes the number under JOB, or the name.
+    """List waiting, running and recently ended jobs. Every command takes the number under JOB, or the name.
 
     Older jobs are in: mesos-actor history jobs
     """
@@ -87,7 +89,7 @@ def jobs(
 
 @watchable
 def show(name: JobOrTask, job: OfJob = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """A job or a task: its state, definition, command and addresses, and the CPU time and memory that it uses.
+    """Show a job or a task: its state, definition, command and addresses, and the CPU time and memory that it uses.
 
     Example: mesos-actor show web
     """
@@ -109,7 +111,7 @@ def frameworks(
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """The frameworks: active, away, and the last that ended."""
+    """List active, disconnected and recently ended frameworks."""
     match = _match(state=state)
     rows = cluster.query("frameworks", match)
     if not as_json:
@@ -121,7 +123,9 @@ def frameworks(
 
 @listing
 def tasks(
-    job: Annotated[str, Argument(metavar="[JOB]", help="Only its tasks, also those of long ago.")] = "",
+    job: Annotated[
+        str, Argument(metavar="[JOB]", help="Only this job's tasks, including tasks that ended long ago.")
+    ] = "",
     framework: OnlyJob = "",
     agent: Annotated[str, Option(help="Only tasks on this agent's id.")] = "",
     host: Annotated[str, Option(help="Only tasks on this host name.")] = "",
@@ -132,7 +136,7 @@ def tasks(
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """The tasks: live ones, and the last that ended."""
+    """List running and recently ended tasks."""
     if job and framework:
         raise BadParameter("give the job once, as JOB or with --job")
     match = _match(agent_id=agent, hostname=host, state=state)
@@ -159,7 +163,7 @@ def offers(
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """The offers that nobody has answered yet."""
+    """List the offers that no framework has answered yet."""
     match = _match(framework_id=job_id(cluster, framework))
     rows = cluster.query("offers", match)
     print_rows(rows, OFFERS, as_json, _empty(match, "outstanding offers", "no outstanding offers"))
@@ -174,13 +178,13 @@ def _check_known(cluster: Connection, match: dict[str, str]) -> None:
 
 @listing
 def roles(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The roles: their weights and shares of the cluster."""
+    """List the roles, with their weights and shares of the cluster."""
     print_rows(cluster.query("roles"), ROLES, as_json, "no roles in use")
 
 
 @listing
 def shares(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """Who goes first: what each role and user holds, their past use, and their rank.
+    """Show the fair-share order: what each role and user holds, their past use, and their rank.
 
     The lowest sum of SHARE and PAST USE, divided by WEIGHT, has rank 1: among sibling roles, and among a role's users.
     """
@@ -197,9 +201,10 @@ def why(
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """Why it is not running: its place in the queue, its expected start, and what keeps it from each host.
+    """Explain why a job or a task is not running: its place in the queue, its expected start, and what keeps it from
+    each host.
 
-    Of a batch or a service it also shows the progress, and of a host what runs there.
+    For a batch or a service, this also shows the progress. For a host, it shows what runs there.
 
     Example: mesos-actor why web
     """
@@ -249,8 +254,8 @@ async def _explain(client: Client, subject: str, job: str, all_hosts: bool) -> "
 
 
 def top(
-    interval: Annotated[float, seconds_option("How often to look again.", 0.2)] = 2.0,
-    once: Annotated[bool, Option("--once", help="Print one picture and end; the default in a pipe.")] = False,
+    interval: Annotated[float, seconds_option("How often to refresh the view.", 0.2)] = 2.0,
+    once: Annotated[bool, Option("--once", help="Print the view once and exit; the default in a pipe.")] = False,
     sort: Sort = "",
     output: Annotated[
         str, Option("--output", "-o", metavar="wide", help="wide: all columns.", parser=choice("wide"))

@@ -29,22 +29,23 @@ MAX_JOBS = 256
 
 
 def sim(
-    runs: Annotated[int, number_option("How many.", 1)] = 100,
-    jobs: Annotated[int, number_option("How many at once.", 1, MAX_JOBS)] = 1,
+    runs: Annotated[int, number_option("How many simulations to run.", 1)] = 100,
+    jobs: Annotated[int, number_option("How many simulations to run in parallel.", 1, MAX_JOBS)] = 1,
     seed: Annotated[int, number_option("The first seed.", 0)] = 0,
     check: Annotated[
         bool,
         Option(
-            "--check", help="Instead: play each seed under four values of PYTHONHASHSEED, and compare what happened."
+            "--check",
+            help="Check determinism instead: run each seed under four values of PYTHONHASHSEED, and compare the runs.",
         ),
     ] = False,
     output: Annotated[
         Path, Option("--output", metavar="DIR", help="Where a failing run is written.", file_okay=False)
     ] = Path(".sim-failures"),
 ) -> None:
-    """Play simulated clusters in which much goes wrong, each decided by its seed, until one breaks what must hold.
+    """Run simulated clusters with random faults, one for each seed, until a run fails.
 
-    A run that breaks an invariant or a promise is made smaller, told as a story, and written to a replay file; the exit
+    A run that breaks an invariant or a promise is shrunk, summarised, and written to a replay file; the exit
     status is 1.
 
     \b
@@ -75,11 +76,11 @@ def sim(
     print(f"{seen.runs} runs, {seen.virtual_us / 1e6:,.0f} virtual s, {fuzzer.rate(seen, began_s)}")
     _print_coverage(seen)
     if seen.failed is None:
-        print("nothing that must hold was broken")
+        print("no invariant or promise was broken")
         return
     drawn = fuzzer.write_down(fuzzer.as_drawn(seen.failed), output)
     note(f"seed {seen.failed}, {drawn.drawn} faults: {drawn.broken.text}")
-    note(f"as it was drawn it is in {drawn.file}; making it smaller, which Ctrl-C ends")
+    note(f"the original run is in {drawn.file}; shrinking the run now, Ctrl-C stops that")
     with activity("making it smaller") as shown:
 
         def shrunk(spent: int, best: Trial) -> None:
@@ -93,17 +94,17 @@ def sim(
 
 
 def _print_coverage(seen: Seen) -> None:
-    print("faults that came about: " + (", ".join(f"{kind} {n}" for kind, n in sorted(seen.faults.items())) or "none"))
+    print("faults that occurred: " + (", ".join(f"{kind} {n}" for kind, n in sorted(seen.faults.items())) or "none"))
     sites = [f"{site} {taken} of {asked}" for site, (asked, taken, _) in sorted(seen.sites.items())]
     print("rare branches taken: " + (", ".join(sites) or "none"))
 
 
 def replay(
     file: Annotated[Path, Argument(help="A replay file.")],
-    until: Annotated[float | None, seconds_option("Stop before what happens then.", 0)] = None,
+    until: Annotated[float | None, seconds_option("Stop at this simulated time.", 0)] = None,
     pdb: Annotated[bool, Option("--pdb", help="With --until: open Python's debugger there.")] = False,
     diff: Annotated[
-        str, Option("--diff", metavar="calm", help="Show where it parts from the run without faults.")
+        str, Option("--diff", metavar="calm", help="Show where this run first differs from the run without faults.")
     ] = "",
     trace: Annotated[bool, Option("--trace", help="Print every event.")] = False,
     mermaid: Annotated[bool, Option("--mermaid", help="Print a sequence diagram of the story.")] = False,
@@ -111,9 +112,9 @@ def replay(
         Path | None, Option("--svg", metavar="FILE", help="Draw the sequence diagram.", dir_okay=False)
     ] = None,
 ) -> None:
-    """Play a failing run again, and show it: as a story, or as the options say. Exit status 1 when it breaks the same
-    as before, 0 when it ends well, 3 when it breaks something else. A test's file is played by pytest, with --trace,
-    --mermaid and --svg for the test's story; --diff, --until and --pdb are for the cluster's own runs.
+    """Run a failed simulation again, and print what happened. The exit status is 1 if the run fails as before, 0 if it
+    passes, and 3 if it fails in another way. A test's file is played by pytest, with --trace, --mermaid and --svg for
+    the test's story; --diff, --until and --pdb are for the cluster's own runs.
 
     \b
     Example: mesos-actor replay .sim-failures/3f2a9c01.json --svg failure.svg
@@ -121,12 +122,13 @@ def replay(
     if diff not in ("", "calm"):
         raise BadParameter(f"{diff!r} is not 'calm', the run without faults", param_hint="--diff")
     if pdb and until is None:
-        raise BadParameter("says where to stop by --until SECONDS", param_hint="--pdb")
+        raise BadParameter("needs --until SECONDS to say where to stop", param_hint="--pdb")
     found = read_replay(file)
     if found.trial is None:
         if diff or until is not None:
             raise ConfigError(
-                f"{file}: is of the test {found.test}, which pytest plays: --diff, --until and --pdb are not for it"
+                f"{file}: belongs to the test {found.test}, which pytest plays: --diff, --until and --pdb do not "
+                "apply to tests"
             )
         raise SystemExit(_replay_test(found.test, file.absolute(), trace, mermaid, svg))
     run = _play(found.trial, until, pdb)
@@ -136,13 +138,13 @@ def replay(
     if diff:
         calm = _play(replace(found.trial, faults=()), until, pdb=False)
         difference = first_difference(calm.sim.world.trace() if calm.sim is not None else [], lines)
-        print(difference or "it is the same run as without faults")
+        print(difference or "this run is the same as the run without faults")
     _show(run, found.trial, mermaid, svg, quiet=trace or bool(diff))
     if run.broken is not None:
         raise SystemExit(1 if run.broken.what == found.broken.what else 3)
     if until is None:
         planted = f", with the planted bug {found.bug}" if found.bug else ""
-        note(f"it ends well; {found.broken.what} was broken when it was written{planted}")
+        note(f"the run ends well; {found.broken.what} was broken when the file was written{planted}")
 
 
 def _replay_test(test: str, file: Path, trace: bool, mermaid: bool, svg: Path | None) -> int:

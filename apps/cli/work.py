@@ -47,22 +47,27 @@ REPORT_S = 10.0
 
 
 def wait(
-    ids: Annotated[list[str], Argument(metavar="JOB…", help="Names, numbers or ids; of a cron job, its latest run.")],
+    ids: Annotated[
+        list[str], Argument(metavar="JOB…", help="Jobs' names, numbers or ids. A cron job means its latest run.")
+    ],
     for_s: Annotated[
-        float, Option("--for", metavar="DURATION", help="At most so long; 0: for ever.", parser=seconds(0))
+        float, Option("--for", metavar="DURATION", help="Wait at most this long; 0: no limit.", parser=seconds(0))
     ] = 0.0,
     output_dir: Annotated[
         Path | None,
-        Option(metavar="DIR", help="Fetch output files into this directory, as on a host that did not submit."),
+        Option(
+            metavar="DIR",
+            help="Fetch output files into this directory, for example on another host than the submitting one.",
+        ),
     ] = None,
     failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Wait until these jobs have ended; the exit status is 0 when all have finished or were skipped, 1 when one has
-    not, 75 when --for is over before.
+    """Wait until these jobs have ended; the exit status is 0 when all jobs have finished or were skipped, 1 when a job
+    has not, 75 when --for runs out first.
 
-    It fetches the files of --output-file, and those of --stdout and --stderr that tasks could not write themselves;
-    it exits with 74 if some are lost. If the scheduler of a batch is not running, a line says why and what to do;
+    `wait` fetches the files of --output-file, and those of --stdout and --stderr that tasks could not write themselves;
+    it exits with 74 if files are lost. If the scheduler of a batch is not running, a line says why and what to do;
     the waiting goes on.
     """
     deadline_s = time.monotonic() + (for_s or math.inf)
@@ -173,8 +178,8 @@ def cancel(
 ) -> None:
     """End jobs for good, with their tasks; a cron job, with its runs. Their output stays for `logs`.
 
-    A cancelled instance of a batch has neither finished nor failed: the others go on, and what needs its success
-    is cancelled too.
+    A cancelled instance of a batch has neither finished nor failed: the other instances go on, and tasks that need its
+    success are cancelled too.
     """
 
     async def find(client: Client) -> list[JobTarget]:
@@ -196,7 +201,7 @@ def cancel(
             left_s = deadline_s - time.monotonic()
             last = cluster.ask(partial(_when_over, framework_id=job["framework_id"], limit_s=left_s))
         if not is_over(last):
-            print(printable(f"{label(job)} is being cancelled; its tasks still end"))
+            print(printable(f"{label(job)} is being cancelled; its tasks are still stopping"))
         elif state_of(last) == "cancelled":
             print(printable(f"{label(job)} is cancelled"))
         else:
@@ -253,12 +258,20 @@ def release(names: Batches, cluster: Connection = CLUSTER) -> None:
 
 def update(
     names: Batches,
-    time_limit: Annotated[str | None, Option(metavar="TIME", help="Also for running tasks; 0: none.")] = None,
-    priority: Annotated[int | None, Option(metavar="N", help="From -1000 to 1000.")] = None,
-    max_running: Annotated[int | None, number_option("Instances of each group at once; 0: as many as fit.", 0)] = None,
-    start_at: Annotated[str | None, Option(metavar="TIME", help="22:00, 2030-01-31T22:00, 2h; 0: now.")] = None,
+    time_limit: Annotated[
+        str | None, Option(metavar="TIME", help="The new time limit, also for running tasks; 0: no limit.")
+    ] = None,
+    priority: Annotated[int | None, Option(metavar="N", help="The new priority, from -1000 to 1000.")] = None,
+    max_running: Annotated[
+        int | None, number_option("How many instances of each group run at once; 0: as many as fit.", 0)
+    ] = None,
+    start_at: Annotated[
+        str | None, Option(metavar="TIME", help="The earliest start: 22:00, 2030-01-31T22:00, or in 2h; 0: now.")
+    ] = None,
     nice: Annotated[int | None, Option(metavar="N", help="Among your jobs, the lower value starts first.")] = None,
-    top: Annotated[bool, Option("--top", help="Put them before your other jobs of their priority.")] = False,
+    top: Annotated[
+        bool, Option("--top", help="Put these batches before your other jobs of the same priority.")
+    ] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Change submitted batches, with all their groups. --nice and --top stop nothing that runs; --priority may."""
@@ -288,7 +301,7 @@ def requeue(
     names: Annotated[list[str], Argument(metavar="JOB…", help="Submitted batches, or instances: render.7.")],
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Stop the running tasks of batches, and run them again. That uses no retry, whatever they exit with."""
+    """Stop the running tasks of batches, and run them again. This uses no retry, whatever the exit status."""
     for target in _batches(cluster, names):
         tasks = [task["task_id"] for task in cluster.ask(partial(chosen_tasks, target=target, must_run=True))]
         instruct(cluster, target.job["framework_id"], {"do": "requeue", "tasks": tasks})
@@ -352,15 +365,17 @@ def kill(
         bool,
         Option(
             "--for-good",
-            help="Cancel its instance, so that it does not run again. Of one that waits: give its --job.",
+            help="Do not retry the task after killing it. If the task has not started yet, also give --job.",
         ),
     ] = False,
-    grace: Annotated[float | None, seconds_option("From TERM to KILL; by default the task's own.", 0)] = None,
+    grace: Annotated[
+        float | None, seconds_option("The time from SIGTERM to SIGKILL. Default: the task's kill_grace.", 0)
+    ] = None,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """End one task. Its job is told, and may start another; to end a job, use cancel.
+    """End one task. The task's job may start a replacement; to end a job, use cancel.
 
-    A batch runs it again. A gang runs again as a whole.
+    A batch runs the task again. A gang runs again as a whole.
     """
     if for_good and grace is not None:
         raise BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
@@ -385,7 +400,7 @@ def teardown(
     framework: Annotated[str, Argument(help="The framework's id, number or name.")],
     cluster: Connection = CLUSTER,
 ) -> None:
-    """End a framework at once: its tasks are killed and it may not come back."""
+    """End a framework at once: its tasks are killed and the framework cannot subscribe again."""
     framework = job_id(cluster, framework, exact=True)
     cluster.order(Teardown(FrameworkId(framework), new_id(), CANCELLED))
     print(f"{framework} is torn down")

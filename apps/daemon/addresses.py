@@ -120,10 +120,10 @@ class AddressWatch:
     def _give_way(self, taken: str) -> str:
         """Move to the host's name if possible, and return the condition's text."""
         if self._obstacle or not is_dialable(f"tcp://{self._hostname}:1"):
-            return f"another agent announces {taken} too; start this one with another --advertise"
+            return f"another agent announces {taken} too; start this agent with another --advertise"
         self._follows = False
         self._move(self._hostname)
-        return f"another agent announces {taken} too, so this one announces its name, which others may not resolve"
+        return f"another agent announces {taken} too, so this agent announces its name, which others may not resolve"
 
 
 def resolved(name: str) -> list[str]:

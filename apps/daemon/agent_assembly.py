@@ -275,8 +275,8 @@ class AgentAssembly:
             made = {name: find(name)(config) for name in names}
         except CgroupError as error:
             raise ConfigError(
-                f"isolation: cgroups cannot be used on this host: {error}; or start it with --isolation process, which "
-                "keeps no limits"
+                f"isolation: cgroups cannot be used on this host: {error}; or start the agent with --isolation "
+                "process, which enforces no limits"
             ) from None
         if self.config.containerizers:
             (work_dir / CONTAINERIZERS_FILE).write_text(" ".join(self.config.containerizers))

@@ -187,7 +187,7 @@ def _health(config: StartConfig, part: ProcessRole) -> Said:
         condition = run_check()
         # The agent mounts a disk image itself, and without noexec.
         if condition.text and condition.blocks_launches and not config.disk_image:
-            raise ConfigError(f"{condition.text}; mount it without that, or name another --work-dir")
+            raise ConfigError(f"{condition.text}; mount it without noexec, or name another --work-dir")
         if condition.text and not condition.blocks_launches:
             yield "warning", condition.text
 
@@ -203,7 +203,7 @@ def _health_check(config: StartConfig, _part: ProcessRole) -> Said:
     thread.start()
     thread.join(config.agent_settings().health_check_timeout_ms / 1_000)
 
-    problem = problems[0] if problems else "it has not ended within health_check_timeout"
+    problem = problems[0] if problems else "the health check has not ended within health_check_timeout"
     program.kill()
     if problem:
         yield "warning", f"the host takes no work until this passes: {problem}"

@@ -149,8 +149,8 @@ class Listener:
                 "if it lasts, the key was revoked: join again with a new invitation"
             )
         return (
-            f"the handshake failed: {self.config.key_dir or user_key_dir()} does not hold this master's key; stop this "
-            "process and start it with the --key-dir that was copied from a master (is that one --insecure?)"
+            f"the handshake failed: {self.config.key_dir or user_key_dir()} does not hold this master's key; stop "
+            "this process and start it with the --key-dir that was copied from a master (is the master --insecure?)"
         )
 
     def addresses(self, port: int) -> tuple[str, str]:

@@ -28,4 +28,4 @@ def size_error(what: str, wanted: Resources, hosts: list[Resources]) -> str:
         if (most := max(host.scalar(name) for host in hosts)) < milli:
             unit = f"MiB of {name}" if name in ("mem", "disk") else name
             return f"no host is big enough: {what} needs {milli / MILLI:.10g} {unit}, the most is {most / MILLI:.10g}"
-    return f"no host is big enough: {what} needs {wanted}, and none has all of that"
+    return f"no host is big enough: {what} needs {wanted}, and no host has all of that"

@@ -116,7 +116,7 @@ class Orders:
             if ctx.now_us < order.deadline_us:
                 self._send(ctx, order)
                 continue
-            text = "No leading master has answered; whether it was done is not known"
+            text = "No leading master has answered; whether the order was carried out is not known"
             for operation_id in list(order.waiting):
                 self._done(ctx, operation_id, (503, text))
         if self._orders:

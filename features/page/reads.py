@@ -48,7 +48,7 @@ PIECE_BYTES = 256 << 10
 MAX_ROWS = {"queue": 200, "timeline": 48, "shares": 500, "pools/list": 50}
 """The queries that the leader answers as the reader may see them, and how many rows a page shows."""
 _SHOW = b'{"do": "show"}'
-_NOT_KEPT = "The cluster has not kept it. Each task shows its command."
+_NOT_KEPT = "The cluster has not kept the job's definition. Each task shows its command."
 _UNSET = OperationId("")
 
 

@@ -60,12 +60,12 @@ def find_problems(life: Lifecycle, now_us: int) -> Iterator[Problem]:
     name = life.pool.name
     state = life.record.state
     show = command("pool", "show", name)
-    correct = "Correct that at the provider, or in the pool's file and apply it again."
+    correct = "Correct the cause at the provider, or in the pool's file and apply it again."
 
     error = life.error_of("list")
     if error:
         title = f"The pool {name} cannot list its hosts"
-        remedy = f"{correct} Until then it starts none."
+        remedy = f"{correct} Until then the pool starts no hosts."
         yield Problem(kind="pool-list", severity="critical", title=title, text=error, remedy=remedy, command=show)
 
     if state.error and (now_us < state.retry_us + SHOWN_US or not life.is_calm):
@@ -75,7 +75,7 @@ def find_problems(life: Lifecycle, now_us: int) -> Iterator[Problem]:
             severity="warning",
             title=f"The pool {name} could not start a host",
             text=state.error,
-            remedy=f"{correct} If jobs wait, it tries again{pause}.",
+            remedy=f"{correct} If jobs wait, the pool tries again{pause}.",
             command=show,
             since_us=state.failed_us,
         )
@@ -83,7 +83,7 @@ def find_problems(life: Lifecycle, now_us: int) -> Iterator[Problem]:
     error = _find_termination_error(life, now_us)
     if error:
         title = f"The pool {name} cannot end a host"
-        remedy = f"It may still cost money. {correct}"
+        remedy = f"The host may still cost money. {correct}"
         yield Problem(kind="pool-terminate", severity="critical", title=title, text=error, remedy=remedy, command=show)
 
 

@@ -58,12 +58,12 @@ class SlurmTable(ProviderTable, frozen=True):
 
     def check(self, file: PoolFile) -> None:
         if not duration_ms(file.lifetime, "lifetime"):
-            raise InvalidInput('lifetime: a Slurm job needs a time limit; write one like lifetime = "4h"')
+            raise InvalidInput('lifetime: a Slurm job needs a time limit; write a value like lifetime = "4h"')
 
         for option in self.options:
             name = option.partition("=")[0]
             if not name.startswith("--") or " " in name:
-                raise InvalidInput(f"slurm.options: {option!r} is no long option; write one like --partition=main")
+                raise InvalidInput(f"slurm.options: {option!r} is no long option; write a value like --partition=main")
             if any(f"--{reserved}".startswith(name) for reserved in self.RESERVED.split()):  # sbatch takes prefixes
                 raise InvalidInput(f"slurm.options: the pool decides on {name}; leave it out")
 

@@ -238,7 +238,7 @@ class SlurmJob(Batch):
 
         request = checked_request(spec.task[0].env.get(REQUEST, ""))
         if request is None or request.row().keys() != {group.name for group in spec.task}:
-            raise InvalidInput("this is no job of sbatch or srun; submit it with those")
+            raise InvalidInput("this is no job of sbatch or srun; submit it with sbatch or srun")
         self.request = request
         self._poll_s = MIN_POLL_S
 

@@ -223,7 +223,7 @@ class Caller:
             self._request(channel, leave=True)
             channel.closed_epoch = channel.location.epoch
             channel.lookup_s = now_s
-            self._end_session(channel, now_s, f"it has ended during the call: {reply.reason}", reply.closed_at)
+            self._end_session(channel, now_s, f"the actor has ended during the call: {reply.reason}", reply.closed_at)
         elif reply.has_gap and reply.received < channel.next_position:
             self._send_again(channel, reply.received)
         elif size_bytes > CONFIRM_AT_ONCE_BYTES:
@@ -306,7 +306,7 @@ class Caller:
         """Another actor has the name now. It gets only the calls that its predecessor cannot have run."""
         unsent = deque(call for call in old.waiting if not call.first_epoch)
         old.waiting = deque(call for call in old.waiting if call.first_epoch)
-        self._close(old, now_s, "it was stopped, and another actor has its name")
+        self._close(old, now_s, "the actor was stopped, and another actor has its name")
         new = self._open(old.name, now_s)
         new.waiting = unsent
         new.numbered = old.numbered
@@ -454,6 +454,6 @@ def _why_waiting(channel: _Channel) -> str:
     if channel.location is None:
         return "its supervisor has not answered"
     if channel.address is not None:
-        return f"it is busy, or {channel.address.endpoint} is unreachable (see `lane_ports`)"
+        return f"the actor is busy, or {channel.address.endpoint} is unreachable (see `lane_ports`)"
     info = channel.location.info
     return f"it is {info.state}" + (f" ({info.reason})" if info.reason else "")

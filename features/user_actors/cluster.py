@@ -399,7 +399,7 @@ def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, op
     amounts: dict[str, Any] = {"cpus": options.get("cpus", 0.1), "mem": options.get("mem_mb", 128)}
     amounts.update(options.get("resources", {}))
     if "gpus" in options and amounts.setdefault("gpus", options["gpus"]) != options["gpus"]:
-        raise InvalidInput("gpus: `resources` has another number of them; remove it there")
+        raise InvalidInput("gpus: `resources` has another number of GPUs; remove it there")
     if amounts.get("gpus") and options.get("shared"):
         raise InvalidInput("shared: the actors of a process would share its GPUs; leave it out")
     resources = Resources.of(**amounts)

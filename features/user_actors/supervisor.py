@@ -327,12 +327,12 @@ class _Site:
             return unmet
         environment = directory.environment_of(entry)
         if self._carried_bytes + len(environment.requirements) > MAX_TASKS_BYTES // 2:
-            return "it waits for the next offer, because one message holds no more"
+            return "the actor waits for the next offer, because one message holds no more"
         neighbour = self._shared.get(_process_key(entry)) if spec.shared else None
         overhead = Resources() if neighbour else self._free.take(WORKER_RESOURCES)
         share = None if overhead is None else (self._free - overhead).take(spec.resources)
         if overhead is None or share is None:
-            return f"it needs {spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {self._free}"
+            return f"the actor needs {spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {self._free}"
         self._free = self._free - overhead - share
         worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
         self._carried_bytes += len(environment.requirements)

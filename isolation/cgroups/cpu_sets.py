@@ -217,8 +217,8 @@ class ProcessorsIsolator(BaseIsolator):
         if "cpuset" not in self._tree.controllers:
             raise IsolatorError(
                 "spawn",
-                "limits: pinned_cpus: the cgroup controller cpuset is not available on this agent; leave it out, or "
-                "enable it in the cgroup above it",
+                "limits: pinned_cpus: the cgroup controller cpuset is not available on this agent; leave pinned_cpus "
+                "out, or enable cpuset in the agent's parent cgroup",
             )
         with self._lock:
             self._others.discard(container_id)

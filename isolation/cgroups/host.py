@@ -30,8 +30,8 @@ _UNIFIED = (
     "Ubuntu 21.10, Fedora 31), or use --isolation process"
 )
 _BY_HAND = (
-    "start it as root, or from `systemd-run --user --scope -p Delegate=yes`, or in a unit with Delegate=yes, or hand a "
-    "cgroup over with chown and name it by --cgroup-root"
+    "start the agent as root, or from `systemd-run --user --scope -p Delegate=yes`, or in a unit with Delegate=yes, "
+    "or hand a cgroup over with chown and name it by --cgroup-root"
 )
 
 _READ_ONLY = "mount it writable; in a container: with a cgroup namespace of its own and a writable /sys/fs/cgroup"
@@ -131,7 +131,7 @@ def _checked(own: str, needed: tuple[str, ...], first: list[str], run: str) -> C
         available = tuple(Path(own, "cgroup.controllers").read_text().split())
     except OSError as error:
         what = f"{own} is not a cgroup of v2 that can be read ({error.strerror})"
-        return CgroupSupport(own, missing=(Missing(what, "name one below /sys/fs/cgroup by --cgroup-root"),))
+        return CgroupSupport(own, missing=(Missing(what, "name a cgroup below /sys/fs/cgroup by --cgroup-root"),))
     missing: list[Missing] = []
     absent = [name for name in needed if name not in available]
     held = [name for name in absent if name in first]
@@ -192,7 +192,7 @@ def _of_inner(own: str) -> list[Missing]:
     kind = Path(own, "cgroup.type").read_text().strip()
     if kind not in ("domain", "domain threaded"):
         what = f"{own} is a {kind!r} cgroup, which cannot hold containers"
-        missing.append(Missing(what, "name one of type 'domain' by --cgroup-root"))
+        missing.append(Missing(what, "name a cgroup of type 'domain' by --cgroup-root"))
     if not Path(own, "cgroup.kill").exists():
         what = "this kernel has no cgroup.kill"
         missing.append(Missing(what, "use Linux 5.14 or newer, or --isolation process"))

@@ -113,7 +113,7 @@ def _merged(rules: Iterable[DeviceRule]) -> dict[tuple[int, int, int], int]:
             text = f"devices[{number}]: {rule.major}:{rule.minor} is no device number: at most {MAX_MAJOR}:{MAX_MINOR}"
             raise InvalidInput(f"{text}, {ANY} for any")
         if not rule.access or set(rule.access) - set(_ACCESS):
-            raise InvalidInput(f"devices[{number}].access: {rule.access!r} is none: use letters of 'rwm'")
+            raise InvalidInput(f"devices[{number}].access: {rule.access!r} is not valid: use letters of 'rwm'")
         key = (_KIND[rule.kind], rule.major, rule.minor)
         for letter in rule.access:
             merged[key] = merged.get(key, 0) | _ACCESS[letter]

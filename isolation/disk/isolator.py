@@ -251,7 +251,10 @@ class DiskIsolator(BaseIsolator):
     def _track_running(self, container_id: ContainerId, launch: LaunchContainer) -> _Tracked:
         """Track a running container that had no limit. It already has files, so it is scanned and gets no project."""
         if not launch.framework_id:
-            raise IsolatorError("spawn", "disk: it was launched without by a former life of the agent; launch it anew")
+            raise IsolatorError(
+                "spawn",
+                "disk: the task was launched without a disk limit before the agent's restart; launch the task again",
+            )
         sandbox = sandbox_of(self._work_dir, launch.framework_id, container_id)
         kept = self._tracked[container_id] = _Tracked(DiskRecord(container_id, os.fsencode(sandbox), None, None))
         kept.running = True

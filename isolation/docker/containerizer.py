@@ -272,7 +272,9 @@ class DockerContainerizer:
             if known.exit is not None:
                 self._reporter.send(known.exit)
         elif len(self._containers) >= MAX_CONTAINERS:
-            self._fail(container_id, "spawn", f"this agent holds {len(self._containers)} Docker containers, its bound")
+            self._fail(
+                container_id, "spawn", f"this agent holds {len(self._containers)} Docker containers, which is its limit"
+            )
         elif problem := taken_port_error(message.command.ports):
             self._fail(container_id, "port", problem)
         else:
@@ -346,7 +348,7 @@ class DockerContainerizer:
         elif kind == "ended":
             self._ended(container, exited_of(container_id, what, container.killed))
         elif kind == "removed":
-            text = "somebody removed it from the engine; exit status cannot be known"
+            text = "somebody removed the container from the engine; exit status cannot be known"
             self._ended(container, ContainerExited(container_id, killed=container.killed, text=text))
 
     def _ended(self, container: _Container, exited: ContainerExited) -> None:
@@ -504,7 +506,7 @@ class DockerContainerizer:
         return 0 if container is None or container.exit else container.pid
 
     def _on_write(self, message: WriteFile) -> None:
-        text = "containers of type docker have an empty standard input; run it in one of type linux, or without one"
+        text = "containers of type docker have an empty standard input; use the type linux, or give no input"
         self._reporter.send(FileData(message.operation_id, 0, 0, error=text, closed=True))
 
     def _on_find_digest(self, message: FindDigest) -> None:

@@ -80,7 +80,7 @@ def engine_limits(
             )
     if resources.scalar("gpus"):
         raise CommandError(
-            "gpus: a container of Docker Engine gets none; use container.type 'linux', on an agent with cgroups"
+            "gpus: a container of Docker Engine gets no GPU; use container.type 'linux', on an agent with cgroups"
         )
 
     found: dict[str, Any] = {}
@@ -125,7 +125,8 @@ def engine_ulimits(rlimits: Sequence[RLimit]) -> list[dict[str, Any]]:
     for limit in rlimits:
         if limit.kind in _NO_ULIMITS:
             raise CommandError(
-                f"rlimits: '{limit.kind}' is none that Docker Engine sets; leave it out, or use container.type 'linux'"
+                f"rlimits: '{limit.kind}' is not a limit that Docker Engine sets; leave it out, or use container.type "
+                "'linux'"
             )
     return [{"Name": limit.kind, "Soft": limit.soft, "Hard": limit.hard} for limit in rlimits]
 

@@ -151,7 +151,7 @@ def decoded(data: bytes, kind: type[T], what: str) -> T:
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise ImageError(f"{what}: it is not what it should be: {error}") from None
+        raise ImageError(f"{what}: the document is malformed: {error}") from None
 
 
 def parse_document(data: bytes, what: str) -> Manifest | tuple[Descriptor, ...]:
@@ -328,7 +328,7 @@ def run_in_image(command: Command, image: ImageConfig) -> ImageRun:
         # ENTRYPOINT [""] removes the entrypoint of a base image.
         argv = (() if image.entrypoint == ("",) else image.entrypoint) + (command.argv or image.cmd)
     if not argv or not argv[0]:
-        raise CommandError("command.argv: is empty, and the image names no program either; name one")
+        raise CommandError("command.argv: is empty, and the image names no program either; name a program")
     env = {"PATH": DEFAULT_PATH}
     for item in image.env:
         name, equals, value = item.partition("=")

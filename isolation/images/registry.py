@@ -354,10 +354,10 @@ class RegistrySource:
             url = urljoin(url, location)
             parts = urlsplit(url)
             if parts.scheme != "https" and not (self._plain and parts.scheme == "http"):
-                raise ImageError(f"{self._what}: {self._host} sends us on to {url[:200]!r}, which is not https")
+                raise ImageError(f"{self._what}: {self._host} redirects to {url[:200]!r}, which is not https")
             if parts.netloc != urlsplit(self._base).netloc:
                 sent.pop("Authorization", None)
-        raise ImageError(f"{self._what}: {self._host} sends us on more than {MAX_REDIRECTS} times")
+        raise ImageError(f"{self._what}: {self._host} redirects more than {MAX_REDIRECTS} times")
 
     def _request(self, url: str, headers: Mapping[str, str], method: str = "GET") -> urllib3.BaseHTTPResponse:
         try:

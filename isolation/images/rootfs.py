@@ -202,7 +202,9 @@ def copy_rootfs(plan: RootfsPlan, target: str) -> None:
     except OSError as error:
         raise from_os_error(f"root file system {target}", error) from None
     except NotADirectory as error:
-        raise ImageError(f"root file system: a layer has files below {str(error)!r}, which is none") from None
+        raise ImageError(
+            f"root file system: a layer has files below {str(error)!r}, which is not a directory"
+        ) from None
 
 
 def shift_owners(root: str, host_ids: Callable[[int, int], tuple[int, int]]) -> None:

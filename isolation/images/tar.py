@@ -264,7 +264,7 @@ class TarReader:
     def _id(self, name: str, key: str, field: bytes, pax: Mapping[str, bytes]) -> int:
         number = self._decimal(pax[key], key) if key in pax else self._number(field, key)
         if not 0 <= number <= MAX_ID:
-            raise self._error(f"{name!r} has {key} {number}, which is none")
+            raise self._error(f"{name!r} has {key} {number}, which is not valid")
         return number
 
     def _records(self, content: bytes) -> dict[str, bytes]:

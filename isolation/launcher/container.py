@@ -38,7 +38,7 @@ SPARE_SHARE = 2
 PATIENCE_S = 0.005
 """How long a write to a guarded pipe is awaited. The sender learns of a later one when it sends the data again."""
 
-ENDED_WITH_LAUNCHER = "the launcher that held its standard input has died, so that ended there"
+ENDED_WITH_LAUNCHER = "the launcher that held its standard input has died, so the input was cut short"
 NO_INPUT = "it was launched without a standard input that can be written to"
 
 

@@ -168,7 +168,9 @@ class Watcher:
 
     def _launch_one(self, container: Container, program: Program) -> None:
         if len(self.containers) >= MAX_CONTAINERS:
-            self._fail(container.id, SpawnError("spawn", f"the launcher holds {MAX_CONTAINERS} containers, its bound"))
+            self._fail(
+                container.id, SpawnError("spawn", f"the launcher holds {MAX_CONTAINERS} containers, which is its limit")
+            )
             return
 
         if container.cgroup:

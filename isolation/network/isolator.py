@@ -289,7 +289,11 @@ class NetworkIsolator(BaseIsolator):
             path = self._records.write_beside(endpoint.container_id, RESOLVER_ENDING, text)
             self._resolvers[endpoint.container_id] = path
         else:
-            self._note("no_nameserver", container=endpoint.container_id, text=f"{RESOLVER} names none that it reaches")
+            self._note(
+                "no_nameserver",
+                container=endpoint.container_id,
+                text=f"{RESOLVER} names no name server that the container can reach",
+            )
 
     def _apply(self, plan: NetworkPlan) -> None:
         self._host.apply(rules(plan, self._endpoints.values()))

@@ -58,7 +58,7 @@ User = tuple[int, int, list[int]] | None
 def verify(source: Opened | io.BytesIO, sha256: str) -> None:
     """Raise FetchError if `sha256` is given and is not the file's digest. Rewinds the file."""
     if sha256 and (digest := hashlib.file_digest(source, "sha256").hexdigest()) != sha256:
-        raise FetchError(f"its content is another one: its sha256 is {digest}, not {sha256}")
+        raise FetchError(f"the file has unexpected content: its sha256 is {digest}, not {sha256}")
     source.seek(0)
 
 

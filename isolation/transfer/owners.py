@@ -61,10 +61,12 @@ class Owners:
             if here is not None:
                 self._add(there, here)
             elif any(there.user_id == owner or _is_in_range(owner, there) for owner in survey.user_ids):
-                raise InvalidInput(f"it has no Unix user {there.name!r}, who owns files of the volume; add that user")
+                raise InvalidInput(
+                    f"the host has no Unix user {there.name!r}, who owns files of the volume; add that user"
+                )
 
         if os.geteuid() and set(map(self.user_id, survey.user_ids)) - {os.geteuid()}:
-            raise InvalidInput("its agent is not root, and so cannot keep the owners of the files")
+            raise InvalidInput("the host's agent is not root, and so cannot keep the owners of the files")
 
     def _add(self, there: UnixAccount, here: UnixAccount) -> None:
         self._users[there.user_id] = here.user_id

@@ -39,7 +39,9 @@ def _walk(descriptor: int, path: bytes, *, is_live: bool) -> Iterator[_Visit]:
     visit = _Visit(path, f"/proc/self/fd/{descriptor}", descriptor, os.fstat(descriptor))
     is_directory = stat.S_ISDIR(visit.about.st_mode)
     if os.geteuid() and (is_directory or stat.S_ISREG(visit.about.st_mode)) and not os.access(visit.handle, os.R_OK):
-        raise InvalidInput(f"its agent is not root, and may not read {os.fsdecode(path)!r}; change that file's mode")
+        raise InvalidInput(
+            f"the host's agent is not root, and may not read {os.fsdecode(path)!r}; change that file's mode"
+        )
     yield visit
     if not is_directory:
         return

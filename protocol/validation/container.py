@@ -123,7 +123,7 @@ def hostname_error(name: str) -> str | None:
     """Return an error if `name` is neither empty nor a host name, or None."""
     if re.fullmatch(f"([a-zA-Z0-9][a-zA-Z0-9.-]{{0,{MAX_HOSTNAME - 1}}})?", name):
         return None
-    return f"hostname: {name!r:.300} cannot be one: at most {MAX_HOSTNAME} letters, digits, '-' and '.'"
+    return f"hostname: {name!r:.300} is not a host name: use at most {MAX_HOSTNAME} letters, digits, '-' and '.'"
 
 
 def sandbox_source(volume: Volume) -> str:

@@ -150,7 +150,7 @@ def range_error(limits: TaskLimits) -> str | None:
             return f"'{name}' limit of {value}{unit} is out of range; give one from {least} to {most}"
     if limits.cpus_burst_us:
         if limits.cpus_milli is None or limits.cpus_milli == UNLIMITED:
-            return "'cpus_burst' goes past a limit on 'cpus', and there is none; set that too"
+            return "'cpus_burst' goes past a limit on 'cpus', and there is no such limit; limit 'cpus' too"
         if limits.cpus_burst_us > limits.cpus_milli * PERIOD_US // 1_000:
             return f"'cpus_burst' of {limits.cpus_burst_us} us is above what 'cpus' gives in {PERIOD_US} us; lower it"
     return _huge_pages_error(limits.hugetlb)
@@ -164,7 +164,7 @@ def _huge_pages_error(sizes: Sequence[HugePages]) -> str | None:
         size = pages.page_bytes
         limit = pages.limit_bytes
         if not MIN_PAGE_BYTES <= size <= MAX_PAGE_BYTES or size & (size - 1):
-            return f"'hugetlb' pages of {size} bytes cannot be; give a power of two, as in /sys/kernel/mm/hugepages"
+            return f"'hugetlb' pages of {size} bytes do not exist; give a power of two, as in /sys/kernel/mm/hugepages"
         if size in seen:
             return f"'hugetlb' names pages of {size} bytes twice; name each size once"
         seen.add(size)

@@ -67,9 +67,7 @@ def ports_error(spec: ContainerSpec) -> str | None:
             return f"port: {mapping.host_ip!r} is no IPv4 address; write one of the host's, or {EVERY_ADDRESS} for all"
         where = mapping.host_port, mapping.protocol
         if where in seen:
-            return (
-                f"port: two ports have 'host_port' {mapping.host_port}/{mapping.protocol}: let each lead to one place"
-            )
+            return f"port: two ports have 'host_port' {mapping.host_port}/{mapping.protocol}: publish each port once"
         seen.add(where)
     return None
 

@@ -43,6 +43,7 @@ def rlimits_error(rlimits: Sequence[RLimit]) -> str | None:
         if hard != UNLIMITED and (soft == UNLIMITED or soft > hard):
             above = "none" if soft == UNLIMITED else str(soft)
             return (
-                f"'{kind}' has a soft limit of {above} above its hard one of {hard}; lower the one or raise the other"
+                f"'{kind}' has a soft limit of {above} above its hard limit of {hard}; lower the soft limit or raise "
+                "the hard limit"
             )
     return None

@@ -143,7 +143,7 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
             text = f"'{principal}' needs the right 'all' to end a key"
         case RedeemInvitation():
             allowed = principal == INVITED_PRINCIPAL + command.invitation_id
-            text = "This is another's invitation"
+            text = "This invitation belongs to another user"
         case _:
             # The leader has checked the order's own right, but perhaps before a change of the table was committed.
             needs_all = isinstance(
@@ -222,7 +222,10 @@ def job_admission_error(state: RegistryState, command: CreateJob) -> str | None:
         percent = BATCH_ADMISSION_PERCENT
         taken_bytes = state.accounts.live_bytes
         if taken_bytes + command.size_bytes > state.max_bytes // 2 * percent // 100:
-            return f"All jobs take {taken_bytes} bytes of the registry, which leaves none for batches: let some end"
+            return (
+                f"All jobs take {taken_bytes} bytes of the registry, which leaves no space for batches: let some jobs "
+                "end"
+            )
 
     max_bytes = command.admit.max_bytes * percent // 100
     used_bytes = sum(account.live_bytes for account in state.team_accounts(principal))

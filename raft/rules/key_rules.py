@@ -77,7 +77,7 @@ def _is_in_use(state: RegistryState, name: str) -> bool:
 
 def _new_key_refusal(state: RegistryState, record: KeyRecord | InvitationRecord) -> NotApplied | None:
     if not PUBLIC_KEY.fullmatch(record.public) or _is_in_use(state, record.key_id):
-        return NotApplied("invalid", "This is no public key, or one that is in use; make a new one")
+        return NotApplied("invalid", "This public key is invalid or already in use; make a new key")
     return NotApplied("full", problem) if (problem := state.room_error(record)) else None
 
 
@@ -102,7 +102,9 @@ def redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvitat
     joined = (key for key in state.keys.values() if not (key.framework_id or key.retired_until_us))
     most = MAX_USER_KEYS if user else state.max_agents
     if len(state.keys) >= most and sum(bool(key.user) == bool(user) for key in joined) >= most:
-        return NotApplied("full", f"The registry holds {most} such keys, the most it may; have unused ones revoked")
+        return NotApplied(
+            "full", f"The registry holds {most} such keys, which is its limit; ask an operator to revoke unused keys"
+        )
     if problem := _expiring_keys_error(state, key):
         return NotApplied("invalid", problem)
     renewed = _drop_expired_keys(state, user)
@@ -213,7 +215,9 @@ def _refusal(state: RegistryState, new: HttpSecretRecord, link: str) -> NotAppli
     if _is_in_use(state, new.key_id):
         return NotApplied("invalid", "This secret is in use; make a new one")
     if len(state.http_secrets) >= MAX_HTTP_SECRETS and not (link or _replaced_by(state, new)):
-        return NotApplied("full", f"The registry holds {MAX_HTTP_SECRETS} HTTP secrets; have unused ones revoked")
+        return NotApplied(
+            "full", f"The registry holds {MAX_HTTP_SECRETS} HTTP secrets; ask an operator to revoke unused secrets"
+        )
     return NotApplied("full", problem) if (problem := state.room_error(new)) else None
 
 

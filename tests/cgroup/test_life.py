@@ -261,7 +261,9 @@ def test_ordinary_user_without_delegation_is_told_what_to_do(tree: CgroupTree) -
     Cgroup("", f"{TOP}/not-handed-over").destroy()
 
     (text,) = told["value"]
-    assert text.startswith(f"{TOP}/not-handed-over cannot be written by user {NOBODY}: start it as root, or from")
+    assert text.startswith(
+        f"{TOP}/not-handed-over cannot be written by user {NOBODY}: start the agent as root, or from"
+    )
     assert "Delegate=yes" in text
 
 

@@ -32,7 +32,7 @@ def test_host_that_cannot_is_refused_with_all_that_is_missing(asked: Asked, tria
         choose(asked, trial=trial, missing=MISSING)
     assert str(caught.value) == (
         "isolation: cgroups cannot be used on this host: this host has no cgroup v2: boot another kernel; x cannot be "
-        "written: be root; or start it with --isolation process, which keeps no limits"
+        "written: be root; or start the agent with --isolation process, which enforces no limits"
     )
 
 

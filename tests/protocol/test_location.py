@@ -18,11 +18,11 @@ HERE = Location("h", "i", ("a", "b"), "s", "/work", 7)
         (Location("h", "i", ("c",), "reinstalled", "/work", 8), ""),
         (Location("h", "i", ("a",), "s", "/renamed", 7), ""),
         (Location("h", "i", ("a",), "s", "/copy", 8), "it was made as /work"),
-        (Location("g", "i", ("a",), "s", "/work", 7), "the machine's hardware id is another one"),
+        (Location("g", "i", ("a",), "s", "/work", 7), "the machine's hardware id has changed"),
         (Location("", "j", ("a",), "s", "/work", 7), "the cloud calls this machine by another id"),
         (Location("", "", ("b", "c"), "reinstalled", "/work", 7), ""),
         (Location("", "i", ("c",), "s", "/work", 7), "none of the machine's network cards is the same"),
-        (Location("", "", (), "t", "/work", 7), "/etc/machine-id is another one"),
+        (Location("", "", (), "t", "/work", 7), "/etc/machine-id has changed"),
     ],
 )
 def test_the_surest_mark_that_is_known_of_both_decides(now: Location, why: str) -> None:

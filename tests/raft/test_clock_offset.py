@@ -43,7 +43,7 @@ def test_operators_are_told_of_a_master_whose_clock_is_off(off_s: int) -> None:
 
     (condition,) = sim.leader.led.operators.conditions.all
     how = "ahead of" if off_s > 0 else "behind"
-    assert f"is {abs(off_s)} s {how} that of the leading one" in condition.text
+    assert f"is {abs(off_s)} s {how} that of the leading master" in condition.text
 
     other.host.crash()
     other.host.set_clock(0)

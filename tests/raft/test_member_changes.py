@@ -202,7 +202,9 @@ def test_one_master_grows_to_five_and_the_founder_leaves() -> None:
     sim = cluster(agents=1)
     sim.clients.ask(lambda operation_id: SetRoleWeight(operation_id, Role("r"), 5_000))
     founder = sim.masters[0]
-    assert administer(sim, [(founder.member, False)]) == [f"{founder.member} is the only master; add another one first"]
+    assert administer(sim, [(founder.member, False)]) == [
+        f"{founder.member} is the only master; add another master first"
+    ]
     wishes = [(sim.add_master().member, True) for _ in range(4)]
     assert administer(sim, wishes) == [UNCHANGED] * 4
     founder.crash()

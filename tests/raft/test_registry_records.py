@@ -417,7 +417,7 @@ def test_a_full_state_admits_nothing_new_and_forgets_all_the_same() -> None:
     assert 3_800 < before <= 4_000
     for command in (AdmitAgent(INFO, "r", 1), SetWeight(Role("r" * 200), 5)):
         reason, text = denied(apply(new, command))
-        assert (reason, text.split(";")[0]) == ("full", f"The registry holds {before} bytes, the most that it may")
+        assert (reason, text.split(";")[0]) == ("full", f"The registry holds {before} bytes, which is its limit")
     for number in range(admitted):
         assert isinstance(apply(new, MarkUnreachable(AgentId(f"c-S{number}"), 2)), Applied)
     assert isinstance(apply(new, CollectRecords(10**18)), Applied)

@@ -194,7 +194,9 @@ def test_a_damaged_file_says_what_to_do(tmp_path: Path, damage: str) -> None:
         data[8192:12288] = b"\xff" * 4096
     path.write_bytes(data)
 
-    with pytest.raises(StorageError, match=r"is damaged .*restore it from a backup, or move it"):
+    with pytest.raises(
+        StorageError, match=r"is damaged .*restore it from a backup, or start with empty state: move away this file"
+    ):
         SqliteStore(path)
     path.unlink()
     with pytest.raises(StorageError, match=r"is gone or empty, and 2 transactions were safe in it"):

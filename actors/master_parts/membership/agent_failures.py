@@ -220,7 +220,9 @@ class AgentFailures(TermPart):
 
         # Every term begins without its agents, which is no news.
         if self._outage.since_us is not None and not had_outage and not self._expected:
-            text = f"{silent} of {len(agents)} agents are silent, so the network is suspected and none is given up yet"
+            text = (
+                f"{silent} of {len(agents)} agents are silent, so the network is suspected and no agent is given up yet"
+            )
             ctx.warn("outage_suspected", text=text)
 
     def _left_behind(self, ctx: Context) -> list[AgentId]:

@@ -334,7 +334,7 @@ class Agents(TermPart):
             self._register(ctx, request, message)
 
     def _request_new_registration(self, ctx: Context, request: PendingRequest) -> None:
-        text = f"This was not meant for a leader of term {self.term.number}: say again what there is"
+        text = f"This registration was not meant for a leader of term {self.term.number}: register again"
         self.replies.refuse(ctx, request.sender, request.message, OTHER_TERM, text)
 
     def _is_first(self, message: RegisterAgent) -> bool:
@@ -377,7 +377,10 @@ class Agents(TermPart):
             pending = self.registry.pending
             count = len(self.cluster.agents) + pending.count(AdmitAgent)
             if count >= self.settings.max_agents and pending.about(subject) is None:
-                text = f"This cluster has {count} agents, the most it may (max_agents)"
+                text = (
+                    f"This cluster has {count} agents, which is the limit (max_agents); remove agents, or raise the "
+                    "limit"
+                )
                 self.replies.refuse(ctx, request.sender, message, "full", text)
                 return
             admit = AdmitAgent(message.info, message.registration, ctx.now_us, message.key_id, inherits_cordon=True)
@@ -407,8 +410,8 @@ class Agents(TermPart):
         _, since_us, answered = challenge
         if answered:
             text = (
-                f"Agent {entry.agent_id} is alive at {entry.address}, and this agent uses the same work directory (or"
-                " a copy): give each agent its own"
+                f"Agent {entry.agent_id} is alive at {entry.address}, and this agent uses the same work directory (or "
+                "a copy): give each agent its own work directory"
             )
             self._shut_down_agent(ctx, sender, text)
             return True

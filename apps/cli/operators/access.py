@@ -193,7 +193,9 @@ def set_rule(
             help=f"Unix users, the default first. {OWN_USER}: each member's own. {AGENT_USER}: the agent's.",
         ),
     ] = None,
-    roles: Annotated[str | None, Option(metavar="ROLE,…", help="Roles, each with those below it.")] = None,
+    roles: Annotated[
+        str | None, Option(metavar="ROLE,…", help="The allowed roles, each including its sub-roles.")
+    ] = None,
     rights: Annotated[
         str | None,
         Option(metavar="RIGHT,…", help=" ".join(f"{right}: {text}." for right, text in RIGHTS.items())),
@@ -210,7 +212,7 @@ def set_rule(
     force: Force = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Create a rule or replace the given fields of one, and enforce the table."""
+    """Create an access rule or replace the given fields of a rule, and enforce the access table."""
     table = _table(cluster)
     given = {"members": members, "users": users, "roles": roles, "rights": rights}
     fields = {field: tuple(text.replace(",", " ").split()) for field, text in given.items() if text is not None}
@@ -232,13 +234,13 @@ def set_rule(
 
 
 def off(cluster: Connection = CLUSTER) -> None:
-    """Stop enforcing the table. The rules stay, and the next `access set` enforces them again."""
+    """Stop enforcing the access table. The rules stay, and the next `access set` enforces them again."""
     cluster.order(ChangeAccess(new_id(), enforced=False))
     note(OFF)
 
 
 def show(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None:
-    """The access table, and the hosts that do not enforce the limits between its teams. A client without the right
+    """Show the access table, and the hosts that do not enforce the limits between its teams. A client without the right
     `all` sees only its own rules."""
     table = _table(cluster)
     if as_json:
@@ -254,7 +256,7 @@ def check(
     subject: Annotated[str, Argument(metavar="[SUBJECT]", help="The role, the Unix user, or a task or a job.")] = "",
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Say whether a user may do something, without doing it. Exits with 1 if it may not."""
+    """Check whether a user may do something. Changes nothing, and exits with 1 if the user may not."""
     if action not in ACTIONS:
         raise BadParameter(f"{action!r} is not one of {', '.join(ACTIONS)}")
     if bool(subject) != (action in ("role", "user", *OF_FRAMEWORK)):
@@ -299,7 +301,8 @@ def audit(
     as_json: AsJson = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """The audit log: who gave which order from where, and the answer. Without the right `audit`, only your own."""
+    """Show the audit log: who gave which order from where, and the answer. Without the right `audit`, you see only your
+    own orders."""
 
     since_us, until_us = period_us(since, until, datetime.now())
     rows = cluster.query("audit", {"principal": principal} if principal else {})
@@ -307,7 +310,7 @@ def audit(
 
 
 def role(cluster: Connection = CLUSTER) -> None:
-    """Print your default role: the one that your work gets if it names none."""
+    """Print your default role, which your jobs use unless they name another role."""
     print(cluster.ask(ask_role))
 
 

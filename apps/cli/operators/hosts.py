@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
 Machines = Annotated[list[str], Argument(metavar="HOST...", help="Host names or IP addresses.")]
-Reason = Annotated[str, Option(metavar="TEXT", help="Shown by why and events.")]
+Reason = Annotated[str, Option(metavar="TEXT", help="A note for other people, which `why` and `events` show.")]
 Lose = Annotated[
     list[str] | None,
     Option(metavar="NAME", help="What the removal may destroy: a volume's id, all-volumes, or results. Repeatable."),
@@ -105,7 +105,7 @@ def drain(
     and the ends of logs are saved on the masters. The drain continues if this command ends.
     """
     if lose and not mark_gone:
-        raise InvalidInput("--lose: only --mark-gone destroys anything; add that, or leave this out")
+        raise InvalidInput("--lose: only --mark-gone destroys anything; add --mark-gone, or leave --lose out")
 
     grace_ms = duration_ms(max_grace, "--max-grace") if max_grace else -1
     how = Drain(duration_ms(deadline, "--deadline"), grace_ms, mark_gone, force, tuple(lose or ()))
@@ -134,7 +134,7 @@ def _warn_of_volumes(cluster: Connection, agent: HostRow) -> None:
     for row in cluster.query("agents", {"agent_id": agent["agent_id"]}):
         volumes = {name: text for name, text in row.get("at_stake", {}).items() if name != RESULTS}
         if volumes:
-            note(printable(f"mesos-actor: it will stay: {removal_error(row['hostname'], volumes)}"))
+            note(printable(f"mesos-actor: the host will stay: {removal_error(row['hostname'], volumes)}"))
 
 
 def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
@@ -188,7 +188,7 @@ def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
         elif shrunk:
             result = f"accepted that {printable(shrunk)}"
         else:
-            result = "its failures are forgotten" if agent.get("failures") else "was not cordoned"
+            result = "the host's failures are forgotten" if agent.get("failures") else "was not cordoned"
         print(f"{_name(agent)}: {result}")
 
 
@@ -199,8 +199,8 @@ def gone(
 ) -> None:
     """Declare that a host never comes back: its tasks are gone, its id is banned, and its key is revoked.
 
-    If a name has both connected and lost agents, it means the lost ones. To remove a working host with its results
-    saved, use drain --mark-gone.
+    If a name has both connected and lost agents, only the lost agents are removed. To remove a working host with its
+    results saved, use drain --mark-gone.
     """
     named = [row for row in cluster.query("agents") if agents_named([row], agent)]
     lost = [row for row in named if row["state"] in ("unreachable", "gone")]
@@ -216,8 +216,12 @@ def gone(
 
 def schedule(
     hosts: Machines,
-    start: Annotated[str, Option(metavar="TIME", help="2030-01-31T22:00, or a delay such as 2h.")] = "0s",
-    duration: Annotated[str, Option(metavar="DURATION", help="Such as 30m. Without it: indefinite.")] = "",
+    start: Annotated[
+        str, Option(metavar="TIME", help="When the maintenance begins: 2030-01-31T22:00, or a delay such as 2h.")
+    ] = "0s",
+    duration: Annotated[
+        str, Option(metavar="DURATION", help="How long the maintenance lasts, such as 30m. Default: indefinitely.")
+    ] = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Announce maintenance to the jobs that use these hosts. No task is stopped: use drain for that."""
@@ -238,7 +242,7 @@ def schedule(
 
 @listing
 def list_machines(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The maintenance schedule, with the schedulers' answers to its inverse offers."""
+    """Show the maintenance schedule, with the schedulers' answers to its inverse offers."""
 
     print_rows(cluster.query("maintenance"), MACHINES, as_json, "no maintenance")
 

@@ -33,11 +33,16 @@ from ..output import fail, note
 from . import serve
 from .keys import warn_of_credentials
 
-Uses = Annotated[int, number_option("How many hosts may join with it.", 1, MAX_USES)]
-Expires = Annotated[float, seconds_option("How long it is valid.", 1)]
-KeyExpires = Annotated[float | None, seconds_option("How long the key lasts. Without it: until it is revoked.", 1)]
-Ephemeral = Annotated[bool, Option("--ephemeral", help="This host will go away: it keeps nothing, and drains itself.")]
-EndsIn = Annotated[float | None, seconds_option("With --ephemeral: have left after this time.", 1)]
+Uses = Annotated[int, number_option("How many hosts may join with the invitation.", 1, MAX_USES)]
+Expires = Annotated[float, seconds_option("How long the invitation is valid.", 1)]
+KeyExpires = Annotated[float | None, seconds_option("How long the key lasts. Default: until it is revoked.", 1)]
+Ephemeral = Annotated[
+    bool,
+    Option(
+        "--ephemeral", help="This host is temporary, such as a spot instance: it takes no volumes, and drains itself."
+    ),
+]
+EndsIn = Annotated[float | None, seconds_option("With --ephemeral: finish leaving the cluster within this time.", 1)]
 IdleExit = Annotated[float | None, seconds_option("With --ephemeral: leave after this long without a task.", 1)]
 
 UNIT = "mesos-actor-agent.service"
@@ -86,7 +91,11 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
     if not _for_others(token.masters.split(",")):
         where = "This cluster listens on loopback, so this works only on this host"
     times = "once" if uses == 1 else f"{uses} times"
-    print(f"{where}. Keep it secret: whoever has it can join {times} until it expires.", file=sys.stderr, flush=True)
+    print(
+        f"{where}. Keep the token secret: whoever has it can join {times} until it expires.",
+        file=sys.stderr,
+        flush=True,
+    )
     print(f"mesos-actor join {token}")
 
 
@@ -128,8 +137,16 @@ declare(
     join,
     [
         Parameter("token", Annotated[str, Argument(metavar="TOKEN")]),
-        Parameter("context", Annotated[str, Option(metavar="NAME", help="Without it: USER@MASTER.")], ""),
-        Parameter("no_start", Annotated[bool, Option("--no-start", help="Leave the agent to `start`.")], default=False),
+        Parameter(
+            "context",
+            Annotated[str, Option(metavar="NAME", help="The name of the new context. Default: USER@MASTER.")],
+            "",
+        ),
+        Parameter(
+            "no_start",
+            Annotated[bool, Option("--no-start", help="Only join; start the agent later with `start`.")],
+            default=False,
+        ),
         Parameter("ephemeral", Ephemeral, default=False),
         Parameter("ends_in", EndsIn, None),
         Parameter("idle_exit", IdleExit, None),

@@ -58,7 +58,7 @@ KEYS = (
 
 @listing
 def list_keys(as_json: AsJson = False, cluster: SecureConnection = CLUSTER) -> None:
-    """List all keys, HTTP secrets, sessions of the web page and open invitations. A user sees only its own."""
+    """List all keys, HTTP secrets, sessions of the web page and open invitations. Users see only their own."""
     rows = sorted(cluster.query("keys"), key=lambda row: (row["kind"], row["name"]))
     print_rows(rows, KEYS, as_json, "nobody has been invited; see: mesos-actor invite --help")
 
@@ -84,18 +84,21 @@ def _directory(key_dir: str | Path | None) -> Path:
 
 
 def rotate(key_dir: KeyDir = "") -> None:
-    """Make a new cluster key. The previous one stays valid until `keys retire`."""
+    """Make a new cluster key. The previous key stays valid until `keys retire`."""
     key_files.rotate(directory := _directory(key_dir))
     print(
-        f"{directory} has a new cluster key, and the previous one is still valid. Next:\n"
-        "1. Copy the directory to all hosts that have cluster.key. Those who have joined follow by themselves.\n"
-        "   Copy cluster.pub to all others, and then agents.key to the agents among them.\n"
+        f"{directory} has a new cluster key, and the previous key is still valid. Next:\n"
+        "1. Copy the directory to all hosts that have cluster.key. Invited users and hosts get the key "
+        "automatically.\n   "
+        "Copy cluster.pub to all others, and then agents.key to the agents among them.\n"
         "2. Run: mesos-actor keys retire"
     )
 
 
 def retire(
-    force: Annotated[bool, Option("--force", help="Do not ask the cluster what still needs that key.")] = False,
+    force: Annotated[
+        bool, Option("--force", help="Do not check whether anything still needs the previous key.")
+    ] = False,
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """End a rotation: make the previous cluster key invalid, unless a process or a secret still needs it."""
@@ -273,7 +276,7 @@ def revoke_in_cluster(cluster: SecureConnection, name: str, *, spares_hosts: boo
             {row["name"] for row in known if row.get("invited_by") == name and row["source"] in ("joined", "made")}
             - {name}
         ):
-            print(f"{name} has invited these, whose keys stay valid: {', '.join(guests)}")
+            print(f"{name} has invited others, whose keys stay valid: {', '.join(guests)}")
     if files:
         file = " and ".join(sorted(f"authorized/{row['name']}{SUFFIXES[row['kind']]}" for row in files))
         fail(f"a file admits {name}; delete {file} on every master, and wherever else it was copied")

@@ -38,13 +38,12 @@ MASTERS = (
 
 @listing
 def show_masters(context: typer.Context, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The masters: who leads (*), and how far each has come with the registry.
+    """List the masters, with the leader (*) and the state of each master's copy of the registry.
 
-    LAG: entries that the leader has and this one not yet; unknown of one that has not heard from the leader for two
-    seconds. LOG: size of the log. HEARD: how long ago it heard from the leader. CLOCK: how far its clock is ahead of
-    the leader's, from a second on. DISK: names the disk that speaks for it. Masters that are not among those named are
-    found through them.
-    The exit status is 69 when none leads.
+    LAG: entries that the leader has and this master lacks; unknown if the master has not heard from the leader for two
+    seconds. LOG: size of the log. HEARD: how long ago the master heard from the leader. CLOCK: how far its clock is
+    ahead of the leader's, if by a second or more. DISK: the id of the master's disk. Naming one master is enough to
+    find the others. The exit status is 69 when no master leads.
 
     \b
     Examples:
@@ -148,7 +147,7 @@ def _advice(row: Row) -> str:
     others = ", ".join(row.get("missing", ()))
     if row["state"] == "founding":
         waits = (
-            f"waits for {others}: start those, in a new cluster with --initialize, after an import without it"
+            f"waits for {others}: start those masters, with --initialize in a new cluster but not after an import"
             if others
             else "waits for the first leader"
         )
@@ -168,10 +167,12 @@ def _advice(row: Row) -> str:
 
 
 def transfer(
-    to: Annotated[str, Argument(metavar="[HOST:PORT]", help="Who is to lead. Without it: who has most.")] = "",
+    to: Annotated[
+        str, Argument(metavar="[HOST:PORT]", help="The new leader. Default: the most up-to-date master.")
+    ] = "",
     cluster: Connection = SLOW_CLUSTER,
 ) -> None:
-    """Have another master lead, without a gap that anybody notices; prints who leads then.
+    """Transfer leadership to another master without interrupting work, and print the new leader.
 
     \b
     Example, before the leading master's host is taken down: mesos-actor masters transfer 10.0.0.2:5050
@@ -188,7 +189,7 @@ def add(
     master: Annotated[str, Argument(metavar="HOST:PORT", help="The new master, as `masters` shows it.")],
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Add a master that was started with --join. It gets a copy of the registry, and then a vote.
+    """Add a master that was started with --join. The new master gets a copy of the registry, and then a vote.
 
     \b
     Example:

@@ -65,7 +65,7 @@ DEMAND: Sequence[Column[DemandRow]] = [
 def demand(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List the waiting tasks that more hosts would start, by the shape of one task.
 
-    What a quota's limit, a hold, `after` or `max_running` keeps from starting is left out.
+    Tasks that wait because of a quota's limit, a hold, `after` or `max_running` are left out.
     """
     print_rows(cast("list[DemandRow]", cluster.query("demand")), DEMAND, as_json, "no task waits for a host")
 
@@ -82,7 +82,7 @@ def apply(
     file: Annotated[Path, Argument(help="The pool, as TOML or JSON; - reads standard input.")],
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Define a pool, or change it. This also ends its back-off. Hosts that run keep their shape.
+    """Define or change a pool. This also ends the pool's delay after failures. Running hosts keep their resources.
 
     `mesos-actor apply` does the same, and also takes the other kinds of file.
 
@@ -113,12 +113,12 @@ def _find_pool(cluster: Connection, name: str) -> PoolRow:
 
 @listing
 def list_pools(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The pools, with their hosts and host-hours."""
+    """List the pools, with their hosts and host-hours."""
     print_rows(_read_pools(cluster), POOLS, as_json, "there is no pool; define one with: mesos-actor apply FILE")
 
 
 def show(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """Show a pool's hosts and its problem, and to an operator its file."""
+    """Show a pool's hosts and its current problem. Operators also see the pool's file."""
     import tomli_w
 
     row = _find_pool(cluster, name)
@@ -139,10 +139,12 @@ def show(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> 
 
 def remove(
     name: Name,
-    forget: Annotated[bool, Option("--forget", help="Terminate nothing: you end its instances yourself.")] = False,
+    forget: Annotated[
+        bool, Option("--forget", help="Leave the pool's machines running; you must terminate them yourself.")
+    ] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Drain and terminate a pool's hosts, and then delete it. Their tasks may run for one more hour."""
+    """Drain and terminate a pool's hosts, and then delete the pool. Running tasks may run for one more hour."""
     hosts = [host["hostname"] for host in _find_pool(cluster, name)["hosts"]]
     cluster.order(RemovePool(new_id(), name, forget))
     if hosts and not forget:
@@ -154,4 +156,6 @@ def remove(
         note(f"mesos-actor: these hosts may still cost money: {' '.join(hosts)}")
 
 
-pool = Group("Start and end hosts by demand: apply, list, show, remove.", apply, list_pools, show, remove)
+pool = Group(
+    "Start and end hosts automatically (autoscaling): apply, list, show, remove.", apply, list_pools, show, remove
+)

@@ -52,7 +52,7 @@ QUOTAS: Sequence[Column[QuotaRow]] = [
 
 @listing
 def list_quotas(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The roles with a quota, and what each consumes with those below it: `2/4` is 2 of 4."""
+    """List the roles that have a quota, and what each role uses together with its sub-roles: `2/4` is 2 of 4."""
     print_rows(cluster.query("quotas"), QUOTAS, as_json, "no role has a quota")
 
 
@@ -62,13 +62,17 @@ def set_quota(
         str | None, Option(metavar="AMOUNTS", help="What is kept free for the role: cpus:8,mem:16GiB, or none.")
     ] = None,
     limit: Annotated[
-        str | None, Option(metavar="AMOUNTS", help="The most that it may consume: cpus:32,gpus:0, or none.")
+        str | None, Option(metavar="AMOUNTS", help="The most that the role may consume: cpus:32,gpus:0, or none.")
     ] = None,
     each_user: Annotated[
-        str | None, Option(metavar="AMOUNTS", help="The most that one person may hold in it: gpus:2, or none.")
+        str | None, Option(metavar="AMOUNTS", help="The most that one person may hold in the role: gpus:2, or none.")
     ] = None,
     force: Annotated[
-        bool, Option("--force", help="Accept guarantees above the capacity, limits below the use, no team's role.")
+        bool,
+        Option(
+            "--force",
+            help="Accept guarantees above the capacity, limits below the current use, and a role that no team has.",
+        ),
     ] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
@@ -100,7 +104,7 @@ def quota_of_row(row: QuotaRow) -> Quota:
 
 
 def remove(role: RoleName, cluster: Connection = CLUSTER) -> None:
-    """Remove a role's guarantees and limits. The roles below it keep theirs."""
+    """Remove a role's guarantees and limits. Its sub-roles keep their quotas."""
     rows = cluster.query("quotas", {"role": role})
     if not any(row["guarantees"] or row["limits"] or row["user_limits"] for row in rows):
         fail(f"role {role!r} has no quota; see: mesos-actor quota list")
@@ -140,10 +144,10 @@ def parse_weight(text: str) -> int:
 
 def weight(
     role: Annotated[str, Argument(help="The role.")],
-    value: Annotated[str, Argument(help="Its weight; 1 is the default, 2 gets twice as much.")],
+    value: Annotated[str, Argument(help="The role's weight. The default is 1; a weight of 2 gives twice the share.")],
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Set how much a role counts when roles compete."""
+    """Set a role's weight, which decides its fair share when roles compete for resources."""
     if problem := role_error(role):
         raise BadParameter(problem)
     cluster.order(SetRoleWeight(new_id(), Role(role), parse_weight(value)))

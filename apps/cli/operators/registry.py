@@ -31,7 +31,9 @@ from ..output import Column, Row, age, fail, note, print_object, print_rows
 
 WORK_DIR_MODE = 0o711
 
-Stale = Annotated[bool, Option("--stale", help="Take what any one master has, even if none leads; it may be behind.")]
+Stale = Annotated[
+    bool, Option("--stale", help="Read from any master, even if no master leads. The data may be out of date.")
+]
 MEMBERS = (
     Column("MASTER", lambda row: "(this host alone)" if row["name"] == "single" else row["name"]),
     Column("DISK", lambda row: row["storage_id"][:8]),
@@ -112,8 +114,8 @@ def _left(row: Row) -> str:
 
 
 def show(stale: Stale = False, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """What is replicated: the cluster, its masters' disks, agents, frameworks, weights; and what the frameworks of each
-    principal take of it, those that were removed and are remembered too.
+    """Show the masters' replicated state: the cluster, its masters' disks, agents, frameworks, and weights. Also shows
+    how much space each user's frameworks take, including removed frameworks that are still remembered.
 
     \b
     Examples:
@@ -192,14 +194,16 @@ def export(
     work_dir: Annotated[
         str, Option(metavar="DIR", help="Read the work directory of a stopped master instead of a cluster.")
     ] = "",
-    no_history: Annotated[bool, Option("--no-history", help="Leave the history out, as when it is damaged.")] = False,
+    no_history: Annotated[
+        bool, Option("--no-history", help="Leave the history out, for example because it is damaged.")
+    ] = False,
     cluster: Connection = SLOW_CLUSTER,
 ) -> None:
     """Write a backup: one JSON file with the registry, the history, and the fingerprint of the cluster's key.
 
-    From a running cluster it is everything that was acknowledged. With --work-dir it is what one disk has: for when a
-    majority of the masters is lost for ever. It may lack what the lost masters had acknowledged without this one, and
-    may hold what never was acknowledged.
+    A backup of a running cluster has every acknowledged change. With --work-dir the backup is read from one master's
+    disk; use that when a majority of the masters is lost for ever. Such a backup may lack changes that only the lost
+    masters had, and may hold changes that were never acknowledged.
 
     \b
     Examples:
@@ -246,11 +250,12 @@ def _from_directory(place: Path) -> Backup:
     if lost:
         note(f"warning: damaged, and read up to there: {lost}")
     note(
-        "warning: this is what one disk has: it may lack what a majority acknowledged without it, and may hold what "
-        "never was acknowledged. While a majority of the masters can still be started, start them and export from them."
+        "warning: this is what one disk has: the backup may lack changes that the other masters acknowledged, and "
+        "may hold changes that were never acknowledged. While a majority of the masters can still be started, start "
+        "them and export from them."
     )
     note(
-        f"of several surviving disks, use the one with the highest term, and of those the highest index; this one: "
+        "of several surviving disks, use the disk with the highest term, and of those the highest index; this disk: "
         f"term {backup.term}, index {backup.index}"
     )
     return backup
@@ -290,19 +295,32 @@ def import_(
     work_dir: Annotated[str, Option(metavar="DIR", help="The new, empty work directory of a stopped master.")],
     masters: Annotated[
         str | None,
-        Option(metavar="HOST:PORT[,…]", help="All masters, as in start. Without it: a cluster of this host."),
+        Option(metavar="HOST:PORT[,…]", help="All masters, as in start. Default: a cluster of this host."),
     ] = None,
-    role_as: Annotated[str | None, Option("--as", metavar="master|both", help="As in start.")] = None,
-    port: Annotated[int | None, Option(help="As in start: says which of the masters this is.")] = None,
-    advertise: Annotated[str | None, Option(metavar="HOST", help="As in start.")] = None,
-    config: Annotated[str | None, Option(metavar="FILE.toml", help="As in start.")] = None,
-    key_dir: Annotated[str | None, Option(metavar="DIR", help="As in start: it must have the backup's key.")] = None,
-    new_key: Annotated[bool, Option("--new-key", help="The backup's key is lost: go on with another one.")] = False,
+    role_as: Annotated[
+        str | None, Option("--as", metavar="master|both", help="The --config that this master is started with.")
+    ] = None,
+    port: Annotated[
+        int | None, Option(help="The --port that this master is started with; identifies it among --masters.")
+    ] = None,
+    advertise: Annotated[
+        str | None, Option(metavar="HOST", help="The --config that this master is started with.")
+    ] = None,
+    config: Annotated[
+        str | None, Option(metavar="FILE.toml", help="The --config that this master is started with.")
+    ] = None,
+    key_dir: Annotated[
+        str | None, Option(metavar="DIR", help="The master's key directory, which must have the backup's key.")
+    ] = None,
+    new_key: Annotated[
+        bool, Option("--new-key", help="Restore with another cluster key, because the backup's key is lost.")
+    ] = False,
 ) -> None:
-    """Prepare the work directory of a master that begins with a backup.
+    """Restore a backup into the work directory of a master.
 
     Do this on every master, with the same file and an empty work directory each, while all of them are stopped; then
-    start them as always. Newer work runs on, and `status` names it. The old disks must never be started again.
+    start them as always. Jobs that are newer than the backup keep running, and `status` lists them. The old disks must
+    never be started again.
 
     \b
     Example, on each of three hosts:
@@ -342,8 +360,8 @@ def import_(
         note(f"next: import the same file on {', '.join(others)}; each must print the same digest")
     note(f"then: start {'them all' if others else 'it'} as always, without --initialize or --replace")
     note(
-        "warning: never start a former disk of these masters again: it knows another past of the same cluster. The new "
-        "disks have ids of their own, so that the others refuse the former ones; remove those."
+        "warning: never start a former disk of these masters again: its history conflicts with the restored cluster. "
+        "The restored masters refuse the former disks, so remove those disks."
     )
 
 
@@ -441,4 +459,4 @@ def _reading(file: Path) -> Iterator[BinaryIO]:
         fail(f"{file}: {error.strerror}; name a file that `mesos-actor registry export` has written", 2)
 
 
-registry = Group("What the masters keep: show, export, import.", show, export, import_)
+registry = Group("Show, back up and restore the masters' state: show, export, import.", show, export, import_)

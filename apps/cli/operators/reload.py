@@ -33,7 +33,7 @@ COLUMNS = (
 def reload(
     hosts: Annotated[
         list[str] | None,
-        Argument(metavar="[HOST]...", help="Agents' host names or ids, or masters' HOST:PORT. Without it: all."),
+        Argument(metavar="[HOST]...", help="Agents' host names or ids, or masters' HOST:PORT. Default: all."),
     ] = None,
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,

@@ -17,9 +17,9 @@ from ..events import local_time
 from ..options import CLUSTER, AsJson, Group, SecureConnection
 from ..output import Column, fail, print_rows
 
-Name = Annotated[str, Argument(metavar="NAME", help="The secret's name, which is that of its file in a task.")]
+Name = Annotated[str, Argument(metavar="NAME", help="The secret's name, which is also its file name in a task.")]
 OfRole = Annotated[
-    str, Option("--role", help="The role whose tasks may use it, with the roles below. *: your default.")
+    str, Option("--role", help="The role whose tasks may use the secret, including sub-roles. *: your default role.")
 ]
 
 SECRETS = (
@@ -44,7 +44,7 @@ def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUST
 def remove(
     name: Name,
     role: OfRole = "*",
-    force: Annotated[bool, Option("--force", help="Also if a job names it.")] = False,
+    force: Annotated[bool, Option("--force", help="Delete the secret even if a job uses it.")] = False,
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """Delete a secret, unless a job names it. Running tasks keep their copies."""
@@ -86,7 +86,7 @@ def _users_of(cluster: Connection, name: str, role: str) -> list[str]:
 
 @listing
 def list_secrets(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None:
-    """The names of your roles' secrets, and which cluster key encrypts each. No command shows a value."""
+    """List the names of your roles' secrets, and which cluster key encrypts each. No command shows a value."""
 
     print_rows(cluster.query("secrets"), SECRETS, as_json, "there are no secrets")
 

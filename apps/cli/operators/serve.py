@@ -16,16 +16,16 @@ from ..output import fail
 SWITCH = "switch"
 NUMBER = "number"
 START_OPTIONS = {
-    "masters": ("HOST:PORT[,…]", "The cluster's masters. Without it: a cluster of this host alone."),
+    "masters": ("HOST:PORT[,…]", "The cluster's masters. Default: a cluster of this host alone."),
     "as": (
         "master|agent|both",
-        "What to be. Without it: a master when our own address is among the masters, else an agent.",
+        "What to run on this host. Default: a master if this host's address is in --masters, else an agent.",
     ),
-    "port": (NUMBER, "Where to listen; 0: any free port."),
+    "port": (NUMBER, "The port to listen on; 0: any free port."),
     "bind": ("HOST", "The local address to listen on."),
-    "advertise": ("HOST", "How others reach this host."),
-    "http": ("on|off", "Serve the HTTP APIs of Apache Mesos. Without it: off."),
-    "agent-http-port": ("PORT", "An agent's HTTP port. Without it: 5051, or any free one with --port 0."),
+    "advertise": ("HOST", "The address by which other hosts reach this host."),
+    "http": ("on|off", "Serve the HTTP APIs of Apache Mesos. Default: off."),
+    "agent-http-port": ("PORT", "An agent's HTTP port. Default: 5051, or any free one with --port 0."),
     "hostname": ("", "The name people know this host by."),
     "http-tls": ("on|optional|off", "TLS for HTTP, with tls.crt and tls.key of --key-dir. optional: plain HTTP too."),
     "http-trust": (
@@ -33,24 +33,33 @@ START_OPTIONS = {
         "HTTP clients that connect from NETWORK without credentials are the user NAME. Every program there can then "
         "run tasks.",
     ),
-    "page-url": ("URL", "On a master: where browsers reach it, as behind a proxy. `page --link` prints this address."),
+    "page-url": (
+        "URL",
+        (
+            "On a master: where browsers reach the web page, for example behind a proxy. `page --link` prints this "
+            "address."
+        ),
+    ),
     "announce": (
         "zk://HOSTS/PATH",
         "Announce this master in ZooKeeper, for clients of Apache Mesos. For zk://USER:PASSWORD@HOSTS/PATH, give "
         "file:///PATH of a file with the URL.",
     ),
-    "mail-program": ("FILE", "On a master: what sends mail for --notify and sbatch, such as /usr/bin/mail."),
+    "mail-program": (
+        "FILE",
+        "On a master: the program that sends mail for --notify and sbatch, such as /usr/bin/mail.",
+    ),
     "otlp-endpoint": ("URL", "On a master: export a trace of each task to this OTLP/HTTP receiver."),
     "work-dir": ("DIR", "Where state and sandboxes are kept."),
     "resources": ("", "What the agent offers: 'cpus:4;mem:8GiB'. The rest is detected."),
     "attributes": ("", "Facts about the host: 'rack:r1;os:debian'. region and zone are its fault domain."),
     "isolation": (
         "cgroups|process",
-        "What keeps tasks apart. cgroups: limits hold; process: nobody keeps them. Without it: cgroups, and an agent "
-        "whose host cannot says what is missing.",
+        "How tasks are isolated. cgroups: limits are enforced; process: limits are not enforced. Default: cgroups; "
+        "if the host cannot use them, the agent says what is missing.",
     ),
-    "cgroup-root": ("DIR", "The cgroup delegated to this agent. Without it: the one it is started in."),
-    "volume-roots": ("DIR[,…]", "What is in these may be a volume of containers."),
+    "cgroup-root": ("DIR", "The cgroup delegated to this agent. Default: the cgroup that the agent is started in."),
+    "volume-roots": ("DIR[,…]", "The host's directories whose contents containers may mount as volumes."),
     "docker-volumes": ("PRINCIPAL=VOLUME[,…]", "Let a user's tasks mount a named Docker volume."),
     "registry-auth": ("FILE", "Docker's config.json with logins for image registries. Every task may use them."),
     "registry-ca": ("FILE", "Further certificates to trust for image registries, as PEM."),
@@ -58,12 +67,12 @@ START_OPTIONS = {
     "allowed-devices": ("PATH[,…]", "Devices that every task may use, such as /dev/fuse or /dev/infiniband."),
     "visible-gpus": ("GPU[,…]", "The GPUs that tasks may get, by index, UUID or PCI address. Others are left out."),
     "health-check": ("FILE", "A program that checks this host regularly. While it fails, no task starts here."),
-    "confine-all": (SWITCH, "Confine commands without a container of their own, too."),
+    "confine-all": (SWITCH, "Also confine commands that ask for no container."),
     "trust-clients": (SWITCH, "Without an access table, let clients' tasks read the keys."),
     "container-subnet": (
         "NETWORK",
-        "Where containers of network bridge have their addresses; without it 172.30.0.0/16. Each agent of a host "
-        "needs its own.",
+        "The subnet for containers with the network bridge. Default: 172.30.0.0/16. Each agent of a host needs its "
+        "own subnet.",
     ),
     "disk-image": (
         "SIZE",
@@ -71,27 +80,34 @@ START_OPTIONS = {
         "as 200GiB. Needs root.",
     ),
     "containerizers": ("NAME[,…]", "More kinds of containers, by their entry points' names."),
-    "config": ("FILE.toml", "Settings from a file."),
+    "config": ("FILE.toml", "Read settings from this file."),
     "key-dir": ("DIR", "The cluster's keys (mesos-actor init)."),
-    "initialize": (SWITCH, "The first start of a new cluster's master: makes its registry. Start each master so once."),
+    "initialize": (
+        SWITCH,
+        "Create this master's registry. Give this option once, at the first start of each master of a new cluster.",
+    ),
     "replace": (
         SWITCH,
-        "This master's disk is lost: join again under its name with an empty one, while all others run. With --as "
-        "agent: its records are lost or damaged; keep them aside, end its tasks, begin as a new agent.",
+        "Replace this master's lost disk: rejoin under the same name with an empty work directory, while all other "
+        "masters run. With --as agent: set the agent's lost or damaged records aside, end its tasks, and start as a "
+        "new agent.",
     ),
     "join": (SWITCH, "The first start of a further master of a running cluster. Then: mesos-actor masters add."),
     "moved": (
         SWITCH,
-        "The work directory was brought here from another machine or disk and is not used there any more: go on as "
-        "who it belongs to. Without it a copy is a new agent, and no master.",
+        "Keep the identity of a work directory that was moved here from another machine or disk, and is no longer "
+        "used there. Otherwise a copied agent starts as a new agent, and a copied master is refused.",
     ),
     "insecure": (SWITCH, "No encryption and no authentication at all."),
-    "log-json": (SWITCH, "Logs as one JSON object a line."),
+    "log-json": (SWITCH, "Write the log as one JSON object per line."),
     "log-level": (
         "debug|info|warning|error",
-        "What to log. Without it: info; warning for a one-host cluster on a terminal.",
+        "What to log. Default: info; warning for a one-host cluster on a terminal.",
     ),
-    "ready-file": ("FILE", "Gets a JSON object with our address once we take part."),
+    "ready-file": (
+        "FILE",
+        "Write this process's address to this file, as JSON, once the process has joined the cluster.",
+    ),
     "check": (SWITCH, "Start nothing: print the settings, and check keys, port, directory and isolation."),
 }
 """Option of `start` -> (the name of its value in the help, SWITCH or NUMBER; its help). daemon/config.py reads them."""
@@ -135,8 +151,8 @@ def start(**options: Any) -> None:
         return
     if pid := daemon_in(directory := checked.directory(part.role)):
         fail(
-            f"{KINDS[part.role]} runs already: {directory} is in use by process {pid}; use that one, give this one "
-            f"another --work-dir and --port, or end it with: {checked.stop_command()}"
+            f"{KINDS[part.role]} runs already: {directory} is in use by process {pid}; use that process, give the new "
+            f"process another --work-dir and --port, or end the running process with: {checked.stop_command()}"
         )
     if ready_file is not None:
         given["ready_file"] = str(Path(ready_file).absolute())
@@ -167,14 +183,19 @@ def stop(
     work_dir: Annotated[str | None, Option(metavar="DIR", help="The work directory that start was given.")] = None,
     config: Annotated[str | None, Option(metavar="FILE.toml", help="The file that start was given.")] = None,
     role_as: Annotated[
-        str | None, Option("--as", metavar="master|agent", help="End only this one, if both use the work directory.")
+        str | None,
+        Option(
+            "--as",
+            metavar="master|agent",
+            help="End only the master or only the agent, if both use the work directory.",
+        ),
     ] = None,
 ) -> None:
-    """End this host's cluster, master or agent with all its tasks, also those that an ended `start` has left.
+    """End this host's cluster, master or agent with all its tasks, including tasks that have outlived `start`.
 
     Tasks get their stop signal, and SIGKILL after their grace period. That costs their jobs no retry, and other hosts
-    take them over at once. Nothing is deleted: at the next `start`, services, cron jobs and unfinished batches go on.
-    To have a service's copies replaced before they stop, use `drain` first.
+    take the work over at once. Nothing is deleted: at the next `start`, services, cron jobs and unfinished batches go
+    on. To have a service's copies replaced before they stop, use `drain` first.
     """
     from ....actors.problems.problem import counted, named
     from ....runtime.work_directory import STORE_FILE, check_owner
@@ -223,7 +244,7 @@ def init(
         Option(metavar="DIR", envvar="MESOS_ACTOR_KEY_DIR", help="Where to put the key."),
     ] = None,
     client: Annotated[
-        bool, Option("--client", help="Make a key for a user who must not hold the cluster's own.")
+        bool, Option("--client", help="Make a key for a user who must not hold the cluster key.")
     ] = False,
     http: Annotated[str | None, Option(metavar="NAME", help="Make and print the HTTP secret of the user NAME.")] = None,
     sasl: Annotated[
@@ -234,14 +255,16 @@ def init(
 ) -> None:
     """Make the key of a new cluster; copy the directory to every master. To use a cluster that exists, see `join`.
 
-    With --client, a key for one user instead: put the printed line into authorized/NAME.pub on the masters, and
-    the cluster's cluster.pub beside client.key. Its tasks may run as any user until `access set` gives it rights.
+    With --client, make a key for one user instead: put the printed line into authorized/NAME.pub on the masters, and
+    the cluster's cluster.pub beside client.key. That user's tasks may run as any Unix user until `access set` gives the
+    user a rule.
 
-    With --http, a secret for a program's HTTP requests instead. The running cluster registers it in place of NAME's
-    previous one, and `keys revoke` ends it. The name `cluster` has an operator's rights. People use `page --link`.
+    With --http, make a secret for a program's HTTP requests instead. The running cluster registers it in place of
+    NAME's previous secret, and `keys revoke` ends it. The name `cluster` has an operator's rights. People use `page
+    --link`.
 
-    With --sasl, the same for Mesos' native scheduler driver. The masters also need the secret itself: run this on one
-    of them, and copy authorized/NAME.sasl to the others.
+    With --sasl, make a secret for Mesos' native scheduler driver. The masters also need the secret itself: run this on
+    one master, and copy authorized/NAME.sasl to the others.
     """
     from ....transport.security import create_client_key, create_cluster_key, user_key_dir
 

@@ -112,7 +112,7 @@ def add(
         cluster.order(_make_order(before, _with_rules(before, [replace(rule, members=(*rule.members, user))])))
     note(f"{user} is a member of {team}")
     if user in _key_holders(cluster):
-        note(f"{user} has a key or an invitation already. For another one: mesos-actor invite user {user}")
+        note(f"{user} has a key or an invitation already. For another invitation: mesos-actor invite user {user}")
     else:
         invitations.user(user, 1, INVITATION_S, cluster=cluster)
 

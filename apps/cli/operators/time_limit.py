@@ -15,9 +15,12 @@ from ...terminal.parameters import BadParameter, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_rows
 
-OfRole = Annotated[str, Option("--role", metavar="ROLE", help="For this role, and those below it.")]
+OfRole = Annotated[str, Option("--role", metavar="ROLE", help="For this role and its sub-roles.")]
 OfPartition = Annotated[
-    str, Option("--partition", metavar="NAME", help="For the hosts with this `partition`; main: those without one.")
+    str,
+    Option(
+        "--partition", metavar="NAME", help="For the hosts with this `partition`; main: hosts without that attribute."
+    ),
 ]
 
 
@@ -41,19 +44,24 @@ TIME_LIMITS = (
 
 @listing
 def list_time_limits(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The roles and partitions that have a default or a maximum time limit."""
+    """List the roles and partitions that have a default or a maximum time limit."""
     print_rows(cluster.query("time-limits"), TIME_LIMITS, as_json, "no role or partition has a time limit")
 
 
 def set_time_limit(
     role: OfRole = "",
     partition: OfPartition = "",
-    default: Annotated[str | None, Option(metavar="TIME", help="For tasks that have no limit: 1h, or none.")] = None,
-    maximum: Annotated[str | None, Option("--max", metavar="TIME", help="The longest allowed: 2d, or none.")] = None,
+    default: Annotated[
+        str | None, Option(metavar="TIME", help="The time limit of tasks that give no limit: 1h, or none.")
+    ] = None,
+    maximum: Annotated[
+        str | None, Option("--max", metavar="TIME", help="The longest allowed time limit: 2d, or none.")
+    ] = None,
     idle: Annotated[str | None, Option(metavar="TIME", help="A role's default --idle-limit: 2h, or none.")] = None,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Set the default, the maximum or the idle limit. What is not given stays. Running tasks keep their limits.
+    """Set the default, the maximum or the idle limit. Values that you omit stay unchanged. Running tasks keep their
+    limits.
 
     Example: mesos-actor time-limit set --partition main --default 1h --max 2d
     """

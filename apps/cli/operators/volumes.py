@@ -29,11 +29,11 @@ if TYPE_CHECKING:
 
 
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, or an agent's id.")]
-ForRole = Annotated[str, Option("--role", metavar="ROLE", help="The role that it is reserved for.")]
-OfRole = Annotated[str, Option("--role", metavar="ROLE", help="Only this role's.")]
+ForRole = Annotated[str, Option("--role", metavar="ROLE", help="The role that the resources are reserved for.")]
+OfRole = Annotated[str, Option("--role", metavar="ROLE", help="Show only this role.")]
 OnHost = Annotated[str, Option("--host", metavar="HOST", help="Only on this host or agent.")]
 Name = Annotated[str, Argument(metavar="VOLUME", help="The volume's id, unique for its role on its agent.")]
-Size = Annotated[str, Option("--size", metavar="SIZE", help="MB, or with a unit: 10GiB.")]
+Size = Annotated[str, Option("--size", metavar="SIZE", help="The volume's size, in MB or with a unit: 10GiB.")]
 Labels = Annotated[list[str] | None, Option("--label", metavar="KEY=VALUE", help="A label of the reservation.")]
 
 
@@ -75,7 +75,7 @@ def _unused(cluster: Connection, host: str) -> tuple[HostRow, Resources]:
     """The one agent that `host` names, and its resources that no task uses."""
     agent, *others = agents_of(cluster, host)
     if others:
-        fail(f"{host!r} has {len(others) + 1} agents; give the id of one, as `mesos-actor agents` shows it")
+        fail(f"{host!r} has {len(others) + 1} agents; give the id of one agent, as `mesos-actor agents` shows it")
     if agent["state"] != "active":
         fail(f"{host!r} is {agent['state']}; try again when its agent is back")
     rows = _query(cluster, "resources", agent_id=agent["agent_id"])
@@ -99,7 +99,9 @@ def _labels(texts: list[str] | None) -> dict[str, str]:
 
 def reserve(
     host: Host,
-    resources: Annotated[str, Argument(metavar="RESOURCES", help="Such as 'cpus:2;mem:4GiB'.")],
+    resources: Annotated[
+        str, Argument(metavar="RESOURCES", help="The resources to reserve, such as 'cpus:2;mem:4GiB'.")
+    ],
     role: ForRole,
     label: Labels = None,
     cluster: Connection = CLUSTER,
@@ -117,7 +119,12 @@ def reserve(
 def unreserve(
     host: Host,
     role: ForRole,
-    resources: Annotated[str, Argument(metavar="[RESOURCES]", help="Default: all that is unused.")] = "",
+    resources: Annotated[
+        str,
+        Argument(
+            metavar="[RESOURCES]", help="The resources to release. Default: all unused resources of the reservation."
+        ),
+    ] = "",
     label: Labels = None,
     cluster: Connection = CLUSTER,
 ) -> None:
@@ -136,7 +143,7 @@ def unreserve(
 
 @listing
 def reservations(role: OfRole = "", host: OnHost = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The static and dynamic reservations of the registered agents."""
+    """List the static and dynamic reservations of the registered agents."""
     rows = _query(cluster, "resources", host, role=role, reserved="true")
     print_rows(rows, RESERVATIONS, as_json, "no reservations")
 
@@ -160,13 +167,13 @@ def _only(rows: Sequence[Row], name: str) -> Row:
 def _one_volume(cluster: Connection, name: str, role: str, host: str) -> tuple[Row, Resource]:
     row = _only(_volumes(cluster, host, volume_id=name, role=role), name)
     if users := [user["task_id"] for user in row["used_by"]]:
-        fail(printable(f"volume {name!r} is in use by {', '.join(users[:5])}; end that first"))
+        fail(printable(f"volume {name!r} is in use by {', '.join(users[:5])}; end those tasks first"))
     return row, Resources.from_json([row["resource"]]).entries[0]
 
 
 @listing
 def list_volumes(role: OfRole = "", host: OnHost = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The volumes, with the tasks that use them."""
+    """List the volumes, with the tasks that use them."""
     print_rows(_volumes(cluster, host, role=role), VOLUMES, as_json, "no volumes")
 
 
@@ -174,10 +181,12 @@ def create(
     name: Name,
     host: Annotated[str, Option("--host", metavar="HOST", help="A host name, or an agent's id.")],
     size: Size,
-    role: Annotated[str, Option("--role", metavar="ROLE", help="The role that it belongs to. *: your default.")] = "*",
-    path: Annotated[str, Option(metavar="NAME", help="Its name in a sandbox. Default: its id.")] = "",
+    role: Annotated[
+        str, Option("--role", metavar="ROLE", help="The role that the volume belongs to. *: your default.")
+    ] = "*",
+    path: Annotated[str, Option(metavar="NAME", help="The volume's name in a sandbox. Default: its id.")] = "",
     disk: Annotated[str, Option(metavar="DIR", help="An additional disk, as the agent declares it.")] = "",
-    shared: Annotated[bool, Option("--shared", help="Let several tasks use it at once.")] = False,
+    shared: Annotated[bool, Option("--shared", help="Let several tasks use the volume at once.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Create a volume on the role's reserved disk, or reserve the disk for it."""
@@ -233,7 +242,7 @@ def destroy(
     name: Name,
     role: OfRole = "",
     host: OnHost = "",
-    yes: Annotated[bool, Option("--yes", "-y", help="Do not ask.")] = False,
+    yes: Annotated[bool, Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Delete a volume that no task uses, with its data. Disk that was reserved for it is unreserved."""

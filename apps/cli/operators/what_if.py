@@ -95,11 +95,19 @@ def what_if(
     until: Until = "",
     first: Annotated[int, number_option("Only the file's first N jobs; 0: all.", 0)] = 0,
     hosts: Annotated[
-        Repeated, Option(metavar="NxCPUS,MEM[,GPUS]", help="Other hosts, such as 25x4,16GiB. With +: further ones.")
+        Repeated,
+        Option(
+            metavar="NxCPUS,MEM[,GPUS]",
+            help="Simulate these hosts, such as 25x4,16GiB. A leading + adds them to the existing hosts.",
+        ),
     ] = None,
-    pool: Annotated[Repeated, Option(metavar="FILE", help="Add this pool; with `--hosts none`, use only it.")] = None,
-    boot_time: Annotated[str, Option(metavar="TIME", help="Until a pool's host joins. Without it: 1m.")] = "",
-    load: Annotated[float, Option(metavar="FACTOR", help="Let the jobs arrive so many times as fast.")] = 1.0,
+    pool: Annotated[
+        Repeated, Option(metavar="FILE", help="Add this pool; with `--hosts none`, use only the pool's hosts.")
+    ] = None,
+    boot_time: Annotated[str, Option(metavar="TIME", help="How long a pool's host takes to join. Default: 1m.")] = "",
+    load: Annotated[
+        float, Option(metavar="FACTOR", help="Multiply the rate at which jobs arrive by this factor.")
+    ] = 1.0,
     role: Annotated[Repeated, Option(metavar="ROLE=USER[,…]", help="Put these users' jobs in a role.")] = None,
     guarantee: Annotated[Repeated, Option(metavar="ROLE=AMOUNTS", help="A quota's guarantee: eng=cpus:8.")] = None,
     limit: Annotated[Repeated, Option(metavar="ROLE=AMOUNTS", help="A quota's limit: eng=cpus:32.")] = None,
@@ -107,7 +115,9 @@ def what_if(
     default_time: Annotated[Repeated, Option(metavar="[ROLE=]TIME", help="A default time limit.")] = None,
     max_time: Annotated[Repeated, Option(metavar="[ROLE=]TIME", help="A maximum time limit.")] = None,
     setting: Annotated[Repeated, Option("--set", metavar="NAME=VALUE", help="A setting of the master.")] = None,
-    no_requests: Annotated[bool, Option("--no-requested-times", help="Let no user give a time limit.")] = False,
+    no_requests: Annotated[
+        bool, Option("--no-requested-times", help="Ignore the time limits that users requested.")
+    ] = False,
     seed: Annotated[int, number_option("Decides the cluster's random choices.", 0)] = 0,
     plot: Annotated[Path | None, Option(metavar="FILE.svg", help="Draw use, queue and waits.")] = None,
     export: Annotated[Path | None, Option(metavar="FILE.csv", help="Write each job's start and end.")] = None,
@@ -116,7 +126,7 @@ def what_if(
 ) -> None:
     """Replay a log of jobs through the real master in the simulator, and print the use and the waits.
 
-    It changes no real cluster. The options for hosts, roles and settings may be repeated.
+    The replay changes no real cluster. The options for hosts, roles and settings may be repeated.
 
     \b
     Example: mesos-actor what-if --history --since 30d --hosts +2x64,256GiB --plot month.svg
@@ -229,7 +239,7 @@ def _split_role_pairs(option: str, texts: Repeated, workload: Workload) -> dict[
     roles = {ancestor for role in {job.role for job in workload.jobs} for ancestor in lineage(role)}
     for name in pairs:
         if name not in roles:
-            raise BadParameter(f"{option}: no job has the role {name!r}; give it some with --role {name}=USER")
+            raise BadParameter(f"{option}: no job has the role {name!r}; put jobs in the role with --role {name}=USER")
     return pairs
 
 
@@ -244,7 +254,9 @@ def _read_pools(workload: Workload, files: Sequence[str], boot_time: str) -> lis
         raise BadParameter("--pool: two pools have the same name; rename one")
     for pool in pools:
         if workload.boot_s * 1_000 >= pool.boot_timeout_ms:
-            raise BadParameter(f"--boot-time: no host of {pool.name} would join within its boot_timeout; shorten it")
+            raise BadParameter(
+                f"--boot-time: no host of {pool.name} would join within its boot_timeout; shorten --boot-time"
+            )
     return [HostGroup.of_pool(pool) for pool in pools]
 
 

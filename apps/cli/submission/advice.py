@@ -156,7 +156,7 @@ def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> bool:
         text = obstacle(cluster, spec.role, [group]) or no_hosts
         indexes = sorted(group.chosen())
         fits &= not text
-        verdict = f"cannot start: {text}" if text else "the hosts can run it"
+        verdict = f"cannot start: {text}" if text else "the hosts can run the tasks"
         noun = "instance" if len(indexes) == 1 else "instances"
         print(printable(f"{group.name}: {len(indexes)} {noun}; {verdict}"))
         for index in indexes[:MAX_SHOWN]:

@@ -49,7 +49,8 @@ def apply(
         Path, Argument(help="A service, a batch, a cron job, a pool or teams, as TOML or JSON; - reads standard input.")
     ],
     wait: Annotated[
-        bool, Option("--wait", help="For services: return when every copy runs; with status 1 if one does not come up.")
+        bool,
+        Option("--wait", help="For services: return when every copy runs; with status 1 if a copy does not come up."),
     ] = False,
     dry_run: Annotated[
         bool, Option("--dry-run", help="For services, batches and teams: only show what would happen.")
@@ -66,7 +67,7 @@ def apply(
     the teams, and `command`, `shell`, `container` or [[service]] a service.
 
     Applying a file again changes the service, the cron job or the pool of that name. A batch is never changed: each
-    apply starts a new batch, which runs all of its tasks, even while an earlier one still runs. `submit` has more
+    apply starts a new batch, which runs all of its tasks, even while an earlier batch still runs. `submit` has more
     options for batches, such as --after, and --again for running only what has not finished.
 
     \b

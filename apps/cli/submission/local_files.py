@@ -179,7 +179,7 @@ def _check_names(uris: list[str]) -> None:
         name = _name(uri)
         if uri != found.setdefault(name, uri):
             text = f"{found[name]!r} and {uri!r} would both be {name!r} in the sandbox"
-            raise InvalidInput(f"uris: {text}: rename one, or put both into a directory and name that")
+            raise InvalidInput(f"uris: {text}: rename one file, or put both into a directory and name the directory")
 
 
 def _name(path: str) -> str:
@@ -202,7 +202,7 @@ def _packed(path: str) -> dict[str, Any]:
         else:
             raise InvalidInput(f"uris: {path!r} is neither a file nor a directory")
     except OSError as error:
-        where = "a relative path is one of this host, an absolute one is the agent's"
+        where = "a relative path names a file of this host, and an absolute path a file of the agent"
         raise InvalidInput(f"uris: {path!r}: {error.strerror}: {error.filename}; {where}") from None
     if len(data) > MAX_CARRIED_BYTES:
         raise _TooLarge(path)

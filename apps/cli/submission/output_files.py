@@ -220,7 +220,7 @@ class _Fetcher:
         if receipts is None:
             if self._has_ended and not all(os.path.lexists(directory / part.name) for part in parts):
                 elsewhere = f"mesos-actor wait --output-dir DIR {id_number(self._framework_id)}"
-                advice = f"run `wait` where it was submitted, or: {elsewhere}"
+                advice = f"run `wait` where the job was submitted, or: {elsewhere}"
                 note(f"mesos-actor: output files for {directory} are not fetched here; {advice}")
             return
 
@@ -543,7 +543,7 @@ async def _fetch_file(client: Client, part: AttemptOutput, path: Path, within: P
     _make_parent(path, within)
     with _writing():
         if path.is_symlink():
-            raise MesosActorError("it is a link; remove that")
+            raise MesosActorError("the target is a link; remove the link")
         mode = path.stat().st_mode if path.is_file() else 0o666
         try:
             if part.source:

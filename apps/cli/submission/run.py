@@ -134,7 +134,7 @@ class Foreground(InstanceScheduler):
 
     def _suggest_less_memory(self) -> None:
         if self.default_mem_mib:
-            asked = f"it asks for {self.default_mem_mib:,} MiB of memory, the default for its cpus"
+            asked = f"the task asks for {self.default_mem_mib:,} MiB of memory, the default for its cpus"
             _tell(f"{asked}; if it needs less, it may start sooner with --mem")
             self.default_mem_mib = 0
 
@@ -498,7 +498,7 @@ def run_in_foreground(
 def _connect_input(batch: Foreground, own_input: TaskInput) -> None:
     if batch.count > 1:
         if own_input.waits():
-            _tell("the standard input is not read: with several instances that of each is empty")
+            _tell("the standard input is not read: with several instances each instance gets an empty input")
     elif own_input.here and batch.task_spec.terminal:
         _tell("the standard input is not read: give -i, or type with `mesos-actor attach -i TASK`")
     elif own_input.here:
@@ -555,22 +555,23 @@ def run_command(
         list[str] | None,
         Argument(
             metavar="CMD…",
-            help="What to run, after --, with its arguments. An --image may know it itself. In place of it - reads "
-            "commands from standard input, one a line.",
+            help="The command and its arguments, after --. Optional if the --image has a command. Give - to read "
+            "commands from standard input, one per line.",
         ),
     ] = None,
     *,
     given: TaskOptions,
     interactive: Annotated[
-        bool, Option("--interactive", "-i", help="With -t: type into its terminal. Other input is always passed.")
+        bool,
+        Option("--interactive", "-i", help="With -t: type into the task's terminal. Other input is always passed."),
     ] = False,
     failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Run a command on the cluster, with its input and output here, and end with its exit status.
 
-    Ctrl-C ends the task, twice leaves at once. With several instances the status is that of the first that failed;
-    a line names it. Past its --time-limit it is 124.
+    Ctrl-C ends the task, and a second Ctrl-C exits without waiting. With several instances the status is that of the
+    first instance that failed. A task that exceeds its --time-limit gives the status 124.
 
     \b
     Examples:

@@ -35,12 +35,15 @@ def read_services(source: JobFile) -> list[Definition]:
             spec = service_spec(data)
             spec.check_ports("service")
             if spec.every_host and "instances" in data:
-                raise InvalidInput("instances: with every_host there are as many as hosts; leave it out")
+                raise InvalidInput("instances: with every_host there are as many copies as hosts; leave it out")
             if spec.scale is not None and "instances" in data:
-                raise InvalidInput("instances: the table `scale` decides that; leave it out, and set scale.min")
+                raise InvalidInput(
+                    "instances: the table `scale` decides the number of copies; leave `instances` out, and set "
+                    "scale.min"
+                )
             check_record_size(len(msgspec.msgpack.encode(spec)))
             if spec.name in found:
-                raise InvalidInput("name: used twice; give each service its own")
+                raise InvalidInput("name: used twice; give each service its own name")
         found[spec.name] = Definition(data, spec, number)
     for service in found.values():
         with located(source, service.number):
@@ -63,7 +66,7 @@ def _tables(data: Any) -> dict[int | None, Any]:
     if not isinstance(tables := data["service"], list) or not tables:
         raise InvalidInput(": write each 'service' under a header [[service]], with two brackets")
     if other := next((key for key in data if key != "service"), None):
-        raise InvalidInput(f"{other}: stands outside the [[service]] tables; put it into each that needs it")
+        raise InvalidInput(f"{other}: stands outside the [[service]] tables; put it into each table that needs it")
     return dict(enumerate(tables))
 
 

@@ -13,11 +13,13 @@ from ..options import Group
 from ..output import fail, note
 
 
-def install(directory: Annotated[Path, Argument(metavar="DIR", help="Such as ~/.local/bin.")]) -> None:
+def install(
+    directory: Annotated[Path, Argument(metavar="DIR", help="The directory for the commands, such as ~/.local/bin.")],
+) -> None:
     """Put sbatch, srun, squeue, sacct, scancel and Slurm's other commands into a directory.
 
-    Programs that find them take this cluster for a Slurm cluster. A real Slurm's commands are never replaced. To
-    uninstall, delete the files.
+    Programs that find these commands treat this cluster as a Slurm cluster. A real Slurm's commands are never replaced.
+    To uninstall, delete the files.
     """
     if not has_feature("slurm"):
         fail("this installation lacks features/slurm; install a complete mesos-actor")

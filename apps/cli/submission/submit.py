@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from .job_file import JobFile
 
 
-NOTHING_LEFT = "every instance has finished; to run it anew, submit it"
+NOTHING_LEFT = "every instance has finished; to run the batch again, submit it without --again"
 
 
 def rest_of(cluster: Connection, framework_id: str, changes: dict[str, Any]) -> tuple[dict[str, Any], str]:
@@ -79,10 +79,11 @@ def _ended_batch(
     """Return the spec and the records of an ended batch. `row` is None if the cluster has forgotten the batch."""
     if not row:
         raise NotFound(
-            f"--again {id_number(framework_id)}: the cluster knows no such batch, or it ended too long ago; submit it"
+            f"--again {id_number(framework_id)}: the cluster knows no such batch, or it ended too long ago; submit it "
+            "without --again"
         )
     if (kind := row.get("job", {}).get("kind")) != "batch":
-        advice = "to change it, use: mesos-actor apply FILE" if kind else "give what submit has printed"
+        advice = "to change it, use: mesos-actor apply FILE" if kind else "give the job number that submit has printed"
         raise InvalidInput(f"--again {id_number(framework_id)}: that is not a submitted batch; {advice}")
     if row["state"] != "removed":
         raise InvalidInput(
@@ -94,7 +95,7 @@ def _ended_batch(
     submission, kept = jobs.read(cluster, framework_id)
     if submission.scheduler:
         raise InvalidInput(
-            f"--again {id_number(framework_id)}: that is a job of sbatch or srun; submit it anew with those"
+            f"--again {id_number(framework_id)}: that is a job of sbatch or srun; submit it anew with sbatch or srun"
         )
     return with_changes(submission.spec, kept) | {"hold": False}, kept
 
@@ -273,8 +274,8 @@ def submit(
         list[str] | None,
         Argument(
             metavar="FILE | -- CMD…",
-            help="The batch, as TOML or JSON; - reads that from standard input, or commands, one a line. Or a command "
-            "after --, as for run.",
+            help="A batch file in TOML or JSON, or a command after --, as for run. Give - to read a batch file or a "
+            "list of commands, one per line, from standard input.",
         ),
     ] = None,
     *,
@@ -289,25 +290,29 @@ def submit(
         str,
         Option(
             metavar="JOB",
-            help="Submit a batch anew that has ended, and run only what has not finished or has lost its files. With "
-            "--mem 4GiB it has more memory, with --uri part.sh a mended file.",
+            help="Submit an ended batch again, and run only the instances that have not finished or have lost their "
+            "files. For example, add --mem 4GiB for more memory, or --uri part.sh to send a corrected file.",
         ),
     ] = "",
     dry_run: Annotated[
         bool,
         Option(
-            "--dry-run", help="Submit nothing: check it, show its commands, and exit with 1 if no host could run one."
+            "--dry-run",
+            help="Submit nothing: check the batch, show its commands, and exit with 1 if a task fits on no host.",
         ),
     ] = False,
     hold: Annotated[bool, Option("--hold", help="Start nothing until `mesos-actor release`.")] = False,
-    start_at: Annotated[str, Option(metavar="TIME", help="Not before: 22:00, 2030-01-31T22:00, or in 2h.")] = "",
+    start_at: Annotated[
+        str, Option(metavar="TIME", help="The earliest start: 22:00, 2030-01-31T22:00, or in 2h.")
+    ] = "",
     nice: Annotated[int | None, Option(metavar="N", help="Among your jobs, the lower value starts first.")] = None,
     given: TaskOptions,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start a batch and return; prints its number, or in a pipe its id.
 
-    Tasks write the files of --stdout and --stderr where their host shares the directory; `wait` fetches the others.
+    Tasks write the files of --stdout and --stderr where their host shares the directory; `wait` fetches the remaining
+    files.
 
     \b
     Examples:
@@ -360,7 +365,7 @@ def apply_batch(cluster: Connection, source: JobFile, role: str, *, dry_run: boo
         number = id_number(earlier[-1]["framework_id"])
         note(
             f"mesos-actor: the batch {name} has not ended as job {number}. apply never changes a batch, but starts "
-            f"another; to end the earlier one, use: mesos-actor cancel {number}"
+            f"another; to end the earlier batch, use: mesos-actor cancel {number}"
         )
 
     _start_batch(cluster, draft, conditions={}, passed=[], dry_run=dry_run)

@@ -129,7 +129,9 @@ def refuse_task_options(line: Typed, given: TaskOptions) -> None:
     """Raise BadParameter if any option of `batch_from_options` was given with a file, except --role and --parent."""
     for name in _typed(line, given):
         if name not in ("role", "parent"):
-            raise BadParameter(f"{_option(name)} is for a command after --; a file says it for each of its tasks")
+            raise BadParameter(
+                f"{_option(name)} is for a command after --; in a job file, set the key in each [[task]]"
+            )
 
 
 def changed_fields(line: Typed, given: TaskOptions) -> dict[str, Any]:
@@ -139,7 +141,7 @@ def changed_fields(line: Typed, given: TaskOptions) -> dict[str, Any]:
     for name in typed:
         if name not in CHANGEABLE:
             may = ", ".join(map(_option, CHANGEABLE))
-            raise BadParameter(f"{_option(name)} cannot be changed in a batch that is run again; these can: {may}")
+            raise BadParameter(f"{_option(name)} cannot be changed in a batch that is run again; you can change: {may}")
     if not typed:
         return {}
 
@@ -171,7 +173,7 @@ def batch_from_options(
     ] = None,
     disk: Annotated[str, Option(metavar="AMOUNT", help="Disk for each task, in MB or with a unit.")] = "0",
     gpus: Annotated[str, Option(metavar="[MODEL:]NUMBER", help="GPUs for each task: 2, or a6000:1.")] = "0",
-    gpu_mem: Annotated[str, Option(metavar="AMOUNT", help="The least memory of each of its GPUs: 24GiB.")] = "",
+    gpu_mem: Annotated[str, Option(metavar="AMOUNT", help="The minimum memory of each GPU, such as 24GiB.")] = "",
     resource: Annotated[
         str, Option(metavar="AMOUNTS", help="Custom resources for each task: 'licenses:1;network_bandwidth:100'.")
     ] = "",
@@ -179,32 +181,38 @@ def batch_from_options(
         str,
         Option(
             metavar="LIMITS",
-            help="What a task may never get past, apart from its request: 'cpus:2;mem:1GiB;pids:100;io_read:10MiB'; "
+            help="Hard limits for each task, separate from its request: 'cpus:2;mem:1GiB;pids:100;io_read:10MiB'; "
             "none: no limit.",
         ),
     ] = "",
     rlimit: Annotated[
         str,
-        Option(metavar="LIMITS", help="Of each of its processes, soft and hard: 'nofile:1024:4096;core:0'."),
+        Option(metavar="LIMITS", help="Soft and hard limits for each process: 'nofile:1024:4096;core:0'."),
     ] = "",
     output_limit: Annotated[
         str,
         Option(
             metavar="SIZE[:FILES]",
-            help="Kept of its stdout and of its stderr: 100MiB:3; without it, as the agent does.",
+            help="How much of stdout and of stderr to keep, as SIZE or SIZE:FILES: 100MiB:3. Default: the agent's "
+            "setting.",
         ),
     ] = "",
     ports: Annotated[int, number_option("Ports for each task; their numbers are in PORT0, PORT1, …", 0, 20)] = 0,
-    name: Annotated[str, Option(help="Of the job, and the start of its tasks' ids; by default the program's.")] = "",
+    name: Annotated[
+        str, Option(help="The job's name, with which its task ids begin. Default: the program's name.")
+    ] = "",
     env: Annotated[
         list[str] | None,
-        Option(metavar="NAME[=VALUE]", help="A variable; may be repeated. NAME alone passes yours on, as a secret."),
+        Option(
+            metavar="NAME[=VALUE]",
+            help="Set an environment variable; may be repeated. NAME alone passes on your own value, as a secret.",
+        ),
     ] = None,
     env_all: Annotated[
         bool, Option("--env-all", help="Pass on all your variables, except those that describe the task.")
     ] = False,
     credential: Annotated[
-        bool, Option("--credential", help="Let it submit and follow work in your name, until the job ends.")
+        bool, Option("--credential", help="Let the task submit and follow work in your name, until the job ends.")
     ] = False,
     secret: Annotated[
         list[str] | None,
@@ -212,7 +220,7 @@ def batch_from_options(
     ] = None,
     user: Annotated[str, Option(metavar="NAME", help="The Unix user; by default your first in `access show`.")] = "",
     package: Annotated[
-        list[str] | None, Option(metavar="NAME", help="A Python package for it, or a requirements or lock file.")
+        list[str] | None, Option(metavar="NAME", help="A Python package for the task, or a requirements or lock file.")
     ] = None,
     workdir: Annotated[
         str | None, Option(metavar="DIR", help="Send this folder, without what git ignores, and start in the copy.")
@@ -221,65 +229,81 @@ def batch_from_options(
         str,
         Option(
             metavar="DIR",
-            help="Its working directory: absolute on the agent or in its image, relative in the sandbox.",
+            help="The task's working directory: absolute on the agent or in its image, relative in the sandbox.",
         ),
     ] = "",
     terminal: Annotated[
-        bool, Option("--terminal", "-t", help="Run it on a terminal, for `run -i` or `attach -i` to type into.")
+        bool,
+        Option("--terminal", "-t", help="Run the command on a terminal, for `run -i` or `attach -i` to type into."),
     ] = False,
     uri: Annotated[
         list[str] | None,
         Option(
             metavar="PATH",
-            help="Put into its sandbox: a file or directory of this host by a relative path, a file of the agent by an "
-            "absolute one, or an http(s) URL with options such as #sha256=HEX&extract; may be repeated.",
+            help="Put into the task's sandbox: a file or directory of this host by a relative path, a file of the "
+            "agent by an absolute path, or an http(s) URL with options such as #sha256=HEX&extract; may be "
+            "repeated.",
         ),
     ] = None,
     stdout: Annotated[
         str,
-        Option(metavar="FILE", help="Save its stdout in: out/%a.txt, %a its index; see docs/work/commands.md."),
+        Option(
+            metavar="FILE",
+            help="Save standard output in this file, such as out/%a.txt, where %a is the instance's index; see "
+            "docs/work/commands.md.",
+        ),
     ] = "",
     stderr: Annotated[
-        str, Option(metavar="FILE", help="Save its standard error, likewise; the same FILE gives one log.")
+        str, Option(metavar="FILE", help="Save standard error in this file. The same FILE as --stdout gives one log.")
     ] = "",
     output_file: Annotated[
         list[str] | None,
         Option(
             metavar="PATH[=TARGET]",
-            help="Fetch from its sandbox when it has finished: model.pt=out/%a.pt; may be repeated.",
+            help="Fetch this file from the sandbox of each finished task: model.pt=out/%a.pt; may be repeated.",
         ),
     ] = None,
     array: Annotated[
         str | None, Option(metavar="RANGES", help="One instance for each of these indexes: 1-10, 0-100:5, 3,7.")
     ] = None,
-    instances: Annotated[int, number_option("How many copies, told apart by MESOS_ACTOR_INDEX.", 1)] = 1,
-    max_running: Annotated[int, number_option("At most so many instances at once; 0: as many as fit.", 0)] = 0,
-    max_failures: Annotated[int, number_option("Go on past so many failed instances; one more ends the run.", 0)] = 0,
-    retries: Annotated[int, number_option("Run an instance that fails again, so many times.", 0, 1_000)] = 0,
-    role: Annotated[str, Option(help="The role whose share and quota it uses. *: your default.")] = "*",
+    instances: Annotated[int, number_option("How many tasks to run; each has its number in MESOS_ACTOR_INDEX.", 1)] = 1,
+    max_running: Annotated[int, number_option("Run at most this many instances at once; 0: as many as fit.", 0)] = 0,
+    max_failures: Annotated[
+        int, number_option("Tolerate this many failed instances; a further failure ends the job.", 0)
+    ] = 0,
+    retries: Annotated[int, number_option("Retry a failed instance up to this many times.", 0, 1_000)] = 0,
+    role: Annotated[str, Option(help="The role whose share and quota the job uses. *: your default.")] = "*",
     priority: Annotated[
-        int, Option(metavar="N", help="From -1000 to 1000; it preempts your own tasks of lower priority.")
+        int, Option(metavar="N", help="From -1000 to 1000; the job preempts your own tasks of lower priority.")
     ] = 0,
     preemptible: Annotated[
-        bool, Option("--preemptible", help="Yield to those below their fair share; use idle guarantees.")
+        bool,
+        Option(
+            "--preemptible",
+            help="Let the tasks be stopped for users below their fair share. In return, the job may use idle "
+            "guarantees.",
+        ),
     ] = False,
-    parent: Annotated[str, Option(metavar="JOB", help="Cancel it when this other job has ended.")] = "",
-    notify: Annotated[str, Option(metavar="ADDRESS,…", help="Tell these when the job has ended.")] = "",
+    parent: Annotated[str, Option(metavar="JOB", help="Cancel the new job when this other job has ended.")] = "",
+    notify: Annotated[str, Option(metavar="ADDRESS,…", help="Notify these addresses when the job has ended.")] = "",
     gang: Annotated[bool, Option("--gang", help="Start all instances together, or none.")] = False,
     revocable: Annotated[
-        bool, Option("--revocable", help="Run on what other tasks hold but do not use, until they need it.")
+        bool,
+        Option(
+            "--revocable", help="Borrow resources that other tasks hold but do not use, until those tasks need them."
+        ),
     ] = False,
     revocable_cpus: Annotated[
         bool, Option("--revocable-cpus", help="Like --revocable, but with regular memory.")
     ] = False,
     constraint: Annotated[
-        list[str] | None, Option(metavar="RULE", help="What an agent must meet: rack==r1, hostname:UNIQUE.")
+        list[str] | None, Option(metavar="RULE", help="A rule that the host must meet: rack==r1, hostname:UNIQUE.")
     ] = None,
     placement: Annotated[
         str | None,
         Option(
             metavar="spread|pack",
-            help="On as many hosts as possible, or on the fullest that have room. Default: pack.",
+            help="spread: use as many hosts as possible. pack: use the fullest hosts that have room. Default: pack.",
             parser=choice("spread", "pack"),
         ),
     ] = None,
@@ -287,68 +311,77 @@ def batch_from_options(
         bool,
         Option(
             "--each",
-            help="Run CMD once for each line of standard input, or for each word after :::. That stands in place of {} "
-            "in CMD, or comes last, and is MESOS_ACTOR_ITEM. {.} {/} {//} {/.} {#} work as in GNU parallel. "
-            "Without CMD each is a command itself, a line for /bin/sh.",
+            help="Run CMD once for each line of standard input, or for each word after :::. The item replaces {} in "
+            "CMD, or comes last, and is also in MESOS_ACTOR_ITEM. {.} {/} {//} {/.} {#} work as in GNU "
+            "parallel. Without CMD each item is itself a command for /bin/sh.",
         ),
     ] = False,
     indexes: Annotated[
         str,
-        Option(metavar="LIST", help="Of the instances run only these, as after some have failed: 3,17,20-29."),
+        Option(metavar="LIST", help="Run only these instances, for example after they have failed: 3,17,20-29."),
     ] = "",
     shell: Annotated[bool, Option("--shell", help="CMD is one line for /bin/sh.")] = False,
-    time_limit: Annotated[str, Option(metavar="TIME", help="End a task after so long: 30s, 10m.")] = "0",
+    time_limit: Annotated[str, Option(metavar="TIME", help="End a task after this long: 30s, 10m.")] = "0",
     idle_limit: Annotated[
-        str, Option(metavar="TIME", help="End a task after so long without CPU use, GPU use or traffic in a session.")
+        str, Option(metavar="TIME", help="End a task after this long without CPU use, GPU use or traffic in a session.")
     ] = "0",
-    warn_before: Annotated[str, Option(metavar="TIME", help="Signal it so long before its time limit.")] = "0",
+    warn_before: Annotated[str, Option(metavar="TIME", help="Signal a task this long before its time limit.")] = "0",
     warn_signal: Annotated[str, Option(metavar="SIGNAL", help="The signal of --warn-before.")] = "USR1",
-    requeues: Annotated[int, number_option("Run it again so often after its time limit, or exit status 75.", 0)] = 0,
+    requeues: Annotated[
+        int, number_option("How often a task runs again after its time limit or the exit status 75.", 0)
+    ] = 0,
     exclusive: Annotated[bool, Option("--exclusive", help="Give each task a whole host.")] = False,
-    kill_grace: Annotated[str, Option(metavar="TIME", help="From SIGTERM to SIGKILL when it is killed.")] = "3s",
-    stop_signal: Annotated[str, Option(metavar="SIGNAL", help="Sent in place of SIGTERM.")] = "",
+    kill_grace: Annotated[
+        str, Option(metavar="TIME", help="The time from SIGTERM to SIGKILL when a task is killed.")
+    ] = "3s",
+    stop_signal: Annotated[
+        str, Option(metavar="SIGNAL", help="The signal that stops a task, in place of SIGTERM.")
+    ] = "",
     health_cmd: Annotated[
         str, Option(metavar="LINE", help="Health check for /bin/sh, every 2 s; 3 failures in a row kill a task.")
     ] = "",
     image: Annotated[
-        str, Option(help="Its root file system: python:3.12, or oci:/DIR, docker-archive:/FILE.tar on the agent.")
+        str, Option(help="The container image: python:3.12, or oci:/DIR, docker-archive:/FILE.tar on the agent.")
     ] = "",
     volume: Annotated[
         list[str] | None,
         Option(
             metavar="HOST:CONTAINER[:ro]",
-            help="A path of the agent's host, or a ./FILE of this one, to see inside; may be repeated.",
+            help="Mount a path of the agent's host, or a ./FILE of this host, in the container; may be repeated.",
         ),
     ] = None,
     network: Annotated[
-        str | None, Option(metavar="host|bridge|own|none", help="Its network; without it the host's.")
+        str | None, Option(metavar="host|bridge|own|none", help="The container's network. Default: the host's network.")
     ] = None,
     publish: Annotated[
         list[str] | None,
         Option(
             metavar="HOST:CONTAINER[/udp]",
-            help="A port of the host, or PORT0, PORT1, … of --ports, that leads into its network bridge; may be "
-            "repeated.",
+            help="With --network bridge: forward a port of the host, or PORT0, PORT1, … of --ports, into the "
+            "container; may be repeated.",
         ),
     ] = None,
     container_type: Annotated[
         str | None,
-        Option(metavar="linux|docker", help="Who makes its container; without it, as the agent likes."),
+        Option(metavar="linux|docker", help="Which runtime creates the container. Default: the agent decides."),
     ] = None,
     pull: Annotated[
         str | None,
         Option(
             metavar="missing|always|never",
-            help="When a registry is asked for the image; without it, when it is missing.",
+            help="When to pull the image. Default: when the host does not have it.",
         ),
     ] = None,
     pull_secret: Annotated[
         str, Option(metavar="NAME", help="The secret with the login for the image's registry.")
     ] = "",
-    read_only: Annotated[bool, Option("--read-only", help="Its root file system cannot be written to.")] = False,
+    read_only: Annotated[bool, Option("--read-only", help="Mount the container's root file system read-only.")] = False,
     entrypoint: Annotated[
         str | None,
-        Option(metavar="PROGRAM", help="Gets CMD in place of the image's own entrypoint; '': CMD runs itself."),
+        Option(
+            metavar="PROGRAM",
+            help="Replace the image's entrypoint with this program, which gets CMD as arguments; '': run CMD directly.",
+        ),
     ] = None,
     no_reuse: Annotated[bool, Option("--no-reuse", help="Give even short tasks a new container each.")] = False,
 ) -> dict[str, Any]:
@@ -377,7 +410,7 @@ def batch_from_options(
             command = [RUN_ITEM]
 
     if not command and not image:
-        raise BadParameter("give what to run after --, or an --image that says so itself")
+        raise BadParameter("give what to run after --, or an --image that has its own command")
     if revocable and revocable_cpus:
         raise BadParameter("--revocable borrows memory, and --revocable-cpus does not; give only one of them")
     _check_words(command, shell)

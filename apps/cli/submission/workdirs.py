@@ -23,7 +23,9 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
     if not paths:
         return job
     if len(paths) > MAX_FOLDERS:
-        raise InvalidInput(f"workdir: a job has at most {MAX_FOLDERS} different ones; send their parent, and set cwd")
+        raise InvalidInput(
+            f"workdir: a job has at most {MAX_FOLDERS} different folders; send their parent, and set cwd"
+        )
 
     from ....features.results.shell.packing import Folder
     from ....features.results.shell.sending import claim_workdir, send_folder

@@ -30,7 +30,7 @@ def queue_text(row: QueueRow, now_s: float) -> str:
         text += f" on {', '.join(hosts)}"
 
     if row["backfill_limit_ms"]:
-        text += f"; with a time limit under {duration(row['backfill_limit_ms'] / 1e3)} it would fit now"
+        text += f"; with a time limit under {duration(row['backfill_limit_ms'] / 1000.0)} the job would fit now"
     return text
 
 

@@ -53,9 +53,9 @@ MAX_MISSING = 5
 
 @watchable
 def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The cluster on one screen: its problems with their remedies, then who leads, what runs and what is used.
+    """Show the cluster on one screen: its problems with their remedies, then who leads, what runs and what is used.
 
-    Exits with 3 if it shows a critical problem, with 69 if no master leads, and with 0 if there are at most warnings.
+    Exits with 3 if there is a critical problem, with 69 if no master leads, and with 0 if there are at most warnings.
     """
     (row,) = cluster.query("status")
     missing = []

@@ -50,7 +50,7 @@ def print_answer(
             print(indent + f"\n{indent}  ".join(style.wrap(printable(text.strip()), len(indent) + 2)))
     if first["kind"] == "framework" and first["state"] != "removed" and not is_content:
         if in_full or not refusals:
-            print_rows(refusals, REFUSALS, as_json=False, empty="no host refuses it now")
+            print_rows(refusals, REFUSALS, as_json=False, empty="no host refuses the job now")
         else:
             for line in _reasons_with_hosts(refusals):
                 print(*style.wrap(printable(line)), sep="\n  ")
@@ -62,10 +62,10 @@ def waiting_reason(rows: Sequence[Explanation]) -> str:
     """Return one line from the rows of `why` about a job. It has no times, so it changes only with the reason."""
     job = next((row for row in rows if row["kind"] == "framework"), None)
     if job is None:
-        return "it has ended"
+        return "the job has ended"
 
     refusals = [row for row in rows if row["kind"] == "agent" and row["reason"] != "suppressed"]
-    reason = job.get("paused") or job.get("limit") or next(_reasons_with_hosts(refusals), "it has not started yet")
+    reason = job.get("paused") or job.get("limit") or next(_reasons_with_hosts(refusals), "the job has not started yet")
     if queue := job.get("queue"):
         return f"place {queue['place']:,} in the queue. {reason}"
     return reason
@@ -114,10 +114,14 @@ def _progress(framework: JobRow, is_content: bool) -> Iterator[str]:
         return
     counts = framework["progress"]
     left = ends_in(framework)
-    yield f"Progress: {text}, {counts['running']} running." + (f" At this speed it ends in {left}." if left else "")
+    yield f"Progress: {text}, {counts['running']} running." + (
+        f" At this speed the job ends in {left}." if left else ""
+    )
     waiting = count_waiting(counts)
     if paused := framework.get("paused"):
-        yield f"It is held; see: mesos-actor release {framework['number']}" if paused == "held" else f"It {paused}."
+        yield (
+            f"The job is held; see: mesos-actor release {framework['number']}" if paused == "held" else f"It {paused}."
+        )
     elif is_content and waiting > 0 and framework.get("job", {}).get("kind") == "batch":
         yield f"Not started: {waiting}. The cause is the batch's own max_running or after, or the delay of a retry."
 
@@ -126,14 +130,14 @@ def _job_sentences(job: ExplainedJob, is_content: bool, quota: str) -> Iterator[
     text = "It asks for no resources now" if is_content and "mesos-actor/kind" in job["labels"] else job["text"]
     yield f"job {job['name']} ({job['number']}): {text[:1].lower()}{text[1:]}."
     if "queue" in job:
-        yield f"It has {queue_text(job['queue'], time.time())}."
+        yield f"The job has {queue_text(job['queue'], time.time())}."
     yield from _progress(job, is_content)
     if hosts := job.get("kept_on"):
-        yield f"Room is kept for its copies that are down or being updated, on {_name_hosts(hosts)}."
+        yield f"Room is kept for the service's copies that are down or being updated, on {_name_hosts(hosts)}."
     if unexplained := job.get("unexplained_hosts"):
         yield f"The hosts below are a sample; --all also looks at the other {unexplained:,}."
     if quota:
-        yield f"A quota holds it back: {quota}."
+        yield f"A quota holds the job back: {quota}."
     if away := away_text(job):
         yield away
 

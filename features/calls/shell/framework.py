@@ -137,7 +137,7 @@ class CallWaits:
         if not self._waiting:
             return
         if self.has_pools and not self.refusal:
-            self._report(f"they wait for a host; see: mesos-actor why {id_number(self._framework.framework_id)}")
+            self._report(f"the calls wait for a host; see: mesos-actor why {id_number(self._framework.framework_id)}")
         elif not result.rows:
             self._report("there is no host; add one with: mesos-actor start --masters HOST:PORT --as agent")
         elif not result.next and (error := size_error("a call with its worker", self._wanted, host_sizes(result))):
@@ -148,8 +148,8 @@ class CallWaits:
             self._report(f"no free host meets {', '.join(map(str, self.constraints))}; see: mesos-actor agents")
         elif self.is_nested:
             self._report(
-                "all hosts are in use, and a call or task that waits for calls keeps its resources; "
-                "leave room with smaller `max_workers` or `cpus` for the outer ones"
+                "all hosts are in use, and a call or task that waits for calls keeps its resources; leave room with "
+                "smaller `max_workers` or `cpus` for the outer calls"
             )
         else:
             self._report(f"all hosts are in use; see: mesos-actor why {id_number(self._framework.framework_id)}")

@@ -202,6 +202,6 @@ def _package_files(package: Path, are_modules: bool, limit_bytes: int) -> list[P
         if size_bytes > limit_bytes:
             if not are_modules:
                 text = f"the data files in {package} are not sent: they have more than {limit_bytes} bytes"
-                warnings.warn(f"{text}; move the large ones out of the package", stacklevel=1)
+                warnings.warn(f"{text}; move the large files out of the package", stacklevel=1)
             return []
     return found

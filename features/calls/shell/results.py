@@ -74,7 +74,7 @@ class ResultWriter(io.RawIOBase):
         self._size_bytes += size
         if self._size_bytes > self._settings.max_result_bytes:
             most = self._settings.max_result_bytes
-            raise ResultTooLong(f"the result is longer than can be sent home: at most {most} bytes")
+            raise ResultTooLong(f"the result is longer than can be sent back: at most {most} bytes")
         if self._file is None and self._size_bytes > self._settings.inline_result_bytes:
             self._file = self._path.open("wb")
             self._file.write(self._memory.getbuffer())

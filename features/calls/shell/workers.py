@@ -103,7 +103,7 @@ class Links:
         elif link := self._links.get(worker):
             link.silent_ticks += 1
             if link.silent_ticks == REPORT_TICKS and not link.has_worked:
-                why = link.error or "it does not answer; name ports that the firewall admits in `lane_ports`"
+                why = link.error or "the worker does not answer; name ports that the firewall admits in `lane_ports`"
                 self._report(worker, f"{worker.address.endpoint}: {why}")
             if link.silent_ticks % SILENT_TICKS == 0:
                 self._dial(worker, worker.address)

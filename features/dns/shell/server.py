@@ -50,7 +50,7 @@ class Zone:
 
     def __init__(self, domain: str, ttl_s: int, look_up: LookUp) -> None:
         if len(domain) > MAX_DOMAIN_CHARS or not _DOMAIN.fullmatch(domain):
-            raise InvalidInput(f"domain: {domain!r} is not a DNS name; write one like mesos or cluster.example.com")
+            raise InvalidInput(f"domain: {domain!r} is not a DNS name; write a value like mesos or cluster.example.com")
         self._origin = origin = dns.name.from_text(domain)
         self._ttl_s = ttl_s
         self._look_up = look_up

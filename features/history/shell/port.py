@@ -480,7 +480,10 @@ class HistoryPort:
             if query is self._running or (self.store is not None and self._has_caught_up(query.number)):
                 ready.append(query)
             elif now_us - query.since_us >= CATCH_UP_US:
-                why = self.problem or "it has not caught up with a majority of the masters; see `mesos-actor masters`"
+                why = (
+                    self.problem
+                    or "this master has not caught up with a majority of the masters; see `mesos-actor masters`"
+                )
                 self._answer(HistoryRead(*key, reason="unavailable", text=f"The history may be incomplete: {why}"))
         if ready and self._running is None:
             self._running = query = ready[0]

@@ -185,9 +185,9 @@ class Group:
     def refusal(self, offer: Offer) -> str | None:
         """Why this group cannot use the offer, or None."""
         if self.spec.exclusive and not offer.is_whole_host:
-            return "it needs the whole host"
+            return "the task needs the whole host"
         if self._is_too_long_for(offer):
-            return "its time limit is above the maximum there"
+            return "the task's time limit is above the maximum there"
         return self.placement.refusal(offer) or self._volume_refusal(offer)
 
     def _volume_refusal(self, offer: Offer) -> str | None:

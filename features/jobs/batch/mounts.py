@@ -50,7 +50,7 @@ def find_home(result: QueryResult, role: str, volume_id: str, known_home: str) -
             raise InvalidInput(f"the volume {volume_id} was destroyed, or its host is gone")
 
     if len(agents) > 1:
-        raise InvalidInput(f"the volume {volume_id} exists on several hosts; destroy those that are not needed")
+        raise InvalidInput(f"the volume {volume_id} exists on several hosts; destroy the copies that are not needed")
     if agents:
         return agents[0]
     if result.next or silent:

@@ -147,7 +147,10 @@ def _copy_faults(state: ServiceState, now_us: int) -> Iterator[Fault]:
     if failing:
         text = ""
         if any(copy.room is not None and copy.room.is_given_up for copy in failing):
-            text = "after ten minutes of failures, it has given up its room, and now waits its turn like a new service"
+            text = (
+                "after ten minutes of failures, the copy has given up its room, and now waits its turn like a new "
+                "service"
+            )
         yield Fault("failing", len(failing), state.last_task_id(failing[0]), text)
 
     unready = [copy.task_id for copy in down if copy.task_id in state.unready]

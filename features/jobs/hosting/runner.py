@@ -56,7 +56,10 @@ def make_scheduler(
 def _make_batch(data: Any) -> Batch:
     spec = batch_spec(data)
     if spec.saves_output and not spec.output_marker:
-        raise InvalidInput("task.stdout, task.stderr: need the directories that `mesos-actor submit` prepares; use it")
+        raise InvalidInput(
+            "task.stdout, task.stderr: need the directories that `mesos-actor submit` prepares; submit the job with "
+            "that command"
+        )
     return Driver(spec) if spec.service else Batch(spec)
 
 

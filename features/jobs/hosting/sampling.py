@@ -117,7 +117,7 @@ class Sampling:
         if not jobs:
             raise InvalidInput(f"neither '{owner}' nor the team has a job {name!r} that has not ended")
         if len(jobs) > 1:
-            raise InvalidInput(f"{len(jobs)} jobs are called {name!r}; give the number of one as scale.job")
+            raise InvalidInput(f"{len(jobs)} jobs are called {name!r}; give the number of one job as scale.job")
         return jobs[0]
 
     def _named(self, service: FrameworkEntry, name: str) -> list[FrameworkEntry]:

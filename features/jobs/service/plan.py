@@ -177,7 +177,7 @@ class ServicePlan:
         if taken:
             self.refusals[position] = f"port {taken[0]} is in use there, or closed to this service"
         elif lowest_ports(free[0], spec.picked_ports) is None:
-            self.refusals[position] = "it has too few free ports"
+            self.refusals[position] = "the host has too few free ports"
         return False
 
     def _match(self, copies: list[Copy], positions: list[int]) -> list[tuple[Copy, int]]:

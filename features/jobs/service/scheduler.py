@@ -252,7 +252,9 @@ class Service(Framework):
         """Decline the offers of ephemeral hosts if the service needs a lasting one. Returns the other offers."""
         if not self.state.spec.needs_lasting_host:
             return offers
-        self.decline([offer for offer in offers if offer.is_ephemeral], why="it needs a host that is not ephemeral")
+        self.decline(
+            [offer for offer in offers if offer.is_ephemeral], why="the service needs a host that is not ephemeral"
+        )
         return [offer for offer in offers if not offer.is_ephemeral]
 
     def _look_for_room(self, offers: Sequence[Offer]) -> None:
@@ -298,8 +300,8 @@ class Service(Framework):
         if not lost:
             return self.mount_problem()
         return (
-            f"its volume {lost[0]} was lost. Restore that, and then run: mesos-actor service retry {self.name}. To "
-            "start without the data, add --empty"
+            f"its volume {lost[0]} was lost. Restore the volume, and then run: mesos-actor service retry {self.name}. "
+            "To start without the data, add --empty"
         )
 
     def _occupied(self) -> list[tuple[TaskId, AgentId]]:
@@ -445,27 +447,30 @@ class Service(Framework):
         parsed = service_spec(data)
         if parsed.name != self.name or parsed.role not in (self.spec.role, *self.roles):
             raise InvalidInput(
-                f"name and role of a service stay as they are ({self.name!r}, {self.roles[0]!r}); "
-                "remove it and apply the new one"
+                f"name and role of a service stay as they are ({self.name!r}, {self.roles[0]!r}); remove the service "
+                "and apply the new file"
             )
 
         if not _can_change_volumes(self.state.spec, parsed):
             raise InvalidInput(
-                "volume: only its size and path can change, and others can be added or left out; remove the service, "
-                "which keeps the volumes, and apply the new one"
+                "volume: only its size and path can change, and other volumes can be added or left out; remove the "
+                "service, which keeps the volumes, and apply the new file"
             )
 
         exposed = self.state.on_ephemeral_hosts() if parsed.needs_lasting_host else []
         if exposed:
             raise InvalidInput(
                 f"at_most_one: {exposed[0]} runs on an ephemeral host, which could be removed while the copy still "
-                "runs; remove the service, and apply the new one"
+                "runs; remove the service, and apply the new file"
             )
 
         if parsed.parent != self.spec.parent:
-            raise InvalidInput("parent: a service keeps its own; remove it and apply the new one")
+            raise InvalidInput("parent: a service cannot change its parent; remove the service and apply the new file")
         if parsed.priority != self.priority:
-            raise InvalidInput(f"priority: a service keeps its own ({self.priority}); remove it and apply the new one")
+            raise InvalidInput(
+                f"priority: a service cannot change its priority ({self.priority}); remove the service and apply the "
+                "new file"
+            )
         return parsed
 
     def _plan(self, spec: ServiceSpec) -> dict[str, Any]:

@@ -30,7 +30,9 @@ from .version import MAIN, Version
 
 RELAPSE_US = 20_000_000
 """An update fails if a copy that was healthy on the new version stays unready this long."""
-CUT_OFF = "its host is cut off, and with at_most_one no other starts. If that host is surely off: mesos-actor gone {}"
+CUT_OFF = (
+    "its host is cut off, and with at_most_one no replacement starts. If that host is surely off: mesos-actor gone {}"
+)
 
 
 class Missing(NamedTuple):

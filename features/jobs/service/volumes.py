@@ -287,7 +287,7 @@ class ServiceVolumes:
         if index not in self.homes or (volume_id in self._absent and not offered):
             return plans.creation(free, spec.role, volume_id, table.size_milli, table.name, root=table.disk)
         if not offered:
-            raise InvalidInput("it is in use, or on offer to another job")
+            raise InvalidInput("the volume is in use, or on offer to another job")
         if offered.entries[0].details is not None and offered.entries[0].details.is_mount:
             return []  # it has the size of its disk
 
@@ -318,7 +318,7 @@ class ServiceVolumes:
 def _doubt(agents: Sequence[AgentId], silent_hosts: Sequence[str]) -> str:
     """Why a copy has no home, given the agents that have its volume and the hosts whose volumes are not known."""
     if len(agents) > 1:
-        return f"its volume exists on {agents[0]} and on {agents[1]}; destroy the one that is not needed"
+        return f"its volume exists on {agents[0]} and on {agents[1]}; destroy the volume that is not needed"
     if silent_hosts:
         return f"its volume may be on {', '.join(silent_hosts[:3])}; start that agent, or mark it gone"
     return "the leader has not listed the volumes of its role yet"

@@ -13,6 +13,6 @@ def require_mail_program(cluster: Connection) -> None:
         cluster.query(NOTIFY_QUERY)
     except InvalidInput:
         raise InvalidInput(
-            "notify: this cluster cannot tell anybody; leave it out, or ask an operator to start the masters with "
+            "notify: this cluster cannot send mail; leave it out, or ask an operator to start the masters with "
             "--mail-program"
         ) from None

@@ -99,7 +99,7 @@ def check_role(role: str) -> None:
     check_text(role, "role")
     problem = role_error(Role(role))
     if problem:
-        raise InvalidInput(f"role: {problem}; write one like 'ads' or 'ads/web'")
+        raise InvalidInput(f"role: {problem}; write a value like 'ads' or 'ads/web'")
 
 
 def nearest(word: str, known: list[str]) -> str:

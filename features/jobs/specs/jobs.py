@@ -62,17 +62,17 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """One group of a batch: `instances` copies, distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their environment."""
 
     name: str
-    """The name of this group of tasks, for `after`. The ids of its tasks begin with it."""
+    """The name of this group of tasks, for `after`. The ids of its tasks begin with this name."""
     placement: str = PACK
-    """`pack`: on the fullest hosts that have room, which keeps others free for large jobs. `spread`: over as many zones
-    and hosts as possible."""
+    """`pack`: on the fullest hosts that have room, which keeps other hosts free for large jobs. `spread`: over as many
+    zones and hosts as possible."""
     instances: int = 1
     """How many tasks to run. Each finds its number, from 0, in `MESOS_ACTOR_INDEX`."""
     array: str = ""
     """The instances' numbers, in place of `instances`: numbers and ranges with optional steps, joined by commas."""
     each: tuple[str, ...] = ()
     """Run one instance per item. The item is in `MESOS_ACTOR_ITEM`, and replaces `{}` and the other
-    [placeholders](../work/batches.md#placeholders). It is appended to a `command` that has none."""
+    [placeholders](../work/batches.md#placeholders). If `command` has no placeholder, the item is appended."""
     item_files: dict[str, CarriedFile] = {}
     """The contents of the relative `uris` that have placeholders, by path, as read on the submitting host."""
     indexes: tuple[int | str, ...] | None = None
@@ -99,7 +99,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     requeues: int = 0
     """How often an instance runs again, without using a retry, after its time limit or the exit status 75."""
     exclusive: bool = False
-    """Each task gets a host to itself, with all its cpus, memory and GPUs. Its requests are then the host's minimum."""
+    """Each task gets a host to itself, with all its cpus, memory and GPUs. The task's requests then give the smallest
+    acceptable host."""
     stdout: str = ""
     """The file for standard output, as the submitting host sees it. `%a` is the index, `%4a` the same with four digits,
     `%x` the group, `%j` the job's id, `%t` the task's. By default output stays on the task's host. Not in cron jobs."""
@@ -109,16 +110,16 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """Files or directories that each task leaves in its sandbox, and that `wait` fetches: `PATH`, or `PATH=TARGET` for
     another name on the submitting host. Both are patterns like `stdout`."""
     revocable: bool | Literal["cpus"] = False
-    """Run on cpus and mem that other tasks hold but do not use. An instance is preempted when they need them.
-    `"cpus"`: its mem is regular."""
+    """Run on cpus and mem that other tasks hold but do not use. An instance is preempted when those tasks need the
+    resources. `"cpus"`: borrow only cpus, and request memory as usual."""
     gang: bool = False
-    """All instances start together or not at all. If one does not finish, the others are killed, and a retry runs
-    all of them again."""
+    """All instances start together or not at all. If one instance does not finish, the others are killed, and a retry
+    runs all of them again."""
     start_timeout: Duration = START_TIMEOUT
     """A gang whose instances are not all running this long after their launch is killed, and placed again."""
     mounts: tuple[str, ...] = ()
-    """Persistent volumes of the job's role, also those that a service is using, as `VOLUME:NAME` in the sandbox or,
-    with an image, `VOLUME:PATH[:ro]`. The tasks run on their host."""
+    """Persistent volumes of the job's role, including volumes that a service is using, as `VOLUME:NAME` in the sandbox
+    or, with an image, `VOLUME:PATH[:ro]`. The tasks run on the volumes' host."""
 
     def volume_mounts(self, role: str, where: str = "task") -> tuple[VolumeMount, ...]:
         """Its `mounts`, in a job of `role`. Raises InvalidInput."""
@@ -144,7 +145,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             raise InvalidInput(f"{where}.idle_limit: a gang's rank may rest while the others work; give a time limit")
         if self.exclusive and (self.revocable or self.limits.keys() & {"cpus", "mem"}):
             raise InvalidInput(
-                f"{where}.exclusive: it gets the whole host; leave out revocable, and limits of cpus and mem"
+                f"{where}.exclusive: the task gets the whole host; leave out revocable, and limits of cpus and mem"
             )
 
         self._check_outputs(where)
@@ -189,7 +190,9 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
         tasks = self.instances * (1 + len(self.members()))
         if tasks > MAX_GANG_TASKS:
-            raise InvalidInput(f"{where}.instances: a gang has at most {MAX_GANG_TASKS} tasks, this one {tasks}")
+            raise InvalidInput(
+                f"{where}.instances: a gang has at most {MAX_GANG_TASKS} tasks, and this gang has {tasks}"
+            )
         if self.max_running or self.max_failures or any(text.endswith(f":{SAME_INDEX}") for text in self.after):
             raise InvalidInput(
                 f"{where}.gang: a gang runs as a whole; leave out max_running, max_failures, {SAME_INDEX}"
@@ -439,17 +442,22 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     role: str = "*"
     """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
-    """From -1000 to 1000. Waiting tasks preempt lower ones that are your own, or preemptible and of your team."""
+    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority: your own tasks, and your team's preemptible
+    tasks."""
     preemptible: bool = False
-    """Its tasks [yield](../work/elastic.md) to those below their fair share, and may use idle guarantees."""
+    """The job's tasks may be [preempted](../work/elastic.md) for users below their fair share, and may use idle
+    guarantees."""
     nice: int = 0
-    """Among your waiting batches of one role and priority, the lower value starts first. It preempts nothing."""
+    """Among your waiting batches of one role and priority, the lower value starts first. A nice value preempts
+    nothing."""
     after: tuple[str, ...] = ()
     """Ids of other batches that must have finished first; `ID:failed` waits for a failure, `ID:ended` for any end."""
     parent: str = ""
-    """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this one: its end cancels this one."""
+    """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this batch. The batch is cancelled when that
+    job ends."""
     service: tuple[dict[str, Any], ...] = ()
-    """[Workers](../work/elastic.md#drivers-and-workers) that start and end with its task, each under `[[service]]`."""
+    """[Workers](../work/elastic.md#drivers-and-workers) that start and end with the batch's task, each under
+    `[[service]]`."""
     notify: str = ""
     """Addresses, separated by commas, that are [told](../work/notify.md) when the batch has ended."""
     hold: bool = False
@@ -457,7 +465,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     start_at: int = 0
     """Start nothing before this Unix time. `submit --start-at` also takes a date, a time of day or a delay."""
     failover_timeout: Duration = "1h"
-    """How long the tasks keep running if its scheduler keeps failing. The cluster waits at least 10 minutes."""
+    """How long the tasks keep running if the batch's scheduler keeps failing. The cluster waits at least 10 minutes."""
     output_marker: str = ""
     """Set by `submit`: the subdirectory by which tasks recognize the directories of `stdout` and `stderr`."""
 
@@ -476,12 +484,16 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         if problem:
             raise InvalidInput(f"output_marker: {problem}; leave it out")
         if not 1 <= len(self.task) <= MAX_GROUPS:
-            raise InvalidInput(f"task: a batch has from 1 to {MAX_GROUPS} groups of tasks, this one {len(self.task)}")
+            raise InvalidInput(
+                f"task: a batch has from 1 to {MAX_GROUPS} groups of tasks, and this batch has {len(self.task)}"
+            )
 
         self._check_groups()
         instances = sum(group.instances for group in self.task)
         if instances > MAX_INSTANCES:
-            raise InvalidInput(f"task: a batch has at most {MAX_INSTANCES} instances, this one {instances}; split it")
+            raise InvalidInput(
+                f"task: a batch has at most {MAX_INSTANCES} instances, and this batch has {instances}; split it"
+            )
         if len(self.mounted_volumes()) > MAX_MOUNTED_VOLUMES:
             raise InvalidInput(f"task: a batch mounts at most {MAX_MOUNTED_VOLUMES} volumes; split it")
         self.order()  # raises for a cycle
@@ -505,7 +517,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             where = f"task[{number}] ({group.name})"
             group.check(where)
             if group.name in seen_names:
-                raise InvalidInput(f"{where}.name: used twice; give each group its own")
+                raise InvalidInput(f"{where}.name: used twice; give each group its own name")
             seen_names.add(group.name)
 
             for other, condition in dependencies[group.name]:

@@ -55,8 +55,8 @@ def _listed_port(item: str | int, where: str) -> Port:
 def _port(name: str | None, number: int | str, where: str) -> Port:
     if name is not None and not _NAME(name):
         raise InvalidInput(
-            f"{where}: {shown(name)} cannot name a port; write one like 'http', of at most 32 small letters, digits, "
-            "'-' and '_'"
+            f"{where}: {shown(name)} cannot name a port; write a value like 'http', of at most 32 small letters, "
+            "digits, '-' and '_'"
         )
 
     if number == ANY:

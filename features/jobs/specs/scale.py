@@ -29,9 +29,9 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """Autoscaling. Exactly one of `cpu`, `http`, `https`, `command` and `shell` is given."""
 
     min: int = 1
-    """The fewest copies, with which a new service starts. It may be 0."""
+    """The minimum number of copies, with which a new service starts. The minimum may be 0."""
     max: int
-    """The most copies."""
+    """The maximum number of copies."""
     cpu: float | None = None
     """The part of its `cpus` that a copy should use on average."""
     http: str = ""
@@ -39,27 +39,29 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     https: str = ""
     """Like `http`, over TLS."""
     command: tuple[str, ...] = ()
-    """A program that prints the number. It runs in the container of a ready task."""
+    """A program that prints the load as a number. The program runs in the container of a ready task."""
     shell: str = ""
     """Like `command`, as a line for `/bin/sh -c`."""
     json: str = ""
-    """Where the number is in JSON: keys and indexes, joined by dots. `*` stands for any text; matches are added up."""
+    """Where the load is in a JSON answer: keys and indexes, joined by dots. `*` stands for any text; matches are added
+    up."""
     metric: str = ""
-    """The number's name in Prometheus' text format, with labels if needed. Matching series are added up."""
+    """The name of the load's metric in Prometheus' text format, with labels if needed. Matching series are added up."""
     per_copy: Amount | None = None
-    """How much of the number one copy handles; default: 1."""
+    """How much load one copy handles; default: 1. For example, a load of 50 with `per_copy = 10` needs 5 copies."""
     job: str = ""
-    """The name or number of another service or batch, whose tasks are asked in place of the own copies."""
+    """The name or number of another service or batch, whose tasks are asked in place of this service's copies."""
     combine: Literal["sum", "max", "any"] | None = None
-    """What counts of several tasks: the `sum` (the default for HTTP), the `max`, or `any` one (for commands)."""
+    """How the answers of several tasks are combined: the `sum` (the default for HTTP), the `max`, or `any` one (for
+    commands)."""
     port: int | str | None = None
     """A name or number among the `ports` of the task that is asked; default: its first."""
     headers: dict[str, str] = {}
     """Headers of the request."""
     interval: Duration = "5s"
-    """How often the number is read; at least 1s."""
+    """How often the load is read; at least 1s."""
     timeout: Duration | None = None
-    """A later answer counts as none; default: 5s, at most 30s."""
+    """How long to wait for a task's answer; default: 5s, at most 30s."""
     down_after: Duration = "5m"
     """Copies stop only when they have not been needed for this long."""
 
@@ -137,8 +139,8 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
                 raise InvalidInput(f"scale.{key}: has no meaning with `{self.kind}`; leave it out")
         if self.needs_probe_task and self.kind != COMMAND:
             raise InvalidInput(
-                "scale.min: with 0 copies there is none to ask; set it to 1, or take the number from a `command`, or "
-                "by `http` from another `job`"
+                "scale.min: with 0 copies there is no copy to ask; set scale.min to 1, or take the number from a "
+                "`command`, or by `http` from another `job`"
             )
         if "://" in (self.http or self.https).partition("?")[0]:
             raise InvalidInput(
@@ -153,7 +155,10 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         if self.port is not None and not re.fullmatch(r"\w[\w-]*", str(self.port), re.ASCII):
             raise InvalidInput(f"scale.port: {shown(self.port)} is not a port; give a name or number in `ports`")
         if VARIABLE.search(" ".join((*self.command, self.shell))):
-            raise InvalidInput("scale: variables are not replaced in its command; put them into `env`, and use those")
+            raise InvalidInput(
+                "scale: variables are not replaced in its command; put them into `env`, and let the command read its "
+                "environment"
+            )
 
         problem = gauge_error(self.to_gauge())
         if problem:

@@ -47,20 +47,20 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     up."""
     order: str = START_FIRST
     """`start-first`: a copy is killed once its replacement is healthy, which needs resources for `parallel` extra
-    copies. `stop-first`: it is killed first, so `parallel` copies are missing meanwhile. Use `stop-first` if there are
-    no spare resources, or if two copies cannot run side by side."""
+    copies. `stop-first`: the old copy is killed first, so `parallel` copies are missing meanwhile. Use `stop-first` if
+    there are no spare resources, or if two copies cannot run side by side."""
     healthy_after: Duration = "2s"
     """A copy is healthy once it and its sidecars have been ready (running, with passing checks) for this long."""
     start_within: Duration = "5m"
     """The update fails if no replacement is ready this long after `apply`, or after the last one became healthy. Time
     spent waiting for a host counts."""
     max_failures: int = 3
-    """The update fails when this many replacements in a row have ended before they were healthy, or when healthy ones
-    have ended or turned unready this often (once more for every ten copies)."""
+    """The update fails when this many replacements in a row have ended before they were healthy, or when healthy
+    replacements have ended or turned unready this often (once more for every ten copies)."""
     canary: int = 0
     """How many copies of a new version start first. The update then waits for `service promote`."""
     auto_rollback: bool = True
-    """Whether a failed update returns to the last good version. Otherwise it stops where it is."""
+    """Whether a failed update returns to the last good version. Otherwise the update stops where it is."""
 
     def check(self, where: str) -> None:
         """Raise InvalidInput for the first invalid field."""
@@ -113,19 +113,21 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     every_host: bool = False
     """Run one copy on each host that meets the constraints, in place of a number of `instances`."""
     at_most_one: bool = False
-    """Never run a copy twice at a time. One whose host is cut off is replaced only when the host is back, or an
-    operator has declared it gone. Updates are then `stop-first`, and no copy runs on an ephemeral host."""
+    """Never run a copy twice at a time. A copy whose host is cut off is replaced only when the host is back, or an
+    operator has declared the host gone. Updates are then `stop-first`, and no copy runs on an ephemeral host."""
     after: tuple[str, ...] = ()
-    """Other `[[service]]` tables of the file, which must be ready before `apply` starts or changes this one."""
+    """Other `[[service]]` tables of the file, which must be ready before `apply` starts or changes this service."""
     scale_down: Literal["spread", "highest"] = "spread"
     """Which copies stop when there are to be fewer. `spread` keeps the rest spread over zones and hosts, which can
     leave gaps in their numbers. `highest` stops the highest numbers, as a service with a volume always does."""
     role: str = "*"
     """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
-    """From -1000 to 1000. Waiting tasks preempt lower ones that are your own, or preemptible and of your team."""
+    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority: your own tasks, and your team's preemptible
+    tasks."""
     parent: str = ""
-    """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this one: its end cancels this one."""
+    """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this service. The service is cancelled when
+    that job ends."""
     backoff: Duration = "1s"
     """The delay before a failed copy is restarted; doubles up to `backoff_max`, and resets after success."""
     backoff_max: Duration = "1m"
@@ -149,8 +151,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """One or several persistent volumes for each copy, which then always runs on the same host. The default of `role`
     is then the service's name if you may use that role, and that of `update.order` is `stop-first`."""
     mounts: tuple[str, ...] = ()
-    """Other persistent volumes of the service's role, also those that another service is using, as `VOLUME:NAME` in the
-    sandbox or, with an image, `VOLUME:PATH[:ro]`. All copies run on their host."""
+    """Other persistent volumes of the service's role, including volumes that another service is using, as `VOLUME:NAME`
+    in the sandbox or, with an image, `VOLUME:PATH[:ro]`. All copies run on the volumes' host."""
 
     def with_instances(self, instances: int) -> ServiceSpec:
         """This spec with so many copies, or as near to that as its table `scale` allows."""
@@ -237,8 +239,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         self.update.check(f"{where}.update")
         if any(self.name in shape.restarts_with() for shape in (self, *self.sidecar)):
             raise InvalidInput(
-                f"{where}: it would be restarted whenever its own copies change; name {self.name} only in a template "
-                "whose on_change is a signal or 'nothing'"
+                f"{where}: the service would be restarted whenever its own copies change; name {self.name} only in a "
+                "template whose on_change is a signal or 'nothing'"
             )
 
         check_range(self.min_instances or 0, 0, MAX_COPIES, f"{where}.min_instances")

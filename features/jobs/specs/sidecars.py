@@ -41,7 +41,7 @@ class SidecarSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One sidecar. It sees the main task's ports, index and item in its environment."""
 
     name: str
-    """Unique among the task's sidecars. Its task id is `MAIN_TASK:NAME`."""
+    """The sidecar's name, unique among the task's sidecars. Its task id is `MAIN_TASK:NAME`."""
     cpus: Amount = 0.1
     """The cores that the sidecar requests, in addition to the main task's."""
     kill_grace: Duration = "10s"
@@ -81,13 +81,13 @@ class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """One init step. It has the variables, secrets, files, user, umask and container of its task."""
 
     name: str
-    """Unique among the task's steps and sidecars. Its task id is `MAIN_TASK:NAME`."""
+    """The step's name, unique among the task's steps and sidecars. Its task id is `MAIN_TASK:NAME`."""
     command: tuple[str, ...] = ()
     """The program and its arguments. Give this or `shell`, or only an `image`."""
     shell: str = ""
     """A line that `/bin/sh -c` runs."""
     image: str = ""
-    """Another image than the task's."""
+    """The step's image, if it differs from the task's image."""
     env: dict[str, str] = {}
     """Further environment variables."""
     cpus: Amount = 0.1
@@ -139,9 +139,9 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A task that may have sidecars."""
 
     sidecar: tuple[SidecarSpec, ...] = ()
-    """Up to 10 further commands that start and end with each task, on its host. If one fails, the task fails."""
+    """Up to 10 further commands that start and end with each task, on its host. If a sidecar fails, the task fails."""
     init: tuple[InitSpec, ...] = ()
-    """Up to 10 commands that run in order before each task and its sidecars. If one fails, the task fails."""
+    """Up to 10 commands that run in order before each task and its sidecars. If a step fails, the task fails."""
 
     def members(self) -> tuple[SidecarSpec, ...]:
         """Return the other tasks of its group: the init steps, then the sidecars."""

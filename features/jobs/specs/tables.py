@@ -46,11 +46,11 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """A persistent volume for each copy."""
 
     name: str
-    """The volume's name. That of copy N is `SERVICE.NAME.N`."""
+    """The volume's name. The volume of copy N is called `SERVICE.NAME.N`."""
     size: Size
     """The size of each copy's volume."""
     path: str = ""
-    """Where the copy sees it: a name in its sandbox or, with an image, any path. Default: `name`."""
+    """Where the copy sees the volume: a name in its sandbox or, with an image, any path. Default: `name`."""
     disk: str = ""
     """The directory of an additional disk of the hosts. Default: the disk of their work directories."""
 
@@ -69,7 +69,7 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         if problem:
             raise InvalidInput(f"volume.name: {problem}")
         if not 0 < self.size_milli <= MAX_SCALAR_MILLI:
-            raise InvalidInput(f"volume.size: {shown(self.size)} is not a size; write one like '10GiB'")
+            raise InvalidInput(f"volume.size: {shown(self.size)} is not a size; write a value like '10GiB'")
 
         check_text(self.path, "volume.path")
         if self.disk and not self.disk.startswith("/"):
@@ -81,7 +81,7 @@ def check_volumes(volumes: Sequence[VolumeTable], service: str, instances: int) 
     for volume in volumes:
         volume.check(service)
     if len({volume.name for volume in volumes}) < len(volumes):
-        raise InvalidInput("volume.name: used twice; give each volume its own")
+        raise InvalidInput("volume.name: used twice; give each volume its own name")
 
     most = MAX_COPIES // len(volumes)
     if instances > most:
@@ -295,7 +295,7 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
             is_fixed, number, _, protocol, _ = _parse_published(text, f"{where}.publish")
             if (is_fixed, number, protocol) in seen:
                 port = shown(text.split(":")[-2])
-                raise InvalidInput(f"{where}.publish: {port} is there twice for {protocol}: let each lead to one place")
+                raise InvalidInput(f"{where}.publish: {port} is there twice for {protocol}: publish each port once")
             seen.add((is_fixed, number, protocol))
         named = {number for is_fixed, number, _ in seen if is_fixed}
         return [port for port in range(MAX_PORT, MAX_PORT - 2 * MAX_PORTS - 1, -1) if port not in named]

@@ -27,7 +27,8 @@ class TemplateTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     source: str = ""
     """A file of the submitting host with the template."""
     on_change: str = ""
-    """What follows a change of the text: a signal such as `HUP`, `nothing`, or a service's default, `restart`."""
+    """What happens to the task when the file's text changes: a signal such as `HUP`, `nothing`, or a service's default,
+    `restart`."""
 
     def to_template(self) -> Template:
         number = SIGNALS.get(self.on_change.upper().removeprefix("SIG"), 0)

@@ -33,7 +33,10 @@ def worker_specs(batch: BatchSpec) -> list[ServiceSpec]:
 
     driver = batch.task[0]
     if len(batch.task) > 1 or (driver.instances > 1 and not driver.gang):
-        raise InvalidInput("task: a batch with services has one driver, a single task or a gang; submit the rest apart")
+        raise InvalidInput(
+            "task: a batch with services has one driver, a single task or a gang; submit the other tasks as a "
+            "separate batch"
+        )
     if driver.exclusive:
         raise InvalidInput("task[0].exclusive: a driver is placed together with its services; leave it out")
 
@@ -42,7 +45,7 @@ def worker_specs(batch: BatchSpec) -> list[ServiceSpec]:
         try:
             spec = _checked(table)
             if spec.name in specs:
-                raise InvalidInput("name: used twice; give each service its own")
+                raise InvalidInput("name: used twice; give each service its own name")
         except InvalidInput as error:
             rest = re.sub(r"^service(\.|(?=:))", "", str(error))
             separator = "" if rest.startswith(":") else "."

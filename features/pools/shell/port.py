@@ -82,7 +82,7 @@ def _call_provider(call: CallProvider, token: Token, timeout_s: float) -> Provid
     try:
         return perform(call, token, timeout_s)
     except ProviderError as error:
-        text = str(error) or "it failed without a word"
+        text = str(error) or "the provider failed without an error message"
     except Exception as error:  # noqa: BLE001 - whatever a provider's library raises belongs in `status`
         text = f"{type(error).__name__}: {error}"
 

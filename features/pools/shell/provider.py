@@ -76,7 +76,7 @@ def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, s
         printed = os.pread(output.fileno(), MAX_OUTPUT_BYTES + 1, 0)
 
     if len(printed) > MAX_OUTPUT_BYTES:
-        raise ProviderError(f"it printed more than {MAX_OUTPUT_BYTES >> 20} MiB")
+        raise ProviderError(f"the provider printed more than {MAX_OUTPUT_BYTES >> 20} MiB")
     return printed.decode(errors="replace")
 
 

@@ -40,7 +40,9 @@ class Folder:
         self._ignored: list[str] = []
         try:
             if not self._top.is_dir():
-                raise InvalidInput(f"{self._where}: is no directory of this host; for one on the task's host, use cwd")
+                raise InvalidInput(
+                    f"{self._where}: is no directory of this host; for a directory on the task's host, use cwd"
+                )
             with activity(f"listing the files of {path}"):
                 self._add_repository(Path())
         except OSError as error:

@@ -211,11 +211,11 @@ class ResultsPort:
             if isinstance(result, ArchiveAnswer):
                 then(result)
             elif isinstance(request, SaveResults):
-                refused = {piece.container_id: f"a master cannot store them: {result}" for piece in request.pieces}
+                refused = {piece.container_id: f"a master cannot store the files: {result}" for piece in request.pieces}
                 saved = ResultsSaved(request.operation_id, tuple(refused.items()))
                 then(ArchiveAnswer(question.client, question.principal, saved))
             elif isinstance(request, SendWorkdir):
-                then(_workdir_saved(question, request, f"a master cannot store them: {result}"))
+                then(_workdir_saved(question, request, f"a master cannot store the files: {result}"))
             else:
                 then(None)
 

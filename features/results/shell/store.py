@@ -35,8 +35,8 @@ from ..workdirs import INCOMPLETE, WORKDIRS
 ROW_BYTES = 200
 """What a piece counts besides its path and content."""
 MAX_POSITION = 1 << 62
-FULL = "the masters have no room for them (results_max_bytes)"
-TEAM_FULL = "their team has no room left in its half of the masters' results_max_bytes"
+FULL = "the masters have no room for the files (results_max_bytes)"
+TEAM_FULL = "the job's team has no room left in its half of the masters' results_max_bytes"
 UNCLAIMED_US = 1_800_000_000
 """A workdir that no job names is kept this long in any case. Its job may be about to be submitted."""
 _NO_JOB = FrameworkId("")

@@ -107,7 +107,7 @@ def test_only_the_tasks_that_would_outlast_the_host_wait(clock_offset_s: int) ->
     job = submit_three_lengths(sim)
     sim.run(5)
     assert sorted(row["task_id"] for row in rows(sim, "tasks")) == ["open.0", "short.0"]
-    assert "end before its time limit" in wait_text(sim, job)
+    assert "end before the job's time limit" in wait_text(sim, job)
 
     sim.add_agent()
     sim.until(lambda: has_finished(sim, job), 60)

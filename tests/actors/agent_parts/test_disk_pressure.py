@@ -86,7 +86,7 @@ def test_nobody_is_ended_for_what_others_wrote(bench: Bench) -> None:
     bench.port(FULL)
 
     (condition,) = only(Pong, measured(bench, a=10)).conditions
-    assert "what runs here takes little of it" in condition.text
+    assert "the tasks use little of this disk" in condition.text
     assert bench.port(FULL) == []
     bench.now_us += MEASURE_AGAIN_US
     assert kinds(bench.port(FULL)) == [MeasureSandboxes]

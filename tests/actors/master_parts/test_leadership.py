@@ -165,7 +165,7 @@ def test_a_full_table_refuses_by_name() -> None:
     assert (
         refused.reason,
         refused.text,
-    ) == ("full", "1 operations wait for the registry, the most that may; ask again")
+    ) == ("full", "1 operations wait for the registry, which is the limit; ask again")
 
 
 def test_whoever_went_away_meanwhile_is_not_taken_for_connected() -> None:

@@ -286,8 +286,8 @@ def test_why_tells_what_stands_in_a_frameworks_way() -> None:
         "No host is connected",
         "It has 1 offer to answer",
         "It asks for more resources",
-        "It has suppressed offers for all its roles: it must revive to get some",
-        "It is not connected: nothing is offered until it subscribes again",
+        "It has suppressed offers for all its roles: its scheduler must revive offers to get more",
+        "Its scheduler is not connected: nothing is offered until the scheduler subscribes again",
     ]
     assert [(row["kind"], row["hostname"], row["reason"]) for row in rows[1:]] == [("agent", "a", "taken")]
 

@@ -396,7 +396,9 @@ def test_too_many_tasks_of_one_framework_are_errors() -> None:
 
     world.launch(framework, world.offers(), task("t1"), task("t2"))
 
-    assert [text for _, _, _, text in drops(world)] == ["The job has 1 tasks, the most it may"]
+    assert [text for _, _, _, text in drops(world)] == [
+        "The job has 1 tasks, which is the limit; wait for tasks to end"
+    ]
 
 
 # -- custom executors

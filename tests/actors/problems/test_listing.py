@@ -248,7 +248,7 @@ def test_the_advice_comes_from_the_known_cause() -> None:
     ask(sim, CordonAgent(OperationId("d"), host["agent_id"], drain=Drain(force=True)), "cluster")
     sim.run(20)
     (problem,) = (row for row in rows(sim, "problems") if row["title"].startswith("db "))
-    assert problem["text"] == f"Its volume is on {host['hostname']}, which is drained."
+    assert problem["text"] == f"The task's volume is on {host['hostname']}, which is drained."
     assert problem["command"] == f"mesos-actor uncordon {host['hostname']}"
 
 

@@ -143,7 +143,7 @@ def test_a_task_that_waits_for_a_port_or_a_relation_starts_when_their_holder_end
     sim.run(6)
 
     assert table(sim) == ["choosy resources 10"]
-    assert "ahead of it" not in json.dumps(rows(sim, "why", framework_id=job))
+    assert "ahead in the queue" not in json.dumps(rows(sim, "why", framework_id=job))
 
 
 def test_a_job_that_turns_free_room_down_is_promised_no_start(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -154,7 +154,7 @@ def test_a_job_that_turns_free_room_down_is_promised_no_start(monkeypatch: pytes
     for _ in range(3):
         sim.run(4)
         assert table(sim) == ["choosy declined -"]
-    assert "ahead of it" not in json.dumps(rows(sim, "why", framework_id=job))
+    assert "ahead in the queue" not in json.dumps(rows(sim, "why", framework_id=job))
 
 
 def test_a_new_nice_value_reorders_without_a_kill_and_outlasts_the_leader() -> None:

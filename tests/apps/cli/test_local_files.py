@@ -88,7 +88,7 @@ def test_the_same_content_is_the_same_text(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("uri", "text"),
     [
-        ("missing", "'missing': No such file or directory: missing; a relative path is one of this host"),
+        ("missing", "'missing': No such file or directory: missing; a relative path names a file of this host"),
         ("big", "'big' has more than 4 MiB"),
         ("directory", "'directory' has more than 4 MiB, packed if it is a directory.*most is '.git'"),
         ("pipe", "'pipe' is neither a file nor a directory"),

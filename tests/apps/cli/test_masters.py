@@ -309,7 +309,7 @@ def test_masters_that_wait_say_for_whom(cli: Cli, replicas: Replicas) -> None:
 
     assert ended.status == 69
     assert ended.err.splitlines()[:2] == [
-        "h1:5050 waits for h3:5050: start those, in a new cluster with --initialize, after an import without it",
+        "h1:5050 waits for h3:5050: start those masters, with --initialize in a new cluster but not after an import",
         "h2:5050 has a new disk and no vote until the others, as a majority, let it in; missing: h3:5050",
     ]
     assert ended.lines[3].split()[:3] == ["h3:5050", "no", "answer"]
@@ -324,7 +324,7 @@ def test_nobody_answers(cli: Cli, replicas: Replicas) -> None:
 def test_a_client_without_the_clusters_key_is_told_so(cli: Cli, replicas: Replicas) -> None:
     replicas.refusal = Refused("unauthorized", "The registry obeys holders of the cluster's key only")
 
-    failed(cli("masters"), 1, "the masters refuse to say how they stand: The registry obeys holders of")
+    failed(cli("masters"), 1, "the masters refuse to report their state: The registry obeys holders of")
     failed(cli("registry", "show"), 2, "h1:5050: The registry obeys holders of")
 
 
@@ -534,8 +534,11 @@ def test_export_from_a_disk_warns(cli: Cli, tmp_path: Path, monkeypatch: pytest.
     ended = cli("registry", "export", "--work-dir", str(tmp_path))
 
     assert (ended.status, ended.out, read) == (0, TEXT.decode(), [tmp_path / place])
-    assert "it may lack what a majority acknowledged without it, and may hold what never was acknowledged" in ended.err
-    assert "this one: term 3, index 40" in ended.err
+    assert (
+        "the backup may lack changes that the other masters acknowledged,"
+        " and may hold changes that were never acknowledged" in ended.err
+    )
+    assert "this disk: term 3, index 40" in ended.err
     assert "damaged, and read up to there: log-1, byte 9: a damaged record" in ended.err
 
 
@@ -619,7 +622,7 @@ def test_import_prepares_a_cluster_of_one_host(
         ("master/registry/log-1", (), "was used by a master of several"),
         ("", ("--masters", "198.51.100.1,198.51.100.2,198.51.100.3"), "does not name this host"),
         ("", ("--masters", "127.0.0.1,198.51.100.2"), "are 2: an even number"),
-        ("", ("--masters", THREE), "names this host 3 times; say which one this is with --port"),
+        ("", ("--masters", THREE), "names this host 3 times; say which master this is with --port"),
         ("", ("--masters", "127.0.0.1", "--as", "leader"), "--as: 'leader' is not a choice"),
     ],
 )

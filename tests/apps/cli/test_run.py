@@ -320,6 +320,6 @@ def test_a_run_on_a_busy_cluster_says_how_to_find_out_why(capfd: Capture) -> Non
 
     assert capfd.readouterr().err.endswith(
         f"waiting for a host with room; see: mesos-actor why {id_number(second.framework_id)}\n"
-        "mesos-actor: place 1 of 1: it waits for running tasks to end; "
-        "its start depends on a task without a time limit\n"
+        "mesos-actor: place 1 of 1: the job waits for running tasks to end; "
+        "the start depends on a task without a time limit\n"
     )

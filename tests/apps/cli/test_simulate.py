@@ -37,7 +37,7 @@ def test_runs_are_counted_with_what_came_about(tmp_path: Path) -> None:
 
     assert ended.returncode == 0, ended
     assert ended.stdout.startswith("3 runs, ")
-    assert "faults that came about: " in ended.stdout and "rare branches taken: " in ended.stdout
+    assert "faults that occurred: " in ended.stdout and "rare branches taken: " in ended.stdout
     assert list(tmp_path.iterdir()) == []
 
 

@@ -154,7 +154,7 @@ def test_only_some_instances_run() -> None:
         (["submit", "a.toml", "--max-running", "3"], "--max-running is for a command after --"),
         (
             ["submit", "--again", "x", "--shell"],
-            "--shell cannot be changed in a batch that is run again; these can: --cpus",
+            "--shell cannot be changed in a batch that is run again; you can change: --cpus",
         ),
         (["submit", "/etc/hostname"], "hostname:1: cannot be read as TOML or JSON"),
         (["run", "--", "echo 1", "echo 2"], "'echo 1' is one word, and no program's name; leave out the quotes"),

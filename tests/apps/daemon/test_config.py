@@ -335,7 +335,7 @@ def test_resources_and_attributes_may_lie_in_files(tmp_path: Path) -> None:
         ),
         (
             {"agent.update_retry_max": "1s"},
-            "10000 is above update_retry_max_ms, 1000; lower the one or",
+            "10000 is above update_retry_max_ms, 1000; lower the first setting or",
         ),
         ({"agent.hostname": "x"}, "is not an option"),
         ({"agent.images_max_bytes": 0}, "0 is out of range; write a number from 1 to"),
@@ -500,7 +500,7 @@ def test_a_process_is_a_master_when_its_own_address_is_in_the_list(
     ("options", "words"),
     [
         ({"as": "agent"}, "as: 'agent' has no master to join; add --masters HOST:PORT"),
-        ({"masters": "h1:1,h1:2"}, "names this host 2 times; say which one this is with --port, or --as agent"),
+        ({"masters": "h1:1,h1:2"}, "names this host 2 times; say which master this is with --port, or --as agent"),
     ],
 )
 def test_a_process_that_cannot_know_what_it_is_says_so(options: dict[str, object], words: str) -> None:

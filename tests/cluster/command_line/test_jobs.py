@@ -155,8 +155,8 @@ def test_a_waiting_job_shows_its_place_and_can_be_moved(bare: Cluster) -> None:
     submit("early")
     submit("late", "--nice", "-3")
     until(lambda: places() == {"late": 1, "early": 2}, "the lower nice value is first")
-    assert "place 1 of 2: it waits for running tasks to end; planned start in 1h" in bare.ok("show", "late")
-    assert "place 2 of 2: jobs ahead of it go first; estimated start in 2h" in bare.ok("why", "early")
+    assert "place 1 of 2: the job waits for running tasks to end; planned start in 1h" in bare.ok("show", "late")
+    assert "place 2 of 2: jobs ahead in the queue go first; estimated start in 2h" in bare.ok("why", "early")
     assert "~2h" in bare.ok("jobs") and "100.0 %" in bare.ok("shares")
 
     bare.ok("update", "early", "--top")

@@ -141,7 +141,7 @@ def test_a_client_with_another_clusters_key_is_told_what_to_check(shared: Cluste
     for arguments in (("status", *mine), ("run", *mine, "--", "true"), ("kill", *mine, "t.0")):
         ended = shared.cli(*arguments)
         assert ended.status == 69, ended
-        assert "is this its key" in ended.err, ended
+        assert "is this the cluster's key" in ended.err, ended
         assert len(ended.err.splitlines()) == 1, ended
 
 

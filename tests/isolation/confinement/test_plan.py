@@ -107,7 +107,7 @@ def changed(**changes: Any) -> Confinement:
 @pytest.mark.parametrize(
     ("plan", "text"),
     [
-        (Confinement(hostname="a_b"), "hostname: 'a_b' cannot be one"),
+        (Confinement(hostname="a_b"), "hostname: 'a_b' is not a host name: use"),
         (Confinement(hostname="x" * 65), "at most 64 letters"),
         (changed(root="/"), "root: '/' is the host's own"),
         (changed(root="image"), "root: 'image' cannot be used: give an absolute path"),

@@ -417,5 +417,5 @@ def test_allowed_devices_pass_the_filter_and_enter_images(kernel: Recorder, tmp_
 
 
 def test_docker_engine_refuses_gpus() -> None:
-    with pytest.raises(CommandError, match="gpus: a container of Docker Engine gets none"):
+    with pytest.raises(CommandError, match="gpus: a container of Docker Engine gets no GPU"):
         engine_limits(Resources.of(gpus=1), NO_LIMITS)

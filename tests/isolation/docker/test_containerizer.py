@@ -465,7 +465,7 @@ def test_container_that_somebody_else_removed_is_told_as_unknown(
 
     exited = bench.expect(ContainerExited, A)
     assert (exited.exit_status, exited.signal) == (None, None)
-    assert "somebody removed it" in exited.text
+    assert "somebody removed the container" in exited.text
 
 
 def test_containers_of_another_agent_are_left_alone(bench: Any, engine: PretendedEngine) -> None:

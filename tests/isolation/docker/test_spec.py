@@ -135,7 +135,7 @@ def test_limits_of_processes_are_ulimits() -> None:
         {"Name": "nofile", "Soft": 1, "Hard": 2},
         {"Name": "core", "Soft": -1, "Hard": -1},
     ]
-    with pytest.raises(CommandError, match="rlimits: 'as' is none that Docker Engine sets; leave it out"):
+    with pytest.raises(CommandError, match="rlimits: 'as' is not a limit that Docker Engine sets; leave it out"):
         engine_ulimits((RLimit("as", 1, 1),))
     with pytest.raises(CommandError, match="rlimits: there is no resource limit 'x'"):
         engine_ulimits((RLimit("x", 1, 1),))

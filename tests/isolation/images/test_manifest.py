@@ -121,7 +121,7 @@ def test_configuration_with_nulls_is_as_good_as_an_empty_one() -> None:
         (b'{"rootfs": {"diff_ids": ["x"]}}', "'x' is not a sha256"),
         (b'{"config": {"Cmd": "sh"}}', "Expected `array"),
         (b'{"config": {"Cmd": ["a\\u0000"]}}', "a NUL character"),
-        (b"[" * 100_000, "not what it should be"),
+        (b"[" * 100_000, "malformed"),
     ],
 )
 def test_bad_configuration(text: bytes, error: str) -> None:

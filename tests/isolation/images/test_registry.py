@@ -267,8 +267,8 @@ def test_redirected_layer_is_fetched_without_our_token(pull: Pull, registry: Reg
 @pytest.mark.parametrize(
     ("location", "text"),
     [
-        ("file:///etc/passwd", "sends us on to 'file:///etc/passwd', which is not https"),
-        ("/v2/team/app/manifests/v1", "sends us on more than 5 times"),
+        ("file:///etc/passwd", "redirects to 'file:///etc/passwd', which is not https"),
+        ("/v2/team/app/manifests/v1", "redirects more than 5 times"),
     ],
 )
 def test_bad_redirections(pull: Pull, registry: Registry, location: str, text: str) -> None:

@@ -169,8 +169,8 @@ def test_index_chooses_this_platform(tmp_path: Path) -> None:
     ("name", "content", "text"),
     [
         ("oci-layout", b"{}", "imageLayoutVersion is ''"),
-        ("oci-layout", b"[1]", "is not what it should be"),
-        ("index.json", b"{", "is not what it should be"),
+        ("oci-layout", b"[1]", "is malformed"),
+        ("index.json", b"{", "is malformed"),
         ("index.json", b'{"schemaVersion": 2, "manifests": []}', "0 images: say which"),
         ("index.json", b'{"schemaVersion": 2, "manifests": [{"digest": "sha256:../..", "size": 1}]}', "not a sha256"),
         ("index.json", b'{"schemaVersion": 2, "manifests": [{"digest": "md5:00", "size": 1}]}', "not a sha256"),
@@ -200,7 +200,7 @@ def test_bad_archives(tmp_path: Path) -> None:
     assert "1 layers, but its configuration knows 0" in resolve_error(
         saved(tmp_path, named('[{"Config": "c", "Layers": ["x"]}]', member("c", b"{}")))
     )
-    assert "not what it should be" in resolve_error(saved(tmp_path, named('[{"Config": 1}]')))
+    assert "malformed" in resolve_error(saved(tmp_path, named('[{"Config": 1}]')))
     assert "'manifest.json'; `podman import` makes" in resolve_error(saved(tmp_path, archive(member("x", b""))))
     layout = saved(tmp_path, archive(member("oci-layout", b"")))
     assert f"it has no file 'manifest.json'; name it oci-archive:{tmp_path}/saved.tar" in resolve_error(layout)

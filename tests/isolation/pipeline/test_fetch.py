@@ -137,7 +137,7 @@ def test_wrong_content_is_not_cached_and_a_query_is_not_shown(server: Server, tm
     server.responses.append(OK + b"right")
     uri = parse_uri(f"{server.url}/a%20b?token=secret#sha256={hashlib.sha256(b'right').hexdigest()}")
     sources = Sources(Downloads(ContainerSettings()))
-    with pytest.raises(FetchError, match="/a%20b': its content is another one"):
+    with pytest.raises(FetchError, match="/a%20b': the file has unexpected content"):
         fetch([uri], str(tmp_path), NEVER, sources=sources)
     fetch([uri, uri], str(tmp_path), NEVER, sources=sources)
     assert ((tmp_path / "a b").read_text(), len(server.paths)) == ("right", 2)
@@ -338,7 +338,7 @@ def test_file_that_travels_with_the_task_is_written_and_compared(sandbox: Path) 
     assert stat.S_IMODE((sandbox / "run.sh").stat().st_mode) == 0o755
     assert (sandbox / "empty").read_bytes() == b""
     assert stat.S_IMODE((sandbox / "empty").stat().st_mode) == 0o644
-    with pytest.raises(FetchError, match=f"uri 'other': its content is another one: its sha256 is {digest}"):
+    with pytest.raises(FetchError, match=f"uri 'other': the file has unexpected content: its sha256 is {digest}"):
         get(sandbox, Uri("other", data=b"content", sha256="0" * 64))
     assert not (sandbox / "other").exists()
 

@@ -146,7 +146,7 @@ def test_update_that_one_refuses_leaves_all_as_they_were() -> None:
 
 
 def test_limits_that_nobody_keeps_fail_the_launch() -> None:
-    with pytest.raises(IsolatorError, match=r"limits: this host cannot keep any, .*--isolation cgroups"):
+    with pytest.raises(IsolatorError, match=r"limits: this host cannot enforce limits, .*--isolation cgroups"):
         Isolation([Diary("1", [])]).prepare(launch(A, SLEEP, limits=TaskLimits(pids=1)), "/s")
 
 
@@ -287,5 +287,5 @@ def test_limits_fail_a_launch_of_the_process_containerizer(made: Made, tmp_path:
     bench.send(launch(B, Command(("cat", "x"), uris=(Uri(str(tmp_path / "x")),)), limits=TaskLimits(pids=3)))
     (tmp_path / "x").touch()
 
-    assert "limits: this host cannot keep any" in bench.expect(ContainerFailed, A).text
+    assert "limits: this host cannot enforce limits" in bench.expect(ContainerFailed, A).text
     assert bench.expect(ContainerFailed, B).reason in ("spawn", "fetch")

@@ -171,7 +171,7 @@ def test_launch_past_the_bound_fails(real: RealBench, make_launch: Launch, monke
     monkeypatch.setattr(process, "MAX_CONTAINERS", 1)
     real.send(make_launch(A, Command(("sleep", "100"))), make_launch("b.0", Command(("true",))))
 
-    assert "its bound" in real.expect(ContainerFailed, "b.0").text
+    assert "its limit" in real.expect(ContainerFailed, "b.0").text
 
 
 class Keys:

@@ -31,7 +31,7 @@ def test_pair_in_order_is_no_error_and_one_out_of_order_is(kinds: set[str], firs
     assert rlimits_error([RLimit(kind, soft, hard) for kind in kinds]) is None
     if soft != hard:
         for kind in kinds:
-            assert "lower the one or raise the other" in str(rlimits_error([RLimit(kind, hard, soft)]))
+            assert "lower the soft limit or raise the hard limit" in str(rlimits_error([RLimit(kind, hard, soft)]))
 
 
 @pytest.mark.parametrize(

@@ -87,8 +87,8 @@ def executor(**fields: Any) -> ExecutorInfo:
         ),
         (
             make(command=replace(TRUE, rlimits=(RLimit("core", 1, 0),))),
-            "Task's command has invalid 'rlimits': 'core' has a soft limit of 1 above its hard one of 0;"
-            " lower the one or raise the other",
+            "Task's command has invalid 'rlimits': 'core' has a soft limit of 1 above its hard limit of 0;"
+            " lower the soft limit or raise the hard limit",
         ),
         (
             make(command=replace(TRUE, umask=0o1000)),

@@ -16,7 +16,7 @@ const byName = new Intl.Collator("en", { numeric: true }).compare;
 const endOf = (bar) => bar.end_us ?? Infinity;
 
 const startText = (row) => (row.start_us ? `${row.planned ? "" : "about "}${clock(row.start_us, false)}, in ${span(row.start_us - nowUs())}` : "");
-const reasonText = (row) => row.text + (row.backfill_limit_ms ? `; with a time limit under ${span(row.backfill_limit_ms * 1000)} it would fit now` : "");
+const reasonText = (row) => row.text + (row.backfill_limit_ms ? `; with a time limit under ${span(row.backfill_limit_ms * 1000)} the job would fit now` : "");
 
 /** The facts of a job that waits. */
 export function placeFacts(ui, job) {

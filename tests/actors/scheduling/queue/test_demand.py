@@ -57,7 +57,7 @@ def test_an_agent_that_holds_no_task_of_any_shape_is_not_offered() -> None:
 
     assert agents(core) == ["a2"]
     assert reasons(core, F1) == [("a1", "too-small"), ("a2", "taken")]
-    assert "too little is free for any of its waiting tasks" in next(core.explain(F1, 0)).text
+    assert "too little is free for any of the job's waiting tasks" in next(core.explain(F1, 0)).text
 
 
 def test_no_more_agents_are_offered_than_the_demand_takes() -> None:

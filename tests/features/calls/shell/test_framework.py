@@ -566,7 +566,7 @@ def look(bench: Bench, *agents: dict[str, Any]) -> None:
     [
         ([], "there is no host; add one with: mesos-actor start"),
         ([{"cpus": 1, "mem": 9000}, {"cpus": 1.05, "mem": 100}], "with its worker needs 1.1 cpus, the most is 1.05"),
-        ([{"cpus": 1, "mem": 9000}, {"cpus": 2, "mem": 100}], "needs cpus:1.1;mem:164, and none has all of that"),
+        ([{"cpus": 1, "mem": 9000}, {"cpus": 2, "mem": 100}], "needs cpus:1.1;mem:164, and no host has all of that"),
         (
             [{"cpus": 1, "mem": 10}, {"cpus": 2, "mem": 164, "ports": "[1-9]"}],
             "all hosts are in use; see: mesos-actor",

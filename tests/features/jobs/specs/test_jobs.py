@@ -77,7 +77,7 @@ def test_a_umask_is_octal_and_holds_for_init_steps_too(text: str, umask: int | N
         (_batch(max_failures=1_000_001), r"max_failures: 1000001 is not from 0 to 1000000"),
         (
             {"name": "b", "task": [{"name": name, "command": ["x"], "instances": 600_000} for name in "ab"]},
-            "at most 1000000 instances, this one 1200000; split it",
+            "at most 1000000 instances, and this batch has 1200000; split it",
         ),
         (_batch(instances=-4), r"instances: -4"),
         (_batch(cpus=-1), "cpus"),
@@ -97,7 +97,10 @@ def test_a_umask_is_octal_and_holds_for_init_steps_too(text: str, umask: int | N
         (_batch(umask="1027"), "umask: '1027' is not three octal digits"),
         (_batch(umask="u=rwx"), "umask: 'u=rwx' is not three octal digits"),
         (_batch(umask=27), "umask.*put it in quotes"),
-        (_batch(rlimits={"nofile": "2:1"}), r"\(t\)\.rlimits: 'nofile' has a soft limit of 2 above its hard one of 1"),
+        (
+            _batch(rlimits={"nofile": "2:1"}),
+            r"\(t\)\.rlimits: 'nofile' has a soft limit of 2 above its hard limit of 1",
+        ),
         (_batch(rlimits={"files": 1}), r"\.rlimits: there is no resource limit 'files'; name one of as"),
         (
             _batch(ports=1, container={"network": "bridge", "publish": ["PORT1:80"]}),

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
-from mesos_actor.simulation.judge.record import Cordon, Stop, TroubleKind
+from mesos_actor.simulation.judge.record import Cordon, MoveOrder, Stop, TroubleKind
 from tests.cluster.separate_hosts import Host, wait_until
 from tests.release.lab_day.premises import AGENTS, DRAINED_HOST, STEADY_HOST, VANISHING_HOST, Premises
 
@@ -127,7 +127,10 @@ def hang_a_mount(premises: Premises) -> None:
 
 def move_volume(premises: Premises) -> None:
     target = "a3" if _find_host_of(premises, "db").name == "a2" else "a2"
-    # MOVE
+    order = MoveOrder(sent_s=premises.now_s(), volume="bio/db.data.0")
+    premises.record.moves.append(order)
+    premises.members["finn"].run(f"mesos-actor volume move db.data.0 --to {target}")
+    order.done_s = premises.now_s()
 
 
 def lose_host(premises: Premises) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from mesos_actor.simulation.judge.files import BatchFile
+from mesos_actor.simulation.judge.files import BatchFile, ServiceFile
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, Job, Process, Record
 
 SILENCE_S = 5
@@ -54,7 +54,13 @@ def _begin(job: Job, time_s: float, details: Sequence[str]) -> Process:
     host, job_id, task_id, index = details
     shape = job.file.group_of(task_id) if isinstance(job.file, BatchFile) else job.file
     assert shape is not None
+    volumes = {}
+    if isinstance(shape, ServiceFile) and shape.volume:
+        # No witness sees a copy being made. The database's rows show whether a move has kept the data.
+        volume = f"{shape.role}/{shape.name}.{shape.volume['name']}.{index}"
+        volumes[volume] = volume
     return Process(
+        volumes=volumes,
         job_id=job_id,
         task_id=task_id,
         index=int(index),
@@ -96,7 +102,7 @@ def _explain_silence(process: Process, last_seen_s: float, record: Record) -> No
 def add_history(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[str, str]) -> None:
     """Add the two things that no witness sees, as the cluster tells them.
 
-    One is which kills were preemptions or a drain's; the judge still checks their causes. The other is the room of
+    One is which kills were preemptions, a drain's or a move's; the judge still checks their causes. The other is the room of
     tasks without a job file, such as Spark's. `host_names` gives the machine for the name of a rented host.
     """
     judged = {job_id for job in record.jobs for job_id in job.ids}
@@ -130,4 +136,6 @@ def add_history(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[
 def _read_killer(message: str) -> EndedBy:
     if "PREEMPTED" in message:
         return EndedBy.PREEMPTION
+    if "volume" in message:
+        return EndedBy.MOVE
     return EndedBy.DRAIN if "drain" in message.lower() else EndedBy.SCHEDULER

@@ -167,6 +167,10 @@ class MasterFacts(HostFacts):
         if self._cluster.exclusive_tasks and self._is_exclusive(task):
             slots = slots_of(is_exclusive=True, is_on_every_host=False)
         unlisted = ranges.canonical((port, port) for port in unlisted_ports) if unlisted_ports else ()
+
+        # Any job may claim the room of an elastic copy that is stopping, so the plans of earlier jobs must count on it.
+        is_ending = agent.is_ending(task)
+        is_yielding = is_ending and owner.runs_until_stopped and owner.job.is_elastic
         return Occupant(
             owner.job,
             "task",
@@ -175,8 +179,8 @@ class MasterFacts(HostFacts):
             since_us=task.running_since_us,
             time_limit_us=task.summary.max_completion_ms * 1_000,
             runs_until_stopped=owner.runs_until_stopped,
-            is_ending=agent.is_ending(task),
-            is_preempted=task.killed_by == PREEMPTION,
+            is_ending=is_ending,
+            is_preempted=is_yielding or task.killed_by == PREEMPTION,
             number=task.number,
             subject=task,
         )

@@ -174,7 +174,7 @@ def test_two_masters_that_name_each_other_make_no_storm() -> None:
 @pytest.mark.parametrize(
     "message", [Refused("unauthorized", "who?"), Refused("invalid", "who?", fatal=True), ShutdownAgent("who?")]
 )
-def test_an_agent_that_may_not_take_part_ends(message: Message) -> None:
+def test_a_refused_agent_exits(message: Message) -> None:
     bench = Bench()
 
     bench.tell(M1, message)
@@ -231,7 +231,7 @@ def test_a_copied_work_directory_is_a_new_agent_that_says_nothing_of_the_others_
         assert "work_directory_copied" not in Bench(msgspec.structs.replace(settings, moved=False), same.disk).logged()
 
 
-def test_an_agent_that_is_refused_names_what_runs_on(bench: Bench) -> None:
+def test_a_refused_agent_names_its_running_containers(bench: Bench) -> None:
     containers = [start(bench, command(f"t{number}")) for number in range(2)]
 
     bench.tell(M1, ShutdownAgent("not wanted"))
@@ -280,7 +280,7 @@ def test_only_the_master_is_obeyed(bench: Bench, principal: str) -> None:
     assert bench.tell(EXECUTOR, ContainerExited(ContainerId("c"), 0), principal) == []
 
 
-def test_what_runs_here_is_what_a_new_master_was_told(bench: Bench) -> None:
+def test_running_tasks_match_the_report_to_a_new_master(bench: Bench) -> None:
     """Cut off, it has asked another master; then an order of the one that it left arrives. (Found by `mesos-actor
     chaos`: the new master answered the framework's question with GONE, and the task ran.)"""
     start(bench, command("known"))
@@ -319,7 +319,7 @@ def test_an_order_of_the_master_that_is_being_asked_waits_for_its_answer(
 
 
 @pytest.mark.parametrize("why", ["link", "condition", "many"])
-def test_an_order_that_waited_may_come_to_nothing(why: str) -> None:
+def test_a_postponed_order_may_be_discarded(why: str) -> None:
     bench = Bench()
     tasks = [command(f"t{number}") for number in range(MAX_QUEUED_TASKS + 1 if why == "many" else 1)]
     bench.tell(M1, run(*tasks))
@@ -385,7 +385,7 @@ def test_a_single_master_that_calls_itself_otherwise_than_we_do_is_found_after_e
         assert (bench.agent.registration.connected, bench.agent.registration.master) == (True, M1)
 
 
-def test_a_master_of_the_past_is_told_of(bench: Bench) -> None:
+def test_a_master_with_a_stale_term_is_logged(bench: Bench) -> None:
     bench.lose("tcp://10.0.0.1:5050")
     bench.fire("register")
 
@@ -437,7 +437,7 @@ def test_a_lost_master_pauses_updates_and_coming_back_sends_them_again(bench: Be
     assert updates(bench.tell(M1, registered())) == [("t", "RUNNING", ""), ("t", "FINISHED", "")]
 
 
-def test_what_is_missing_is_dropped_reliably_and_once(bench: Bench) -> None:
+def test_a_missing_task_is_reported_as_dropped_exactly_once(bench: Bench) -> None:
     start(bench, command("here"))
     missing = registered(missing_tasks=((F, TaskId("here")), (F, TaskId("gone"))))
 
@@ -453,7 +453,7 @@ def test_what_is_missing_is_dropped_reliably_and_once(bench: Bench) -> None:
 # -- the life of a command task -------------------------------------------------------------------------------------
 
 
-def test_a_task_is_kept_before_its_container_is_asked_for(bench: Bench) -> None:
+def test_a_task_is_persisted_before_its_container_is_launched(bench: Bench) -> None:
     messages = bench.tell(M1, run(command("t")))
 
     launched = only(LaunchContainer, messages)
@@ -534,7 +534,7 @@ def test_the_same_task_twice_is_launched_once(bench: Bench) -> None:
     assert bench.tell(M1, run(command("t"), command("t"))) == []
 
 
-def test_news_of_unknown_containers_is_put_to_rest(bench: Bench) -> None:
+def test_reports_of_unknown_containers_are_dismissed(bench: Bench) -> None:
     assert bench.port(ContainerStarted(ContainerId("x"), 1)) == [KillContainer(ContainerId("x"), 0)]
     assert bench.port(ContainerExited(ContainerId("x"), 1)) == [ForgetContainer(ContainerId("x"))]
     assert bench.port(ContainerFailed(ContainerId("x"), "spawn", "")) == [ForgetContainer(ContainerId("x"))]
@@ -644,9 +644,7 @@ def test_killing_a_running_task_is_told_before_and_after(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize(("reached", "told"), [(True, "KILLED"), (False, "FINISHED")])
-def test_what_is_killed_has_not_finished_unless_it_had_before_the_kill_came(
-    bench: Bench, reached: bool, told: str
-) -> None:
+def test_a_killed_task_is_finished_only_if_it_ended_before_the_kill(bench: Bench, reached: bool, told: str) -> None:
     container = start(bench, command("t", max_completion_ms=5_000))
     bench.tell(M1, kill("t", 9_000))
     assert bench.fire(f"completion:{container}") == [KillContainer(container, 3_000)]
@@ -663,14 +661,14 @@ def test_a_task_killed_during_launch_never_runs_for_its_framework(bench: Bench) 
     assert updates(ended) == [("t", "KILLED", "TASK_KILLED_DURING_LAUNCH")]
 
 
-def test_killing_what_nobody_knows_is_answered_without_an_id(bench: Bench) -> None:
+def test_killing_an_unknown_task_is_answered_without_an_update_id(bench: Bench) -> None:
     update = only(Update, bench.tell(M1, kill("t")))
 
     assert (update.status.state, update.status.reason) == (TaskState.DROPPED, Reason.EXECUTOR_TERMINATED)
     assert update.status.update_id == ""
 
 
-def test_who_had_a_task_killed_is_remembered_with_its_end(bench: Bench) -> None:
+def test_the_principal_of_a_kill_is_stored_with_the_tasks_end(bench: Bench) -> None:
     container = start(bench, command("t"))
     bench.tell(M1, KillTask(Term(3), F, TaskId("t"), killed_by=Principal("ann")))
     acknowledge_all(bench, bench.port(ContainerExited(container, None, 15, killed=True)))
@@ -737,11 +735,11 @@ def test_only_the_executors_own_key_speaks_for_it(bench: Bench) -> None:
     assert bench.tell(EXECUTOR, news("a", TaskState.FINISHED, "1"), "executor:another") == []
 
 
-def test_an_unknown_executor_is_sent_home(bench: Bench) -> None:
+def test_an_unknown_executor_is_shut_down(bench: Bench) -> None:
     assert bench.tell(EXECUTOR, register_executor(ContainerId("x"))) == [ShutdownYourself(0)]
 
 
-def test_an_executors_news_is_kept_forwarded_and_answered(bench: Bench) -> None:
+def test_an_executors_update_is_persisted_forwarded_and_acknowledged(bench: Bench) -> None:
     with_executor(bench, custom("a"))
 
     messages = bench.tell(EXECUTOR, news("a", TaskState.RUNNING, "n1"))
@@ -762,7 +760,7 @@ def test_an_executor_that_says_staging_is_shut_down(bench: Bench) -> None:
     assert bench.tell(EXECUTOR, news("a", TaskState.STAGING, "1")) == [ShutdownYourself(5_000)]
 
 
-def test_states_that_are_not_an_executors_to_tell_change_nothing(bench: Bench) -> None:
+def test_states_that_an_executor_may_not_report_are_ignored(bench: Bench) -> None:
     with_executor(bench, custom("a"))
 
     assert bench.tell(EXECUTOR, news("a", TaskState.GONE, "1")) == [ExecutorAcknowledged(TaskId("a"), "1")]
@@ -952,7 +950,7 @@ def test_an_agent_that_is_not_told_what_runs_takes_part_and_launches_nothing(ben
         (True, None, [("t", "FAILED", "EXIT_STATUS_UNKNOWN")]),
     ],
 )
-def test_what_became_of_a_task_meanwhile_is_told(
+def test_a_tasks_end_during_an_agent_restart_is_reported(
     bench: Bench, seen: bool, fate: RecoveredContainer | None, expected: list[tuple[str, str, str]]
 ) -> None:
     container = launch(bench, command("t"))
@@ -1168,13 +1166,13 @@ def test_completed_tasks_are_listed_in_pages(bench: Bench) -> None:
     ("query", "reason"),
     [(Query(OperationId(""), "secrets"), "invalid"), (Query(OperationId(""), "completed", {"x": "y"}), "invalid")],
 )
-def test_questions_that_make_no_sense_are_refused(bench: Bench, query: Query, reason: str) -> None:
+def test_invalid_queries_are_refused(bench: Bench, query: Query, reason: str) -> None:
     acknowledge_all(bench, bench.port(ContainerExited(launch(bench, command("a")), 0)))
 
     assert only(Refused, bench.tell(M1, query)).reason == reason
 
 
-def test_garbage_is_collected_but_never_of_what_runs(bench: Bench) -> None:
+def test_garbage_collection_spares_running_tasks(bench: Bench) -> None:
     container = start(bench, command("t"))
 
     assert bench.fire("gc") == [CollectGarbage(7 * 24 * 3600 * 1000, (container,))]

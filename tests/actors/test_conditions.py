@@ -56,7 +56,7 @@ def test_others_cannot_say_what_is_wrong_with_an_agent(bench: Bench) -> None:
     assert bench.agent.conditions.all == ()
 
 
-def test_what_was_on_its_way_is_dropped_and_nothing_that_runs_is_touched(bench: Bench) -> None:
+def test_a_blocking_condition_drops_launches_in_flight_and_spares_running_tasks(bench: Bench) -> None:
     launch(bench, command("before"))
     bench.port(ReportCondition("disk", "the disk is full", True))
 
@@ -91,7 +91,7 @@ def test_an_agent_that_launches_nothing_is_not_offered() -> None:
     assert [one.agent_id for one in world.offers()] == [agent_id]
 
 
-def test_it_stays_so_when_the_agent_comes_back_or_another_master_leads() -> None:
+def test_a_condition_survives_reregistration_and_failover() -> None:
     world = World()
     framework, agent_id = world.framework(), world.agent()
     for _ in range(2):
@@ -123,7 +123,7 @@ def test_operators_see_kind_text_and_age() -> None:
     assert refusal["text"] == "the host starts nothing: it is full (for 1 min)"
 
 
-def test_what_is_kept_of_conditions_is_bounded() -> None:
+def test_stored_conditions_are_bounded() -> None:
     long = Condition("k" * 1_000, "x" * 100_000, 1, True)
 
     kept = bounded((long,) * 100)

@@ -46,7 +46,7 @@ def tell(state: TaskState) -> Callable[..., None]:
     return lambda executor, task_id, *_: executor.update(task_id, state)
 
 
-def test_it_registers_again_and_again_until_answered() -> None:
+def test_the_executor_repeats_its_registration_until_answered() -> None:
     bench = Bench()
 
     effects = bench.start()
@@ -153,7 +153,7 @@ def test_an_agent_that_never_returns_is_given_up() -> None:
     assert isinstance(bench.timer("linger")[-1], Stop)
 
 
-def test_a_repeated_kill_troubles_the_author_only_when_it_leaves_less_time() -> None:
+def test_a_repeated_kill_reaches_the_callback_only_with_a_shorter_grace() -> None:
     bench = Bench(on_launch=tell(TaskState.RUNNING), on_kill=lambda *_: None)
     bench.register()
     bench.launch("t1")
@@ -167,7 +167,7 @@ def test_a_repeated_kill_troubles_the_author_only_when_it_leaves_less_time() -> 
     ]
 
 
-def test_an_agent_that_doubts_is_told_what_is_here() -> None:
+def test_the_executor_reports_its_tasks_when_the_agent_asks() -> None:
     bench = Bench()
     bench.register()
     bench.launch("t1")
@@ -204,7 +204,7 @@ def test_shutdown_reports_every_task_and_ends_when_the_agent_knows() -> None:
     assert isinstance(bench.get(ExecutorAcknowledged(TaskId("t1"), "e.c:e1"))[-1], Stop)
 
 
-def test_a_slow_author_is_stopped_within_the_grace() -> None:
+def test_a_slow_executor_is_stopped_within_the_grace_period() -> None:
     bench = Bench(on_shutdown=lambda e, _grace: None)
     bench.register()
 

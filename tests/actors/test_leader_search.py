@@ -29,7 +29,7 @@ def test_a_hint_is_followed_at_once() -> None:
     assert not search.follow(Address(""))
 
 
-def test_who_names_a_leader_that_was_just_lost_is_not_believed_for_a_round() -> None:
+def test_a_hint_to_a_just_lost_leader_is_ignored_for_a_round() -> None:
     search = LeaderSearch([A, B, C])
     search.follow(B)
     search.found()
@@ -61,7 +61,7 @@ def test_a_lost_leader_that_stands_in_no_list_is_believed_after_a_round() -> Non
     assert believed == [False, False, True]
 
 
-def test_a_lost_leader_that_speaks_is_there() -> None:
+def test_a_message_from_a_lost_leader_makes_it_a_candidate_again() -> None:
     search = LeaderSearch([A, B])
     search.lost()
     search.advance()

@@ -142,7 +142,7 @@ def bench() -> Bench:
     return bench
 
 
-def test_an_agent_owns_up_to_what_it_lacks_and_says_nothing_of_what_it_has(bench: Bench) -> None:
+def test_an_agent_reports_only_the_tasks_that_it_lacks(bench: Bench) -> None:
     start(bench, command("here"))
 
     question = ReconcileTasks(Term(3), ((F, TaskId("here")), (F, TaskId("lost"))), ((F, ExecutorId("e")),))
@@ -155,7 +155,7 @@ def test_an_agent_owns_up_to_what_it_lacks_and_says_nothing_of_what_it_has(bench
     assert [m for m in bench.tell(M1, question) if isinstance(m, Update)] == []  # that is under way
 
 
-def test_an_agent_names_whom_it_serves_in_its_answer_to_a_ping(bench: Bench) -> None:
+def test_a_pong_lists_the_agents_frameworks(bench: Bench) -> None:
     start(bench, command("t"))
 
     assert bench.tell(M1, Ping(Term(3))) == [Pong(AgentId("c-S1"), (F,))]
@@ -163,7 +163,7 @@ def test_an_agent_names_whom_it_serves_in_its_answer_to_a_ping(bench: Bench) -> 
     assert bench.tell(M1, Ping(Term(3))) == [Pong(AgentId("c-S1"), leaving=(F,))]
 
 
-def test_an_agent_that_was_written_off_ends_its_tasks_and_then_itself(bench: Bench) -> None:
+def test_a_removed_agent_ends_its_tasks_and_exits(bench: Bench) -> None:
     container = start(bench, command("t"))
 
     messages = bench.tell(M1, ShutdownAgent("gone", end_tasks=True))

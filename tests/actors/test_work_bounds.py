@@ -141,7 +141,7 @@ def cases() -> list[Any]:
 
 
 @pytest.mark.parametrize(("make", "cls"), cases())
-def test_no_message_costs_more_than_it_is_worth(make: Callable[[type[Message]], Stage], cls: type[Message]) -> None:
+def test_the_work_for_each_message_is_bounded(make: Callable[[type[Message]], Stage], cls: type[Message]) -> None:
     found = []
     for growth in make(cls).biggest.growths(cls):
         size = min(SIZE, growth.bound)

@@ -163,7 +163,7 @@ def test_container_sees_itself_alone(launcher: Launcher, image: Path, tmp_path: 
 @pytest.mark.parametrize(
     ("script", "code"), [("exit 7", 7), ("kill -9 $$", -9), ("kill -15 $$", -15), ("(sleep 1000 &) ; exit 0", 0)]
 )
-def test_end_is_the_commands_own(launcher: Launcher, image: Path, script: str, code: int) -> None:
+def test_the_exit_status_is_the_commands(launcher: Launcher, image: Path, script: str, code: int) -> None:
     assert launcher.run(whole(image), script) == (code, "")
 
 

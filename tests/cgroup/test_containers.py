@@ -35,7 +35,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import RealBench, launch
 from tests.isolation.conformance import (  # noqa: F401 - the tests themselves
     test_container_that_nobody_asks_for_is_killed,
-    test_exit_status_is_told,
+    test_exit_status_is_reported,
     test_kill_ends_it_by_term,
     test_kill_of_one_that_ignores_term_ends_it_after_the_grace,
     test_port_of_the_host_that_is_not_its_own_is_not_published,
@@ -176,7 +176,7 @@ def test_fork_bomb_stays_within_its_bound_and_dies_to_the_last(bench: LinuxBench
     bench.until(lambda: bench.names() == [], "its cgroup is removed")
 
 
-def test_whoever_forked_away_is_ended_with_the_command(bench: LinuxBench, kit: Kit) -> None:
+def test_daemonized_children_are_ended_with_the_command(bench: LinuxBench, kit: Kit) -> None:
     """Double-forked, in a session of its own, without our mark, outside of the sandbox: only the cgroup knows it."""
     bench.shell(A, "(cd / && env -i setsid sleep 1000 >/dev/null 2>&1 & echo $! ) ; exit 3")
 
@@ -360,7 +360,7 @@ def test_disk_swap_and_huge_pages_are_limited_as_asked(bench: LinuxBench, on_dis
     assert files() == expected
 
 
-def test_rate_of_what_is_no_disk_fails_the_launch(bench: LinuxBench) -> None:
+def test_an_io_limit_without_a_block_device_fails_the_launch(bench: LinuxBench) -> None:
     """This machine's own files come from its host."""
     bench.shell(A, "true", io_read_bytes=MIB)
 

@@ -213,7 +213,7 @@ def bench(engine: Engine, tmp_path: Path) -> Iterator[Bench]:
     found.close()
 
 
-def test_containers_end_as_they_end(bench: Bench) -> None:
+def test_container_exit_statuses_are_reported(bench: Bench) -> None:
     """Several at once: each costs seconds in an emulated machine."""
     volume = Volume(str(bench.work_dir / "volumes" / "data"), "/data", True)
     bench.launch(
@@ -287,7 +287,7 @@ def test_restarted_agent_finds_its_containers_and_removes_the_others(bench: Benc
 
 
 @pytest.mark.xfail(strict=True, reason="podman 4.3 does not say that memory ran out; see docs/reference/parity.md")
-def test_that_memory_ran_out_is_told(bench: Bench) -> None:
+def test_out_of_memory_is_reported(bench: Bench) -> None:
     bench.launch("hog", "exec tail /dev/zero", "mem:32;cpus:0.5")
 
     hog = bench.expect(ContainerExited, "hog")

@@ -47,7 +47,7 @@ def sleeping(cgroup: Cgroup) -> int:
     return count
 
 
-def test_family_that_forked_away_is_killed_to_the_last(tree: CgroupTree, run: Run, kit: Kit) -> None:
+def test_all_daemonized_descendants_are_killed(tree: CgroupTree, run: Run, kit: Kit) -> None:
     cgroup = tree.create("family")
     main = run(cgroup, FAMILY)
     assert main.wait(kit.patience_s) == 0
@@ -60,7 +60,7 @@ def test_family_that_forked_away_is_killed_to_the_last(tree: CgroupTree, run: Ru
     assert [pid for pid in pids if Path(f"/proc/{pid}/exe").exists()] == []
 
 
-def test_wait_that_ends_without_what_it_waited_for_says_so(tree: CgroupTree, run: Run, kit: Kit) -> None:
+def test_a_wait_reports_its_timeout(tree: CgroupTree, run: Run, kit: Kit) -> None:
     cgroup = tree.create("busy")
     process = run(cgroup, SLEEP)
     kit.until(lambda: process.pid in cgroup.pids(), "it is in")
@@ -80,7 +80,7 @@ def test_ending_what_is_gone_is_no_error(tree: CgroupTree) -> None:
     assert (cgroup.usage(), cgroup.pids(), cgroup.is_populated(), cgroup.exists()) == (None, (), False, False)
 
 
-def test_existing_one_is_not_taken_over(tree: CgroupTree) -> None:
+def test_an_existing_cgroup_is_not_taken_over(tree: CgroupTree) -> None:
     tree.create("twice")
 
     with pytest.raises(CgroupError, match="exists already: destroy it first"):
@@ -149,7 +149,7 @@ def test_leftovers_of_a_dead_agent_are_found_and_ended(tree: CgroupTree, run: Ru
 
 
 @pytest.mark.whole_kernel
-def test_many_up_and_down_leave_nothing(tree: CgroupTree, kit: Kit) -> None:
+def test_creating_and_removing_many_cgroups_leaves_nothing(tree: CgroupTree, kit: Kit) -> None:
     limits = Limits(cpus_request_milli=100, cpus_limit_milli=200, mem_request_bytes=32 * MIB, pids_limit=10)
     writes = writes_of(limits)
     before = CgroupNode(TOP).read("cgroup.stat").splitlines()[0]

@@ -190,7 +190,7 @@ def test_container_whose_limits_are_refused_is_not_made(tree: CgroupTree) -> Non
     assert tree.names() == ()
 
 
-def test_every_file_of_what_can_be_asked_is_there(tree: CgroupTree) -> None:
+def test_every_limit_has_its_cgroup_file(tree: CgroupTree) -> None:
     """As read back: nothing was rounded or left out."""
     limits = Limits(
         cpus_request_milli=1, cpus_limit_milli=10, mem_request_bytes=64 * MIB, mem_high_bytes=64 * MIB, pids_limit=1

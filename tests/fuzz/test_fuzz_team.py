@@ -77,7 +77,7 @@ def play(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, *thorough([0, *range(2, 60)])])
-def test_a_wild_team_breaks_nothing(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+def test_random_messages_of_a_team_break_no_invariant(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     monkeypatch.setattr(build, "INVARIANTS", [one for one in build.INVARIANTS if one.name not in BY_TASK_ID])
 
     play(seed)

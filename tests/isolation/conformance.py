@@ -47,7 +47,7 @@ def ended(bench: Bench, container_id: ContainerId) -> ContainerExited:
 
 
 @pytest.mark.parametrize(("command", "status"), [(TRUE, 0), (FALSE, 1)])
-def test_exit_status_is_told(bench: Bench, make_launch: Launch, command: Command, status: int) -> None:
+def test_exit_status_is_reported(bench: Bench, make_launch: Launch, command: Command, status: int) -> None:
     bench.send(make_launch(A, command))
 
     assert bench.expect(ContainerStarted, A).pid > 0
@@ -95,7 +95,7 @@ def test_standard_input_arrives_once_and_in_order(bench: Bench, make_launch: Lau
     assert ended(bench, A) == ContainerExited(A, exit_status=0)
 
 
-def test_signal_is_told(bench: Bench, make_launch: Launch) -> None:
+def test_signal_is_reported(bench: Bench, make_launch: Launch) -> None:
     bench.send(make_launch(A, bench.commands["signal 9"]))
 
     assert ended(bench, A) == ContainerExited(A, signal=9)
@@ -168,7 +168,7 @@ def test_kill_without_grace(bench: Bench, make_launch: Launch) -> None:
     assert ended(bench, A) == ContainerExited(A, signal=9, killed=True)
 
 
-def test_whoever_is_ended_for_a_limit_says_so(bench: Bench, make_launch: Launch) -> None:
+def test_a_container_that_is_ended_for_a_limit_reports_the_reason(bench: Bench, make_launch: Launch) -> None:
     bench.send(make_launch(A, SLEEP))
     bench.expect(ContainerStarted, A)
     bench.send(KillContainer(A, 0, "disk", "it has written too much"))

@@ -66,7 +66,7 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> ComposedBench:
     return ComposedBench()
 
 
-def test_each_launch_goes_to_the_one_for_its_kind(bench: ComposedBench) -> None:
+def test_each_launch_goes_to_the_containerizer_of_its_kind(bench: ComposedBench) -> None:
     bench.send(launch(A, SLEEP), launch(B, SLEEP))
     bench.expect(ContainerStarted, A)
     bench.expect(ContainerStarted, B)

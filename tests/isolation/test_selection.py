@@ -22,12 +22,12 @@ def test_cgroups_are_the_default_where_the_host_can(asked: Asked, trial: bool) -
 
 @pytest.mark.parametrize("trial", [True, False])
 @pytest.mark.parametrize("missing", [(), MISSING])
-def test_process_is_what_was_asked_for_and_no_warning(trial: bool, missing: tuple[Missing, ...]) -> None:
+def test_explicit_process_isolation_gives_no_warning(trial: bool, missing: tuple[Missing, ...]) -> None:
     assert choose("process", trial=trial, missing=missing) == Choice("process")
 
 
 @pytest.mark.parametrize(("asked", "trial"), [("cgroups", True), ("cgroups", False), (None, False)])
-def test_host_that_cannot_is_refused_with_all_that_is_missing(asked: Asked, trial: bool) -> None:
+def test_a_host_without_cgroups_is_refused_with_all_causes(asked: Asked, trial: bool) -> None:
     with pytest.raises(ConfigError) as caught:
         choose(asked, trial=trial, missing=MISSING)
     assert str(caught.value) == (
@@ -36,7 +36,7 @@ def test_host_that_cannot_is_refused_with_all_that_is_missing(asked: Asked, tria
     )
 
 
-def test_trial_goes_on_with_a_warning() -> None:
+def test_a_one_host_cluster_runs_without_cgroups_and_warns() -> None:
     choice = choose(None, trial=True, missing=MISSING)
 
     assert choice.name == "process"

@@ -39,7 +39,7 @@ def test_durations(reader: str) -> None:
 
 
 @pytest.mark.parametrize("reader", MILLISECONDS)
-def test_what_could_mean_something_else_is_no_duration(reader: str) -> None:
+def test_an_ambiguous_duration_is_refused(reader: str) -> None:
     refused = dict.fromkeys(("1m30", "30s1m", "1m1m", "1M", "0:60:00", "1-12", "-1s", "1y", "", "1s" * 999), "is not a")
     refused |= {"1:30": "'1:30' is ambiguous; write 1h30m or 1m30s", "36501d": "is longer than"}
 

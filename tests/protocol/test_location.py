@@ -25,7 +25,7 @@ HERE = Location("h", "i", ("a", "b"), "s", "/work", 7)
         (Location("", "", (), "t", "/work", 7), "/etc/machine-id has changed"),
     ],
 )
-def test_the_surest_mark_that_is_known_of_both_decides(now: Location, why: str) -> None:
+def test_the_most_reliable_common_identifier_decides(now: Location, why: str) -> None:
     assert copied(HERE, now) == why
     assert copied(Location(), now) == ""  # as an older release has left it
 

@@ -82,7 +82,7 @@ def registries(draw: st.DrawFn) -> Records:
 
 @pytest.mark.slow
 @given(registries(), st.integers(0, 2**62), st.integers(0, 2**62), st.integers(0, 2**62))
-def test_a_registry_comes_back_as_it_went(records: Records, index: int, term: int, now_us: int) -> None:
+def test_a_registry_round_trips_through_a_backup(records: Records, index: int, term: int, now_us: int) -> None:
     written = encode_backup(records, index, term, now_us)
     backup = decode_backup(written)
 

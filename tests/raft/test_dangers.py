@@ -710,7 +710,7 @@ def test_l3_a_stale_leader_is_told_at_once() -> None:
     group.until(lambda: not group.up["a"].engine.leads, within_s=0.2)
 
 
-def test_l3_one_who_was_cut_off_deposes_nobody() -> None:
+def test_l3_a_partitioned_replica_does_not_depose_the_leader() -> None:
     """Without a question before the election, whoever comes back forces an election with its high term."""
     group = founded(3, leader="a")
     term = group.up["a"].engine.term
@@ -722,7 +722,7 @@ def test_l3_one_who_was_cut_off_deposes_nobody() -> None:
     assert group.leader.name == "a"
 
 
-def test_l3_whoever_hears_a_leader_helps_nobody_to_depose_it() -> None:
+def test_l3_a_replica_that_hears_a_leader_grants_no_vote() -> None:
     """A member that hears the leader gives its vote to one that does not."""
     lone = Lone()
     lone.hear("b", lone.append("b", 3, (2, 1), []))

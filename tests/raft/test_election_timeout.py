@@ -146,7 +146,7 @@ def test_elections_that_do_not_last_lengthen_the_timeout_until_one_does_and_it_s
     sim.until(lambda: has_successor(sim, hung), within_s=0.5 + ELECTION_S)
 
 
-def test_a_timeout_that_never_grows_makes_a_storm_of_that() -> None:
+def test_a_fixed_timeout_causes_an_election_storm() -> None:
     sim = cluster(agents=0, masters=3, registry=NodeSettings(timing=Timing(max_doublings=0)))
     assert stall_leaders(sim, 30) > 10
 

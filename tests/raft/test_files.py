@@ -130,7 +130,7 @@ def test_a_second_process_is_refused_and_told_who_holds_it(directory: DirectoryF
     assert f"in use by process {os.getpid()}" in said.stdout
 
 
-def test_what_was_never_finished_is_removed(directory: DirectoryFiles) -> None:
+def test_unfinished_files_are_removed(directory: DirectoryFiles) -> None:
     directory.close()
     (directory.path / "identity.tmp").write_bytes(b"half")
     (directory.path / "Not Ours.tmp").write_bytes(b"")
@@ -383,7 +383,7 @@ def test_a_full_disk_is_given_room_from_the_reserve(tmp_path: Path, monkeypatch:
     directory.close()
 
 
-def test_a_place_that_is_no_directory_is_said(tmp_path: Path) -> None:
+def test_a_path_that_is_not_a_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
 
     with pytest.raises(StorageError, match="cannot be opened"):

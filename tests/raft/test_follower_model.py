@@ -95,7 +95,7 @@ class Model:
 
 @settings(max_examples=10)
 @given(st.data())
-def test_a_follower_is_the_model(data: st.DataObject) -> None:
+def test_a_follower_matches_the_model(data: st.DataObject) -> None:
     follow(data)
 
 
@@ -103,7 +103,7 @@ def test_a_follower_is_the_model(data: st.DataObject) -> None:
 @pytest.mark.thorough
 @settings(max_examples=300)
 @given(st.data())
-def test_a_follower_is_the_model_for_longer(data: st.DataObject) -> None:
+def test_a_follower_matches_the_model_in_long_runs(data: st.DataObject) -> None:
     follow(data)
 
 

@@ -201,7 +201,7 @@ OPERATION = st.tuples(st.sampled_from(KINDS), NUMBER, NUMBER, st.integers(0, 3))
 
 @pytest.mark.slow
 @given(operations=st.lists(OPERATION, min_size=8, max_size=24))
-def test_what_is_found_is_what_was_and_not_older_than_the_last_sync(
+def test_recovery_gives_a_past_state_no_older_than_the_last_sync(
     operations: list[tuple[str, int, int, int]],
 ) -> None:
     bench = Bench()

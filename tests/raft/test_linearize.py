@@ -105,5 +105,5 @@ def histories(draw: st.DrawFn) -> list[Call]:
 
 
 @given(histories())
-def test_it_agrees_with_trying_everything(history: list[Call]) -> None:
+def test_the_checker_agrees_with_brute_force(history: list[Call]) -> None:
     assert (contradiction(history) == "") == possible(history)

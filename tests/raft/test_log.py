@@ -84,7 +84,7 @@ def test_a_turn_is_one_write_and_one_sync() -> None:
     assert files.syncs - before == 1
 
 
-def test_places_are_those_of_a_list() -> None:
+def test_the_log_is_indexed_like_a_list() -> None:
     _, journal = filled(5)
 
     assert journal[-1] == (b"command 6", 6, 1)
@@ -115,7 +115,7 @@ def test_entries_come_in_pieces_of_bounded_size() -> None:
         journal.entries(1, 9)
 
 
-def test_an_entry_in_anothers_place_voids_what_follows() -> None:
+def test_overwriting_an_entry_discards_later_entries() -> None:
     files, journal = filled(6)
     journal.deleteEntriesFrom(3)
     journal.add(b"other", 4, 2)
@@ -161,7 +161,7 @@ def test_a_log_goes_on_after_it_was_opened() -> None:
 
 
 @pytest.mark.parametrize("what", ["hole", "repeated", "base", "clear", "to", "trim", "trim before"])
-def test_what_no_caller_may_do_is_a_bug(what: str) -> None:
+def test_misuse_of_the_log_is_an_internal_error(what: str) -> None:
     _, journal = filled(5)
     journal.trim(3, 0)
     calls: dict[str, Callable[[], None]] = {
@@ -365,7 +365,7 @@ def test_a_log_is_never_begun_over_another_nor_missed() -> None:
         Journal.open(files, ME)
 
 
-def test_a_storage_id_must_be_one() -> None:
+def test_an_invalid_storage_id_is_refused() -> None:
     wrong = msgspec.structs.replace(ME, storage_id="0123")
     with pytest.raises(LocalError, match="32 hex digits"):
         Journal.create(MemoryFiles(), wrong)
@@ -566,7 +566,7 @@ class _Unknown(msgspec.Struct, array_like=True, tag="z"):
         (segment_module.VoteRecord(0, None), "goes back from term 1 to 0"),
     ],
 )
-def test_a_record_that_cannot_be_is_refused(record: msgspec.Struct, match: str) -> None:
+def test_an_invalid_record_is_refused(record: msgspec.Struct, match: str) -> None:
     with pytest.raises(StorageError, match=match):
         Journal.open(_with_record(record), ME)
 

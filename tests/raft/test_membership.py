@@ -179,7 +179,7 @@ def test_an_old_disk_that_hears_of_its_successor_says_so() -> None:
         group.settle("c")
 
 
-def test_the_old_disk_has_no_voice() -> None:
+def test_a_replaced_disk_has_no_vote() -> None:
     """Started again while the new one is away, its votes and acknowledgements count for nothing."""
     group = founded(3)
     old = group.files["c"]
@@ -456,7 +456,7 @@ def test_nobody_votes_before_all_are_known_to_know_each_other() -> None:
     group.until(lambda: any(replica.leadership.ready for replica in group.up.values()))
 
 
-def test_two_lost_disks_of_three_are_not_replaced_behind_ones_back() -> None:
+def test_two_lost_disks_of_three_are_not_replaced_silently() -> None:
     """Nobody is left who knows all that was acknowledged for certain."""
     group = founded(3)
     group.write("a", 5)

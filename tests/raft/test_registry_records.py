@@ -177,7 +177,7 @@ def test_an_agent_goes_away_and_comes_back() -> None:
     assert done(apply(s, UpdateAgent(S0, INFO, 9))).since_us == 3
 
 
-def test_gone_is_for_ever() -> None:
+def test_a_gone_agent_cannot_return() -> None:
     s = state()
     apply(s, AdmitAgent(INFO, "r", 1))
     assert AgentRecord(S0, INFO, "r", "gone", 2) == done(apply(s, MarkGone(S0, 2)))
@@ -223,7 +223,7 @@ def test_a_client_changes_its_own_frameworks_and_nothing_else() -> None:
 @pytest.mark.parametrize(
     "kind", [kind for kind in Command.__args__ if not kind.__name__.endswith(("Framework", "Job", "Secret"))]
 )
-def test_what_is_no_framework_is_for_holders_of_the_clusters_key(kind: type) -> None:
+def test_commands_not_about_frameworks_need_the_cluster_key(kind: type) -> None:
     s = state()
     before = s.records()
     command: Any = next(c for c in ANY if type(c) is kind)
@@ -240,7 +240,7 @@ def test_each_principal_has_operations_of_its_own() -> None:
     assert [r.info.principal for r in s.frameworks.values()] == [ALICE, BOB]
 
 
-def test_by_the_first_rules_ids_are_counted_and_nobody_is_asked_who_he_is() -> None:
+def test_the_first_registry_version_counts_ids_and_checks_no_principal() -> None:
     """As a master of an older release applies the same commands, until the last one is replaced."""
     s = RegistryState(version=1)
     apply(s, FOUND)
@@ -331,7 +331,7 @@ def test_only_so_many_removed_frameworks_are_remembered(monkeypatch: pytest.Monk
     assert outcome.removed == ("framework/c-0000",)
 
 
-def test_collecting_forgets_what_is_old_and_out() -> None:
+def test_collection_forgets_old_inactive_records() -> None:
     s = state()
     for n in range(3):
         apply(s, AdmitAgent(INFO, f"r{n}", 1))
@@ -459,7 +459,7 @@ def test_a_client_has_its_bounds_and_is_told_which_and_what_to_do() -> None:
     done(apply(s, AdmitFramework(of(ALICE), OperationId("o"), 1, max_frameworks=3), ALICE))
 
 
-def test_whoever_fills_the_registry_keeps_out_no_agent_and_ends_no_framework() -> None:
+def test_a_full_registry_blocks_no_agent_and_ends_no_framework() -> None:
     s = state()
     s.max_bytes = 20_000
     apply(s, AdmitAgent(INFO, "r0", 1))
@@ -520,7 +520,7 @@ def test_a_known_agent_finds_room_when_nobody_else_does() -> None:
         (UpdateFramework(F0, FrameworkInfo("f", labels={"a": "b" * 65_536})), "UpdateFramework.info has 6"),
     ],
 )
-def test_what_is_too_long_is_not_kept(command: Any, field: str) -> None:
+def test_oversized_values_are_refused(command: Any, field: str) -> None:
     s = state()
     apply(s, AdmitFramework(FRAMEWORK, OperationId("o"), 1))
 

@@ -35,7 +35,7 @@ def test_with_little_room_only_new_work_is_refused() -> None:
     assert (room.refusal(NEW), room.condition) == ("", "")
 
 
-def test_without_any_all_is_refused_and_after_a_while_others_lead() -> None:
+def test_a_full_disk_refuses_all_writes_and_later_gives_up_leadership() -> None:
     clock = Clock()
     room = Room(lambda: clock.now_us)
 

@@ -36,7 +36,7 @@ def kept(*snapshots: Snapshot) -> MemoryFiles:
 # -- on the disk ------------------------------------------------------------------------------------------------------
 
 
-def test_there_is_none_at_first() -> None:
+def test_a_new_store_has_no_snapshot() -> None:
     assert SnapshotStore(MemoryFiles()).load() == (None, False)
 
 
@@ -48,7 +48,7 @@ def test_the_newest_comes_back_and_two_are_kept() -> None:
     assert files.names() == [snapshot_name(40), snapshot_name(60)]
 
 
-def test_the_same_again_takes_nobodys_place() -> None:
+def test_saving_a_snapshot_twice_evicts_no_other() -> None:
     files = kept(A, B, B)
 
     assert files.names() == [snapshot_name(20), snapshot_name(40)]
@@ -76,7 +76,7 @@ def test_removed_generations_that_come_back_do_no_harm() -> None:
     assert files.names() == [snapshot_name(60), snapshot_name(80)]
 
 
-def test_a_damaged_one_is_said_when_the_one_before_is_taken() -> None:
+def test_falling_back_from_a_damaged_snapshot_is_reported() -> None:
     files = kept(A, B)
     for offset in range(len(files.read(snapshot_name(40)))):
         files.corrupt(snapshot_name(40), offset, 0x10)
@@ -85,14 +85,14 @@ def test_a_damaged_one_is_said_when_the_one_before_is_taken() -> None:
 
 
 @pytest.mark.parametrize("size_bytes", [0, 5, 20])
-def test_one_that_is_cut_short_is_damaged(size_bytes: int) -> None:
+def test_a_truncated_snapshot_is_damaged(size_bytes: int) -> None:
     files = kept(A, B)
     files.truncate(snapshot_name(40), size_bytes)
 
     assert SnapshotStore(files).load() == (A, True)
 
 
-def test_without_a_sound_one_there_is_no_going_on() -> None:
+def test_loading_fails_without_an_intact_snapshot() -> None:
     files = kept(A, B)
     files.corrupt(snapshot_name(20), 20, 1)
     files.corrupt(snapshot_name(40), 20, 1)
@@ -101,7 +101,7 @@ def test_without_a_sound_one_there_is_no_going_on() -> None:
         SnapshotStore(files).load()
 
 
-def test_a_damaged_one_goes_with_the_next_that_is_saved() -> None:
+def test_the_next_save_removes_a_damaged_snapshot() -> None:
     files = kept(A, C)
     files.corrupt(snapshot_name(60), 20, 1)
     store = SnapshotStore(files)
@@ -112,12 +112,12 @@ def test_a_damaged_one_goes_with_the_next_that_is_saved() -> None:
     assert store.load() == (B, False)
 
 
-def test_an_older_one_never_follows_a_newer_one() -> None:
+def test_an_older_snapshot_cannot_follow_a_newer_snapshot() -> None:
     with pytest.raises(InternalError, match="was to follow"):
         SnapshotStore(kept(B)).save(A)
 
 
-def test_one_under_anothers_name_is_refused() -> None:
+def test_a_renamed_snapshot_is_refused() -> None:
     files = kept(A)
     files.replace(snapshot_name(40), files.read(snapshot_name(20)))
 
@@ -204,7 +204,7 @@ def test_one_chunk_is_enough() -> None:
     assert Assembly().add(1, zlib.crc32(b"x"), 1, 0, b"x") == b"x"
 
 
-def test_what_does_not_continue_is_passed_over() -> None:
+def test_a_chunk_out_of_order_is_ignored() -> None:
     assembly, blob = Assembly(), bytes(range(30))
     first, second, third = chunks(20, blob, 10)
 
@@ -257,7 +257,7 @@ def test_a_damaged_whole_is_thrown_away() -> None:
         (20, 0, 10, 10, b"x"),
     ],
 )
-def test_what_cannot_be_is_passed_over(chunk: Chunk) -> None:
+def test_an_invalid_chunk_is_ignored(chunk: Chunk) -> None:
     assembly, blob = Assembly(), bytes(range(10))
     first, second = chunks(20, blob, 5)
     assembly.add(*first)

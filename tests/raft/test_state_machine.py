@@ -142,7 +142,7 @@ def test_apply_is_total_and_deterministic_and_a_snapshot_is_the_state(
 @pytest.mark.thorough
 @settings(max_examples=150)
 @given(entries(most=60), st.data())
-def test_the_same_for_longer(log: list[tuple[int, bytes]], data: st.DataObject) -> None:
+def test_apply_is_deterministic_in_long_runs(log: list[tuple[int, bytes]], data: st.DataObject) -> None:
     _judge(log, data)
 
 
@@ -294,7 +294,7 @@ def test_the_commands_tested_are_all_there_are() -> None:
     assert module.FORMAT_VERSION == 8
 
 
-def test_a_wish_is_carried_out_once_whichever_leader_a_copy_of_it_reaches() -> None:
+def test_a_request_is_applied_once_whichever_leader_gets_it() -> None:
     machine = RegistryStateMachine()
     machine.apply(1, encode_proposal(Proposal(OperationId("found"), Term(1), FoundCluster(ClusterId("c"), (), "", 0))))
     result = None

@@ -60,7 +60,7 @@ def test_one_master_holds_the_version_for_all() -> None:
     assert seen == [3, 3, 3]
 
 
-def test_one_master_alone_knows_what_it_knows() -> None:
+def test_a_single_master_uses_its_own_newest_version() -> None:
     assert founded(1).up["a"].members.version == FORMAT_VERSION
 
 

@@ -33,7 +33,7 @@ def test_a_storm_is_decided_by_its_seed() -> None:
     assert one.group.now_s == other.group.now_s
 
 
-def test_weathers_differ() -> None:
+def test_seeds_give_different_link_faults() -> None:
     found = [weather(seed) for seed in range(24)]
     assert len({(w.size, w.compact_entries, w.in_order) for w in found}) == 12
     assert {w.wipe for w in found} == {w.hasty for w in found} == {True, False}

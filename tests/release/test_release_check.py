@@ -41,7 +41,7 @@ def check(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Check:
 
 
 @pytest.mark.slow
-def test_it_resumes_at_the_steps_that_have_not_passed(check: Check, tmp_path: Path) -> None:
+def test_the_check_resumes_at_the_steps_that_have_not_passed(check: Check, tmp_path: Path) -> None:
     check.rows = {"a": ["echo 1 ok"], "b": ["echo 5 ok", f"cat {tmp_path}/mended", "echo 5 ok"]}
 
     assert check("--list") == (1, [])

@@ -390,7 +390,7 @@ def test_a_graceful_stop_goes_in_reverse_and_last_words_arrive(bench: Bench) -> 
     assert bench.failure is None
 
 
-def test_one_that_raises_in_its_last_words_is_not_started_again(bench: Bench) -> None:
+def test_an_actor_that_raises_while_stopping_is_not_restarted(bench: Bench) -> None:
     class Bad(Actor):
         def on_stop(self, ctx: Context) -> None:
             ctx.send(local("listener"), ping(1))
@@ -432,7 +432,7 @@ def test_a_record_that_cannot_be_kept_is_the_actors_failure_and_nothing_is(bench
     assert numbers(bench) == []
 
 
-def test_a_letter_to_nobody_is_logged(bench: Bench) -> None:
+def test_a_message_to_an_unknown_actor_is_logged(bench: Bench) -> None:
     scripted(bench, {0: lambda ctx: ctx.send(local("nobody"), ping(1))})
     bench.post("actor", ping(0))
     bench.settle()

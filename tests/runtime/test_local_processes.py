@@ -81,7 +81,7 @@ def test_descendants_with_another_home_are_ended(cluster: ClusterProcesses) -> N
         assert select.select([output], [], [], 10)[0], "a descendant still has the pipe"
 
 
-def test_one_that_takes_part_says_where_and_is_started_again(cluster: ClusterProcesses) -> None:
+def test_a_started_process_reports_its_address_and_can_be_restarted(cluster: ClusterProcesses) -> None:
     process = started(cluster, """echo '{"address": "h:1"}' > new && mv new one.ready && exec sleep 60""")
     process.wait_ready()
     assert process.address() == "h:1"
@@ -95,7 +95,7 @@ def test_one_that_takes_part_says_where_and_is_started_again(cluster: ClusterPro
 
 
 @pytest.mark.parametrize("apart", [False, True])
-def test_one_that_ends_instead_has_last_words(cluster: ClusterProcesses, apart: bool) -> None:
+def test_a_process_that_exits_at_start_shows_its_output(cluster: ClusterProcesses, apart: bool) -> None:
     process = started(cluster, "echo out; echo no room >&2; exit 3", apart=apart)
 
     with pytest.raises(Unavailable, match=r"(?s)one has ended; its last words:\n.*no room"):
@@ -105,7 +105,7 @@ def test_one_that_ends_instead_has_last_words(cluster: ClusterProcesses, apart: 
     assert process.stop() == 3
 
 
-def test_one_that_takes_no_part_in_time_is_told(cluster: ClusterProcesses) -> None:
+def test_a_process_that_is_not_ready_in_time_is_reported(cluster: ClusterProcesses) -> None:
     process = started(cluster, "exec sleep 60")
 
     with pytest.raises(Unavailable, match="one takes no part after 0 s"):
@@ -114,9 +114,7 @@ def test_one_that_takes_no_part_in_time_is_told(cluster: ClusterProcesses) -> No
     process.kill()
 
 
-def test_settings_of_whoever_starts_it_are_left_behind(
-    cluster: ClusterProcesses, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_parents_settings_are_not_inherited(cluster: ClusterProcesses, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MESOS_ACTOR_MASTERS", "elsewhere:5050")
 
     assert "MESOS_ACTOR_MASTERS" not in cluster.environment()

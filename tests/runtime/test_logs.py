@@ -106,7 +106,7 @@ def test_repeated_events_are_counted_instead() -> None:
     }
 
 
-def test_one_event_in_ever_new_words_does_not_fill_the_disk() -> None:
+def test_one_event_with_varying_texts_does_not_fill_the_disk() -> None:
     log, stream, clock = written(as_json=True)
     for number in range(3 * BURST_OF_KIND):
         log.event("warning", "refused", {"framework": f"f{number}"})

@@ -236,7 +236,7 @@ def test_wait_and_the_context_manager_raise_what_ended_the_process() -> None:
     run(scenario())
 
 
-def test_a_letter_to_nobody_is_answered_once() -> None:
+def test_a_message_to_an_unknown_actor_is_answered_once() -> None:
     async def scenario() -> None:
         wire = Wire()
         runtime = Runtime(transport=wire, log=MemoryLog())

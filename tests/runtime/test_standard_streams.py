@@ -46,7 +46,7 @@ def test_lost_output_is_one_line_and_changes_only_the_status_of_who_just_prints(
 
 
 @pytest.mark.parametrize(("command", "status"), [(PRINTS_MUCH, 0), (HAS_A_STATUS, 4)])
-def test_who_does_not_read_to_the_end_wants_no_more(command: str, status: int) -> None:
+def test_a_reader_that_closes_the_pipe_causes_no_error(command: str, status: int) -> None:
     assert ended(command, "| true") == (status, "", "")
 
 

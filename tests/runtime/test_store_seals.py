@@ -62,7 +62,7 @@ def test_a_log_that_is_gone_is_missed(store: SqliteStore, tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("lost", [1, 2])
-def test_yesterdays_file_in_todays_place_is_noticed(store: SqliteStore, lost: int) -> None:
+def test_an_outdated_copy_of_the_store_is_noticed(store: SqliteStore, lost: int) -> None:
     store.close()
     yesterday = store.path.read_bytes()
     store = SqliteStore(store.path)

@@ -21,14 +21,14 @@ def test_a_directory_that_others_may_read_is_fine(tmp_path: Path, mode: int) -> 
 
 
 @pytest.mark.parametrize("mode", [0o777, 0o757, 0o1777])
-def test_one_in_which_others_may_write_is_refused_with_the_fix(tmp_path: Path, mode: int) -> None:
+def test_a_directory_writable_by_others_is_refused_with_the_fix(tmp_path: Path, mode: int) -> None:
     tmp_path.chmod(mode)
     with pytest.raises(ConfigError, match=re.escape(f"chmod go-w {tmp_path}")):
         check_owner(tmp_path)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may give directories away")
-def test_one_of_somebody_else_is_refused_with_the_fix(tmp_path: Path) -> None:
+def test_a_directory_of_another_user_is_refused_with_the_fix(tmp_path: Path) -> None:
     os.chown(tmp_path, 65534, -1)
     with pytest.raises(ConfigError, match=re.escape(f"chown root {tmp_path}")):
         check_owner(tmp_path)

@@ -19,7 +19,7 @@ FILES = sorted((Path(__file__).parent / "regressions").glob("*.json"))
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
-def test_it_ends_well(path: Path) -> None:
+def test_a_regression_replay_passes(path: Path) -> None:
     replay = read_replay(path)
     assert replay.trial is not None
 
@@ -28,7 +28,7 @@ def test_it_ends_well(path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("path", [path for path in FILES if read_replay(path).bug], ids=lambda path: path.stem)
-def test_with_its_bug_it_breaks_the_same(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_regression_replay_fails_the_same_way_with_its_bug(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     replay = read_replay(path)
     assert replay.trial is not None
     getattr(bugs, replay.bug)(monkeypatch)
@@ -39,5 +39,5 @@ def test_with_its_bug_it_breaks_the_same(path: Path, monkeypatch: pytest.MonkeyP
     assert broken.what == replay.broken.what
 
 
-def test_there_are_some() -> None:
+def test_regression_replays_exist() -> None:
     assert len(FILES) >= 6

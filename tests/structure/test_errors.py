@@ -33,6 +33,6 @@ def test_drawing_matches_the_classes() -> None:
     assert _drawn() == actual
 
 
-def test_the_base_that_says_whose_fault_it_is_is_never_raised_itself() -> None:
+def test_abstract_error_classes_are_never_raised() -> None:
     with pytest.raises(TypeError, match="directly instantiate"):
         errors.ProtocolError("x")

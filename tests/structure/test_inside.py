@@ -171,7 +171,7 @@ def _calls(path: Path) -> set[str]:
     return {ast.unparse(node.func).rpartition(".")[2] for node in nodes(path) if isinstance(node, ast.Call)}
 
 
-def test_these_resolve_paths_from_outside_and_nobody_else() -> None:
+def test_only_the_listed_functions_resolve_outside_paths() -> None:
     found = {_name(path) + ".py": _calls(path) & RESOLVERS for path in MODULES}
 
     assert {name: calls for name, calls in found.items() if calls} == CALLERS

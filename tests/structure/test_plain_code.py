@@ -61,7 +61,7 @@ EXAMPLES: dict[Rule, str] = {
 
 
 @pytest.mark.parametrize("rule", EXAMPLES)
-def test_no_statement(rule: Rule) -> None:
+def test_no_statement_is_packed(rule: Rule) -> None:
     assert any(map(rule, ast.walk(ast.parse(EXAMPLES[rule]))))
 
     found = []

@@ -142,7 +142,7 @@ class Conformance(ABC):
         assert pair.left.node.startswith("peer:")
         assert pair.right.node.startswith("tcp://")
 
-    def test_who_only_connects_out_is_answered(self, pair: Pair) -> None:
+    def test_a_peer_that_does_not_listen_is_answered(self, pair: Pair) -> None:
         sender = self.linked(pair)
         pair.right.send(sender, *pings(3))
         pair.run_until(lambda: len(pair.left.delivered) == 3)
@@ -288,7 +288,7 @@ class Conformance(ABC):
     @pytest.mark.parametrize(
         "where", ["", "nonsense", "ipc:///tmp/x/there", "inproc://zeromq.zap.01/there", "tcp://a/b"]
     )
-    def test_an_address_that_is_none_is_no_accident(self, pair: Pair, where: str) -> None:
+    def test_sending_to_an_invalid_address_harms_no_link(self, pair: Pair, where: str) -> None:
         pair.left.send(Address(where), Ping(Term(1)))
         self.linked(pair)
 

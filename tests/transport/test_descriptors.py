@@ -44,7 +44,7 @@ except FileNotFoundError:
     assert said(EXHAUST + own)[1:] == ["24 223", "True " * 20 + "(224, 256)", "others are raised"]
 
 
-def test_the_registry_takes_the_reserved_ones() -> None:
+def test_the_registry_can_use_the_reserved_descriptors() -> None:
     registry = """
 import tempfile
 from pathlib import Path

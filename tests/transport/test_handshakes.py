@@ -12,7 +12,7 @@ def test_ten_thousand_may_connect_at_once_while_there_are_descriptors() -> None:
     assert handshakes.surplus() == []
 
 
-def test_the_oldest_silent_ones_go_when_few_are_left() -> None:
+def test_the_oldest_silent_connections_are_closed_when_descriptors_run_low() -> None:
     handshakes = Handshakes(128)
     for descriptor in range(10, 112):
         assert not handshakes.accepted(descriptor)

@@ -160,7 +160,7 @@ def test_a_port_that_is_taken_is_named_with_the_fix(world: ZmqWorld, keys: Keys)
         ("tcp://127.0.0.1:many", "must be tcp://host:port"),
     ],
 )
-def test_a_listen_address_that_is_none_is_named(world: ZmqWorld, keys: Keys, listen: str, says: str) -> None:
+def test_an_invalid_listen_address_is_named(world: ZmqWorld, keys: Keys, listen: str, says: str) -> None:
     with pytest.raises(ConfigError, match=says):
         world.end(keys, listen=listen)
 

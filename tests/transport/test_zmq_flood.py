@@ -152,7 +152,7 @@ def test_a_question_does_not_wait_behind_anothers_flood(world: ZmqWorld, keys: K
 
 
 @pytest.mark.parametrize("limit", ["max_waiting_bytes", "max_waiting_clients_bytes", "max_waiting_total_bytes"])
-def test_whoever_fills_his_queue_is_cut_off_and_a_lost_link_is_told_behind_its_messages(
+def test_a_peer_that_fills_its_queue_is_cut_off_after_its_messages(
     world: ZmqWorld, keys: Keys, bob: Keys, limit: str
 ) -> None:
     tight = msgspec.structs.replace(QUICK, **{limit: 1 << 19})
@@ -198,7 +198,7 @@ def test_a_socket_that_is_never_empty_is_read_once_a_round_however_often_it_is_t
     assert 1 < looks["dialled"] < 10
 
 
-def test_who_says_all_that_it_can_at_once_is_not_cut_off() -> None:
+def test_a_permitted_burst_does_not_cut_a_peer_off() -> None:
     settings = TransportSettings()
     most = settings.max_queued_bytes + settings.max_queued_messages * MESSAGE_COST_BYTES
 

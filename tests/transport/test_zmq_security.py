@@ -209,7 +209,7 @@ def test_a_client_cannot_listen(world: ZmqWorld, keys: Keys) -> None:
         world.end(keys).transport.authorize_executor(ContainerId("a.1"))
 
 
-def test_a_name_belongs_to_whom_has_it(world: ZmqWorld, keys: Keys) -> None:
+def test_a_peer_cannot_take_a_name_that_is_in_use(world: ZmqWorld, keys: Keys) -> None:
     """The same node claimed by another principal is refused; the first one's link stays."""
     agent = world.listening(keys)
     mine = world.end(agent.transport.authorize_executor(ContainerId("mine.1")))
@@ -240,7 +240,7 @@ def test_an_executor_cannot_call_itself_a_listening_process_or_nonsense(world: Z
     assert agent.story == []
 
 
-def test_nobody_can_call_himself_by_our_name(world: ZmqWorld, keys: Keys) -> None:
+def test_a_peer_cannot_use_the_listeners_name(world: ZmqWorld, keys: Keys) -> None:
     agent, other = world.listening(keys), world.end(keys)
     other.transport.node = agent.node
     other.transport.node = Node(agent.node)

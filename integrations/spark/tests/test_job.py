@@ -54,7 +54,7 @@ def test_an_executor_requests_all_its_memory(line: str, mem_mb: int) -> None:
         ("--files absent.csv", "no such file"),
     ],
 )
-def test_what_cannot_work_is_refused(options: str, cause: str) -> None:
+def test_unsupported_spark_options_are_refused(options: str, cause: str) -> None:
     with pytest.raises(InvalidInput, match=cause):
         job_of(f"{options} app.py")
 

@@ -27,7 +27,7 @@ def audited(world: World) -> list[str]:
         pytest.param("ann", b'{"do":"spawn","code":"%s"}' % (b"x" * 50_000), ["Spawn"], id="long"),
     ],
 )
-def test_only_an_owners_search_for_its_actors_is_no_order(principal: str, data: bytes, expected: list[str]) -> None:
+def test_only_an_owners_lookup_of_actors_is_not_audited(principal: str, data: bytes, expected: list[str]) -> None:
     world = World()
     framework = world.framework(principal="ann")
     world.master.cluster.frameworks[framework].job = Job("actors", "digest", 0)

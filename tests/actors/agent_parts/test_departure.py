@@ -84,7 +84,7 @@ def test_a_volume_waits_for_a_lasting_host() -> None:
     sim.until(lambda: load(sim) == [0, 1], 20)
 
 
-def test_not_even_an_operator_can_put_a_volume_there() -> None:
+def test_an_operator_cannot_create_a_volume_on_an_ephemeral_host() -> None:
     sim = cluster(0)
     reservation = reserve(Resources.of(disk=8), "lab")
     operations = (reservation, create_volume(reservation.resources, "data", "data"))
@@ -113,7 +113,7 @@ def test_only_the_tasks_that_would_outlast_the_host_wait(clock_offset_s: int) ->
     sim.until(lambda: has_finished(sim, job), 60)
 
 
-def test_the_master_drops_what_a_scheduler_launches_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_master_drops_a_launch_that_does_not_suit_an_ephemeral_host(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Group, "_is_too_long_for", lambda *_: False)
     sim = cluster(0)
     add_ephemeral(sim, 3_600)
@@ -151,7 +151,7 @@ def test_a_notice_moves_the_work_in_time_by_one_write() -> None:
 
 
 @pytest.mark.parametrize("obstacle", ["no leader", "a longer notice", "a longer drain"])
-def test_a_short_notice_is_kept_despite(obstacle: str) -> None:
+def test_an_ephemeral_host_leaves_within_a_short_notice_despite_obstacles(obstacle: str) -> None:
     sim = cluster(0)
     agent = add_ephemeral(sim)
     batch(sim, 1, 999)
@@ -185,7 +185,7 @@ def test_status_0_is_not_believed_after_the_hosts_sigterm(is_sigterm: bool, stat
     sim.until(lambda: has_finished(sim, job), 20)
 
 
-def test_it_has_left_by_its_end_time() -> None:
+def test_an_ephemeral_host_has_left_by_its_end_time() -> None:
     sim = cluster(0)
     add_ephemeral(sim, 100)
     batch(sim, 1, 999)
@@ -225,7 +225,7 @@ def test_only_an_ephemeral_host_is_soon_removed_after_it_vanished(failover_after
 
 
 @pytest.mark.parametrize(("settings", "ends_in_s"), [({"orphan_timeout_ms": 60_000}, 0), ({}, 60)])
-def test_it_ends_itself_without_a_master(settings: dict[str, int], ends_in_s: int) -> None:
+def test_an_ephemeral_agent_exits_without_a_master(settings: dict[str, int], ends_in_s: int) -> None:
     sim = cluster(0)
     agent = add_ephemeral(sim, ends_in_s, **settings)
     sim.masters[0].crash()

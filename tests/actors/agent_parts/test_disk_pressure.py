@@ -40,7 +40,7 @@ def measured(bench: Bench, **used_bytes: int) -> list[Message]:
     return bench.port(SandboxSizes(tuple(sizes)))
 
 
-def test_old_sandboxes_go_first_and_nothing_new_is_taken(bench: Bench) -> None:
+def test_a_full_disk_removes_old_sandboxes_first_and_accepts_no_tasks(bench: Bench) -> None:
     launch(bench, command("a"))
     (name,) = bench.agent.workload.containers
 
@@ -60,7 +60,7 @@ def test_old_sandboxes_go_first_and_nothing_new_is_taken(bench: Bench) -> None:
     assert bench.port(ROOM) == [Pong(AgentId("c-S1"), bench.agent.workload.serving())]
 
 
-def test_then_the_biggest_writer_is_ended_and_its_sandbox_goes(bench: Bench) -> None:
+def test_a_disk_that_stays_full_ends_the_biggest_writer_and_removes_its_sandbox(bench: Bench) -> None:
     launch(bench, command("a"))
     launch(bench, command("b"))
     bench.port(FULL)
@@ -79,7 +79,7 @@ def test_then_the_biggest_writer_is_ended_and_its_sandbox_goes(bench: Bench) -> 
     assert kinds(bench.port(FULL)) == [CollectGarbage]
 
 
-def test_nobody_is_ended_for_what_others_wrote(bench: Bench) -> None:
+def test_no_task_is_ended_for_data_that_other_programs_wrote(bench: Bench) -> None:
     launch(bench, command("a"))
     bench.port(FULL)
     bench.port(GarbageCollected((), 1))
@@ -118,7 +118,7 @@ def test_others_cannot_say_that_the_disk_is_full(bench: Bench) -> None:
     assert not bench.agent.disk.full
 
 
-def test_who_took_most_beyond_what_it_asked_for_is_ended() -> None:
+def test_the_task_that_exceeds_its_disk_request_most_is_ended() -> None:
     sizes = (SandboxSize(A, 10 * GIB, 5), SandboxSize(B, 3 * GIB, 900))
 
     assert biggest_writer(sizes, {A: 0, B: 0}, "space", GIB) == sizes[0]
@@ -127,7 +127,7 @@ def test_who_took_most_beyond_what_it_asked_for_is_ended() -> None:
     assert biggest_writer(sizes, {}, "inodes", 1_000) == sizes[1]
 
 
-def test_nobody_is_ended_in_vain() -> None:
+def test_no_task_is_ended_if_that_would_not_free_the_disk() -> None:
     sizes = (SandboxSize(A, 99 * MIB, 5),)
 
     assert biggest_writer(sizes, {}, "space", 1_000 * MIB) is None

@@ -37,7 +37,7 @@ def ended(number: int, text: str = "") -> TaskReport:
         max_size=30,
     )
 )
-def test_the_newest_are_known_after_any_restart(steps: list[tuple[str, int]]) -> None:
+def test_the_newest_ended_tasks_are_known_after_any_restart(steps: list[tuple[str, int]]) -> None:
     limit, count = 11, 0
     tasks, disk = EndedTasks(limit), dict[str, TaskReport]()
     expected: list[TaskReport] = []
@@ -65,7 +65,7 @@ def test_the_newest_are_known_after_any_restart(steps: list[tuple[str, int]]) ->
 
 
 @pytest.mark.parametrize("large", [ended(250, LONG), replace(ended(250), labels={LONG: ""})], ids=["history", "key"])
-def test_they_are_told_in_portions_of_a_bounded_size(large: TaskReport) -> None:
+def test_ended_tasks_are_reported_in_pages_of_bounded_size(large: TaskReport) -> None:
     tasks = EndedTasks(1_000)
     for number in range(250):
         tasks.add("k", ended(number))

@@ -42,7 +42,7 @@ def test_a_host_promises_only_what_all_of_its_cards_have() -> None:
 
 
 @pytest.mark.parametrize("keys", [{"gpu_mem": "24GiB"}, {"gpus": 1, "gpu_mem": 24}, {"gpus": 1, "gpu_model": "a b"}])
-def test_a_wish_that_would_mean_something_else_is_refused(keys: dict[str, Any]) -> None:
+def test_an_ambiguous_gpu_request_is_refused(keys: dict[str, Any]) -> None:
     with pytest.raises(InvalidInput, match=r"\.gpu_m"):
         batch_spec(batch(0, "train", 1, **keys).file)
 

@@ -66,7 +66,7 @@ def test_limits_go_to_the_container(bench: Bench) -> None:
     assert only(LaunchContainer, bench.tell(M1, run(command("a", limits=LIMITS)))).limits == LIMITS
 
 
-def test_agent_that_keeps_no_limits_drops_what_has_some() -> None:
+def test_an_agent_without_cgroups_drops_a_task_with_limits() -> None:
     bench = Bench(msgspec.structs.replace(SETTINGS, isolation="process"))
     bench.tell(M1, registered())
     limited = msgspec.structs.replace(custom("b").executor, limits=LIMITS)  # type: ignore[type-var]
@@ -83,7 +83,7 @@ def test_agent_that_keeps_no_limits_drops_what_has_some() -> None:
     assert only(LaunchContainer, messages).env["MESOS_TASK_ID"] == "c"
 
 
-def test_what_ran_out_of_memory_is_told_so_with_what_it_used(bench: Bench) -> None:
+def test_an_out_of_memory_task_reports_the_reason_and_its_usage(bench: Bench) -> None:
     (name,) = started(bench, "a")
 
     status = last(bench, ContainerExited(name, None, 9, text=OOM, limitation="memory", statistics=USED))
@@ -103,14 +103,14 @@ def test_other_limits_have_reasons_of_their_own(bench: Bench, kind: str, reason:
     assert last(bench, ContainerExited(name, None, 9, text="x", limitation=kind)).reason == reason
 
 
-def test_whoever_was_to_be_killed_is_killed_whatever_limit_came_first(bench: Bench) -> None:
+def test_a_task_that_is_being_killed_ends_as_killed_even_if_it_hit_a_limit(bench: Bench) -> None:
     (name,) = started(bench, "a")
 
     status = last(bench, ContainerExited(name, None, 9, killed=True, text=OOM, limitation="memory"))
     assert (status.state, OOM in status.message) == (TaskState.KILLED, True)
 
 
-def test_whoever_ends_well_has_finished_and_says_what_it_used(bench: Bench) -> None:
+def test_a_successful_task_is_finished_and_reports_its_usage(bench: Bench) -> None:
     (name,) = started(bench, "a")
 
     status = last(bench, ContainerExited(name, 0, statistics=USED))
@@ -121,7 +121,7 @@ def test_whoever_ends_well_has_finished_and_says_what_it_used(bench: Bench) -> N
     ("kind", "reason"),
     [("disk", Reason.CONTAINER_LIMITATION_DISK), ("memory", Reason.CONTAINER_LIMITATION_MEMORY)],
 )
-def test_whoever_went_past_a_limit_has_not_finished_whatever_its_exit_status(
+def test_a_task_that_exceeded_a_limit_is_not_finished_whatever_its_exit_status(
     bench: Bench, kind: str, reason: Reason
 ) -> None:
     (name,) = started(bench, "a")

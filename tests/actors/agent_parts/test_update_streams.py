@@ -100,7 +100,7 @@ def test_nothing_is_sent_while_the_master_is_away_and_everything_when_it_is_back
     assert seen(streams.resume(2_000)) == [("t.0:0", ""), ("t.0:1", "t.0:0")]
 
 
-def test_coming_back_repeats_soon_even_what_had_waited_long() -> None:
+def test_reconnecting_resets_the_retry_delay_of_old_updates() -> None:
     streams, stream = make()
     add(streams, stream, TaskState.RUNNING)
     streams.repeat(10)

@@ -80,7 +80,7 @@ from tests.actors.framework_parts.driver_bench import (
 # -- subscribing ------------------------------------------------------------------------------------------------------
 
 
-def test_the_name_of_the_subscription_is_kept_before_it_is_sent() -> None:
+def test_the_subscription_name_is_persisted_before_it_is_sent() -> None:
     bench = Bench()
 
     effects = bench.start()
@@ -94,7 +94,7 @@ def test_the_name_of_the_subscription_is_kept_before_it_is_sent() -> None:
     assert message.operation_id
 
 
-def test_the_id_is_kept_before_the_author_hears_of_it_and_acts() -> None:
+def test_the_framework_id_is_persisted_before_the_callback_runs() -> None:
     bench = Bench(Recorder(on_registered=lambda f, _id: f.revive()))
 
     effects = bench.register()
@@ -108,7 +108,7 @@ def test_the_id_is_kept_before_the_author_hears_of_it_and_acts() -> None:
     assert not sent(effects, Reconcile)
 
 
-def test_after_a_restart_it_comes_back_under_its_id_with_its_records() -> None:
+def test_a_restarted_driver_resubscribes_with_its_id_and_records() -> None:
     kept: dict[str, Record] = {
         SUBSCRIPTION: SubscriptionRecord(FRAMEWORK, OperationId("subscribe-1"), incarnation=4),
         "user/jobs": UserRecord(b"12"),
@@ -200,7 +200,7 @@ def test_the_answer_to_a_repeated_subscription_leaves_the_offers_as_they_are() -
     assert isinstance(anew, Subscribe) and anew.attempt > asked.attempt
 
 
-def test_another_id_than_ours_is_not_taken() -> None:
+def test_the_driver_ignores_another_framework_id() -> None:
     bench = Bench(recovered={SUBSCRIPTION: SubscriptionRecord(FRAMEWORK, OperationId("subscribe-1"))})
     bench.start()
 
@@ -442,7 +442,7 @@ def test_a_kill_is_repeated_after_a_return_until_the_task_ended() -> None:
 # -- the other actions and callbacks ----------------------------------------------------------------------------------
 
 
-def test_what_was_declared_is_said_again_after_a_return() -> None:
+def test_declarations_are_sent_again_after_reconnecting() -> None:
     demand = Demand(Role("*"), Resources.of(cpus=1), 3)
     bench = Bench()
     bench.register()
@@ -482,7 +482,7 @@ def test_each_message_reaches_its_callback() -> None:
     assert sent(effects) == [ToExecutor(FRAMEWORK, AGENT, executor, b"yo")]
 
 
-def test_much_for_an_executor_goes_straight_to_its_agent() -> None:
+def test_a_large_message_for_an_executor_goes_straight_to_its_agent() -> None:
     bench = Bench()
     bench.register()
     there = ToExecutor(FRAMEWORK, AGENT, ExecutorId("e"), b"much")
@@ -626,7 +626,7 @@ def test_post_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
         framework.post(3)
 
 
-def test_what_is_kept_is_bounded_and_read_back() -> None:
+def test_persisted_records_are_bounded_and_read_back() -> None:
     def act(framework: Framework) -> None:
         framework.persist("a", b"1")
         assert framework.kept == {"a": b"1"}
@@ -725,7 +725,7 @@ def test_stop_ends_when_nobody_confirms() -> None:
     assert (kept.framework_id, kept.ending) == (FRAMEWORK, False)  # it may be taken up again
 
 
-def test_a_run_that_died_while_it_was_torn_down_sees_that_through() -> None:
+def test_a_teardown_is_completed_after_a_crash() -> None:
     record = SubscriptionRecord(FRAMEWORK, OperationId("subscribe-1"), True, "failed: it rained")
     bench = Bench(recovered={SUBSCRIPTION: record})
 
@@ -746,7 +746,7 @@ def test_a_run_that_died_while_it_was_torn_down_sees_that_through() -> None:
     assert teardown.outcome == "failed: it rained"
 
 
-def test_the_wish_to_be_torn_down_is_kept_before_it_is_told() -> None:
+def test_a_teardown_is_persisted_before_it_is_sent() -> None:
     bench = Bench()
     bench.register()
 

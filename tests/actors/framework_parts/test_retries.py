@@ -58,7 +58,7 @@ def test_a_task_of_which_nothing_was_heard_is_reconciled_once_it_is_late() -> No
     assert [Reconcile(FRAMEWORK, ((TaskId("t1"), AGENT),))] == sent(later(bench, 1), Reconcile)
 
 
-def test_a_task_of_which_something_was_heard_is_not() -> None:
+def test_a_task_with_an_update_is_not_reconciled() -> None:
     bench = with_task()
     bench.get(update())
 
@@ -102,7 +102,7 @@ def test_a_kill_of_a_task_that_nobody_knows_is_answered_to_the_author() -> None:
     assert later(bench, 100 * KILL_REPEAT_US) == []
 
 
-def test_wishes_are_repeated_until_they_are_confirmed() -> None:
+def test_requests_are_repeated_until_they_are_confirmed() -> None:
     bench = Bench()
     bench.register()
     bench.acting(lambda f: f.request_demand([ONE]))
@@ -122,7 +122,7 @@ def test_wishes_are_repeated_until_they_are_confirmed() -> None:
     assert not bench.framework.named("on_operation")  # type: ignore[attr-defined]
 
 
-def test_only_the_newest_wish_about_a_role_counts() -> None:
+def test_only_the_newest_request_about_a_role_counts() -> None:
     bench = Bench()
     bench.register()
     bench.acting(lambda f: f.suppress())
@@ -133,7 +133,7 @@ def test_only_the_newest_wish_about_a_role_counts() -> None:
     assert [Revive(FRAMEWORK, (Role("*"),), OperationId("driver-3"))] == sent(later(bench, CHANGE_REPEAT_US))
 
 
-def test_a_wish_that_is_refused_is_told_once_and_not_repeated() -> None:
+def test_a_refused_request_is_reported_once_and_not_repeated() -> None:
     bench = Bench()
     bench.register()
     bench.acting(lambda f: f.revive(["nobody's"]))
@@ -154,7 +154,7 @@ def test_a_lost_connection_ends_the_repeats() -> None:
     assert sent(later(bench, CHANGE_REPEAT_US)) == []
 
 
-def test_what_was_wished_while_no_master_was_there_is_made_up_for() -> None:
+def test_requests_made_without_a_master_are_sent_after_reconnecting() -> None:
     """The subscription that is answered was sent while the role was suppressed still."""
     bench = Bench()
     bench.register()
@@ -211,7 +211,7 @@ def test_older_news_of_a_task_that_a_reconciliation_declared_ended_is_only_ackno
     assert (bench.calls[-1][0], bench.calls[-1][1].state) == ("on_update", TaskState.FINISHED)
 
 
-def test_nothing_is_looked_for_when_nothing_is_waited_for() -> None:
+def test_no_retry_timer_runs_while_nothing_is_pending() -> None:
     bench = Bench()
 
     effects = bench.register()

@@ -42,7 +42,7 @@ def test_ids_of_another_form_are_runs_of_their_own() -> None:
     assert new == [True, False, True, True, True, True]
 
 
-def test_the_run_met_first_is_forgotten_first() -> None:
+def test_the_oldest_run_is_forgotten_first() -> None:
     deliveries = Deliveries(limit=2)
 
     for run in "abc":

@@ -137,7 +137,7 @@ def test_an_unknown_id_or_a_copied_identity_is_shut_out() -> None:
     assert "is not known here with this work directory" in world.one("tcp://c:1/agent", ShutdownAgent).text
 
 
-def test_only_the_registry_says_who_is_unknown() -> None:
+def test_only_the_registry_decides_that_an_agent_is_unknown() -> None:
     """This master may have stood still while another one led, and let the agent in."""
     world = World()
     world.registry_answers = False
@@ -216,7 +216,7 @@ def test_a_lost_link_lets_the_newcomer_in_at_once() -> None:
     assert agent_id == world.one("peer:new/agent", Registered).agent_id
 
 
-def test_a_new_agent_at_an_old_ones_address_puts_the_old_one_away() -> None:
+def test_a_new_agent_at_the_same_address_disconnects_the_old_agent() -> None:
     world = World(MasterSettings(outage_window_ms=0))
     old = world.agent("a")
     world.framework()
@@ -406,7 +406,7 @@ def test_executors_return_with_their_agent_and_are_missed_when_they_do_not() -> 
     assert world.master.cluster.agents[agent_id].used == {}
 
 
-def test_what_belongs_to_a_removed_framework_ends() -> None:
+def test_the_work_of_a_removed_framework_is_ended() -> None:
     world = World()
     framework, agent_id = world.run()
     world.lose_link("tcp://a:1")
@@ -431,7 +431,7 @@ def leader_after_the_agent_was_lost() -> tuple[World, FrameworkId, AgentId]:
     return world, framework, agent_id
 
 
-def test_an_agent_owns_up_to_a_lost_task_that_only_the_leader_before_knew() -> None:
+def test_an_agent_reports_a_lost_task_that_only_the_previous_leader_knew() -> None:
     """Its framework, told once to wait for the agent, waited for ever."""
     world, framework, agent_id = leader_after_the_agent_was_lost()
 
@@ -442,7 +442,7 @@ def test_an_agent_owns_up_to_a_lost_task_that_only_the_leader_before_knew() -> N
     assert [status.state for status in world.updates()] == [TaskState.DROPPED]
 
 
-def test_an_agent_that_comes_back_with_such_a_task_has_nothing_to_own_up_to() -> None:
+def test_an_agent_that_returns_with_the_task_does_not_report_it_lost() -> None:
     world, framework, agent_id = leader_after_the_agent_was_lost()
 
     world.deliver(A, register(world, agent_id=agent_id, tasks=(report(framework),)))
@@ -451,7 +451,7 @@ def test_an_agent_that_comes_back_with_such_a_task_has_nothing_to_own_up_to() ->
     assert [status.state for status in world.updates()] == [TaskState.RUNNING]
 
 
-def test_marking_gone_settles_what_the_leader_before_knew() -> None:
+def test_marking_gone_ends_tasks_that_only_the_previous_leader_knew() -> None:
     world, _, agent_id = leader_after_the_agent_was_lost()
 
     world.deliver("peer:cli/client", MarkAgentGone(OperationId("g"), agent_id))
@@ -593,7 +593,7 @@ def test_old_unreachable_agents_and_removed_frameworks_are_forgotten() -> None:
     assert (world.master.cluster.inactive_agents, world.master.cluster.removed) == ({}, {})
 
 
-def test_a_lost_task_is_asked_for_until_the_agent_has_owned_up_to_it() -> None:
+def test_a_lost_task_is_asked_for_until_the_agent_reports_it() -> None:
     """Its agent was unreachable, and comes back without it; it passes over the first answer, for it has asked again."""
     world = World()
     framework, agent_id = world.run()

@@ -33,7 +33,7 @@ def test_many_changes_are_told_in_one_message() -> None:
     assert [state for _, state, _, _ in row.history] == ["STAGING", "STARTING", "RUNNING", "FINISHED"]
 
 
-def test_after_much_news_comes_a_pause() -> None:
+def test_a_large_batch_of_changes_is_followed_by_a_pause() -> None:
     world, mirror = World(), Mirror()
     framework = world.framework()
     world.agent()
@@ -88,7 +88,7 @@ def test_a_watcher_that_comes_back_goes_on_where_it_was() -> None:
     assert [row.info.hostname for row in answer.agents] == ["b"]
 
 
-def test_who_is_too_far_behind_begins_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_watcher_that_is_too_far_behind_starts_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(changes, "MAX_NOTES", 5)
     world, mirror = World(), Mirror()
     follow(world, mirror)
@@ -120,7 +120,7 @@ def test_a_page_ends_after_the_row_that_fills_it(monkeypatch: pytest.MonkeyPatch
     assert len(page.tasks) == 2 and page.copied
 
 
-def test_everything_there_is_comes_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_full_state_is_sent_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(change_rows, "MAX_ROWS", 2)
     world, mirror = World(), Mirror()
     world.run()

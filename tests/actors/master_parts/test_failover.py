@@ -73,7 +73,7 @@ def agent_states(world: World) -> list[str]:
 # -- stepping down ----------------------------------------------------------------------------------------------------
 
 
-def test_whoever_was_connected_is_told_at_once_who_leads_now() -> None:
+def test_connected_peers_are_told_the_new_leader_at_once() -> None:
     world = World()
     agent_id = world.agent("a")
     framework_id = world.framework("f")
@@ -89,7 +89,7 @@ def test_whoever_was_connected_is_told_at_once_who_leads_now() -> None:
     assert not world.master.leading
 
 
-def test_whoever_waits_for_the_registry_is_answered_when_the_lead_is_lost() -> None:
+def test_pending_requests_are_answered_when_leadership_is_lost() -> None:
     world = World()
     world.registry_answers = False
     world.deliver(CLI, SetRoleWeight(OperationId("w"), Role("ads"), 5_000))
@@ -113,7 +113,7 @@ def test_a_former_leaders_timers_touch_nothing() -> None:
     assert agent_states(world) == ["admitted"]
 
 
-def test_a_late_answer_of_the_registry_does_not_disturb_who_follows() -> None:
+def test_a_late_registry_answer_does_not_disturb_a_follower() -> None:
     world = World()
     world.registry_answers = False
     world.deliver(CLI, SetRoleWeight(OperationId("w"), Role("ads"), 5_000))
@@ -139,7 +139,7 @@ def test_an_operator_who_waits_for_a_framework_is_answered_when_the_lead_is_lost
     assert (OperationId("i"), False, "unavailable") == (result.operation_id, result.ok, result.reason)
 
 
-def test_who_leads_again_without_having_followed_calls_everybody_to_itself() -> None:
+def test_a_reelected_leader_makes_all_peers_register_again() -> None:
     world = World()
     world.agent("a")
     world.framework("f")
@@ -238,7 +238,7 @@ def test_a_deadline_goes_on_counting_across_leaders() -> None:
     assert record_of(world, framework_id).removed
 
 
-def test_a_framework_that_is_back_in_time_is_written_nothing_about() -> None:
+def test_a_framework_that_returns_in_time_causes_no_registry_write() -> None:
     world = World(MasterSettings(event_write_delay_ms=0))
     framework_id = world.framework("f", failover_ms=20 * MINUTE_MS)
     world.start()
@@ -250,7 +250,7 @@ def test_a_framework_that_is_back_in_time_is_written_nothing_about() -> None:
     assert index == world.registry.index
 
 
-def test_what_refused_to_be_written_down_is_tried_again() -> None:
+def test_a_refused_registry_write_is_retried() -> None:
     world = World(MasterSettings(reregister_window_ms=MINUTE_MS, max_pending_operations=1))
     framework_id = world.framework("f", failover_ms=20 * MINUTE_MS)
     world.start()
@@ -285,7 +285,7 @@ def test_a_framework_whose_time_ran_out_while_nobody_led_has_it_again_and_is_the
 
 
 @pytest.mark.parametrize("ahead_ms", [-100 * MINUTE_MS, 100 * MINUTE_MS])
-def test_a_deadline_that_another_clock_wrote_down_leaves_time_to_come_back_and_not_for_ever(ahead_ms: int) -> None:
+def test_a_deadline_from_another_clock_leaves_a_bounded_time_to_return(ahead_ms: int) -> None:
     world = World()
     framework_id, _ = world.run("t")
     world.lose_link("peer:f")
@@ -361,14 +361,14 @@ def test_when_too_many_stay_silent_none_is_removed_and_that_is_shown() -> None:
     assert world.ask("status")[0]["held_removals"] == 3
 
 
-def test_at_the_limit_the_silent_are_removed() -> None:
+def test_silent_agents_are_removed_at_the_removal_limit() -> None:
     world = silent_world(limit_permille=600, agents=5, back=2)
 
     assert agent_states(world) == ["admitted", "admitted", "unreachable", "unreachable", "unreachable"]
     assert world.ask("status")[0]["held_removals"] == 0
 
 
-def test_when_enough_are_back_the_others_are_removed() -> None:
+def test_silent_agents_are_removed_once_enough_agents_are_back() -> None:
     world = silent_world(limit_permille=500, agents=5, back=2)
     third = next(iter(world.master.cluster.not_reregistered))
     entry = world.master.cluster.agents[third]
@@ -420,7 +420,7 @@ def test_agents_are_called_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> N
     assert called == [2, 2, 1, 0]
 
 
-def test_what_an_agent_told_another_term_is_not_believed() -> None:
+def test_a_registration_for_another_term_is_not_accepted() -> None:
     """Late on its way: since then the agent took part in a term of somebody else, and got a task. Its framework must
     not be told that the task is gone. (Found by the simulation, seed 8337: it was launched again, and ran twice.)"""
     world = World()
@@ -480,7 +480,7 @@ def test_a_follower_names_the_leader_of_the_newest_term() -> None:
     assert (refused.leader, refused.term) == (NEXT, 3)
 
 
-def test_the_first_word_of_an_agent_needs_no_term_and_does_not_count_later() -> None:
+def test_an_agents_first_registration_needs_no_term_and_is_not_accepted_later() -> None:
     world = World()
     first = RegisterAgent(world.agent_info("a"), "reg-a")
     world.deliver("tcp://a:1/agent", first)
@@ -494,7 +494,7 @@ def test_the_first_word_of_an_agent_needs_no_term_and_does_not_count_later() -> 
     assert world.one("tcp://a:1/agent", Refused).reason == "other-term"
 
 
-def test_removals_that_are_held_do_not_keep_others(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_postponed_removals_do_not_block_other_removals(monkeypatch: pytest.MonkeyPatch) -> None:
     world = silent_world(limit_permille=500, agents=5, back=2)
     monkeypatch.setattr(agent_failures, "MAX_MARKED_AT_ONCE", 1)
 

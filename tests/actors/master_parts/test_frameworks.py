@@ -354,7 +354,7 @@ def test_teardown_by_itself_by_an_operator_or_by_its_owner(sender: str, principa
     assert ([] if sender == F else ["removed"]) == [m.reason for m in world.take(F, Refused)]
 
 
-def test_nobody_else_tears_down() -> None:
+def test_another_principal_cannot_tear_a_framework_down() -> None:
     world = World()
     [answer] = subscribe(world, "ann")
 
@@ -396,7 +396,7 @@ def test_only_so_many_removed_frameworks_are_remembered_with_their_tasks() -> No
     assert [row["state"] for row in world.ask("frameworks")] == ["removed", "removed"]
 
 
-def test_a_late_word_of_a_dead_process_does_not_drive_out_its_successor() -> None:
+def test_a_late_message_of_a_dead_process_does_not_displace_its_successor() -> None:
     world = World()
     framework = world.framework("f")
     info = world.master.cluster.frameworks[framework].info

@@ -142,7 +142,7 @@ def test_lost_messages_only_delay_the_release(receiver: Any, kind: type, monkeyp
 
 
 @pytest.mark.parametrize("fault", ["leader", "agents", "cut"])
-def test_the_invariant_finds_whoever_forgets_a_port(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_invariant_finds_a_forgotten_port(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if fault == "leader":
         monkeypatch.setitem(registry_state._APPLY, SetGivenPorts, lambda *_: Applied())
     elif fault == "agents":

@@ -51,7 +51,7 @@ def test_the_return_of_a_scheduler_is_told() -> None:
     assert told(world) == [["active"]]
 
 
-def test_nothing_is_held_that_is_true_or_unknown() -> None:
+def test_a_query_is_not_held_if_its_condition_is_true_or_its_job_unknown() -> None:
     world = World()
     hold(world, world.framework(), "started")
     hold(world, "unknown")
@@ -89,7 +89,7 @@ def test_one_client_cannot_take_all_the_room_and_a_lost_link_frees_it(monkeypatc
 @pytest.mark.parametrize(
     "wrong", [{"until": "soon"}, {"until": ""}, {"hold_ms": 0}, {"what": "tasks"}, {"match": {}}, {"after": "1"}]
 )
-def test_what_cannot_be_waited_for_is_refused(wrong: dict[str, Any]) -> None:
+def test_an_invalid_wait_condition_is_refused(wrong: dict[str, Any]) -> None:
     world = World()
     right: dict[str, Any] = {"what": "frameworks", "match": {"framework_id": world.framework()}, "until": "over"}
     right["hold_ms"] = 1

@@ -117,7 +117,7 @@ def test_how_a_task_ended_is_known_as_soon_as_its_agent_is_back_and_is_told_once
     assert told == [("STAGING", ""), ("RUNNING", ""), ("FAILED", LONG)]
 
 
-def test_times_of_an_agent_with_another_clock_are_told_by_ours() -> None:
+def test_an_agents_times_are_converted_to_the_leaders_clock() -> None:
     world = World()
     framework, agent_id = world.framework(), world.agent()
     task = ended(world, framework)
@@ -150,7 +150,7 @@ def test_tasks_of_frameworks_that_were_removed_are_found_under_their_names() -> 
     assert [row["task_id"] for row in world.ask("tasks")] == ["t1", "t2"]
 
 
-def test_the_newest_stay_when_there_are_too_many() -> None:
+def test_only_the_newest_ended_tasks_are_kept() -> None:
     world = World(MasterSettings(max_completed_tasks_per_framework=2))
     framework, first, second = world.framework(), world.agent(), world.agent("b")
 
@@ -173,7 +173,7 @@ def test_the_newest_stay_when_there_are_too_many() -> None:
     assert [task.task_id for task in entry.completed] == ["b", "a1"]
 
 
-def test_an_agent_that_tells_twice_is_believed_once() -> None:
+def test_a_repeated_report_counts_once() -> None:
     world = World()
     framework, agent_id = world.framework(), world.agent()
     world.start()

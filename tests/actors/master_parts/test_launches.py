@@ -45,7 +45,7 @@ def test_an_executor_needs_its_own_resources_also_among_many_equal_tasks() -> No
     assert (len(sent), list(refused)) == (4, ["large"])
 
 
-def test_a_queued_task_behind_nothing_is_an_ordinary_one() -> None:
+def test_a_queued_task_without_a_predecessor_is_launched_normally() -> None:
     assert launched(task(queued=True)) == ([task()], {})
 
 

@@ -106,7 +106,7 @@ def test_a_deposed_master_forgets_and_a_new_term_starts_afresh() -> None:
     assert framework in world.scheduling.state.frameworks
 
 
-def test_a_stale_term_deposes() -> None:
+def test_a_stale_term_deposes_the_leader() -> None:
     world = World()
     world.registry.on_start(registry_context(world))
     world.deliver(F, Subscribe(FrameworkInfo("f")))
@@ -168,7 +168,7 @@ def test_a_full_table_refuses_by_name() -> None:
     ) == ("full", "1 operations wait for the registry, which is the limit; ask again")
 
 
-def test_whoever_went_away_meanwhile_is_not_taken_for_connected() -> None:
+def test_a_peer_that_left_during_a_write_does_not_count_as_connected() -> None:
     world = World()
     silent(world)
     world.deliver(F, Subscribe(FrameworkInfo("f", failover_timeout_ms=60_000)))
@@ -270,7 +270,7 @@ def test_operators_need_the_clusters_key(message: SetRoleWeight | MarkAgentGone)
     assert ("unauthorized", message.operation_id) == (refused.reason, refused.operation_id)
 
 
-def test_anybody_may_look() -> None:
+def test_queries_need_no_operator_rights() -> None:
     world = World()
 
     world.deliver(CLI, Query(OperationId("q"), "status"), "somebody")

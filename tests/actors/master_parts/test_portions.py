@@ -97,7 +97,7 @@ def test_a_kill_waits_for_the_launch_of_its_task() -> None:
     assert [m.task_id for m in world.take(AGENT, KillTask)] == [last]
 
 
-def test_what_is_not_launched_yet_goes_with_its_agent() -> None:
+def test_pending_launches_are_dropped_when_their_agent_is_lost() -> None:
     world, _, accept = holding()
 
     one_turn(world, accept)

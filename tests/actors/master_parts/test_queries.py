@@ -29,7 +29,7 @@ from tests.actors.master_world import FOUR, ONE, World, task
 F, A, CLI = "peer:f/framework", "tcp://a:1/agent", "peer:cli/client"
 
 
-def test_amounts_for_people_and_programs() -> None:
+def test_amounts_are_given_as_text_and_as_numbers() -> None:
     resources = Resources.parse("cpus:1.5;cpus(ads):2;ports:[1-2,5-5];zones:{a,b}")
 
     assert {
@@ -58,7 +58,7 @@ def test_status_in_one_row() -> None:
     }.items() <= row.items()
 
 
-def test_what_operators_should_know_is_shown_for_as_long_as_it_is_so() -> None:
+def test_a_warning_is_shown_while_its_cause_lasts() -> None:
     world = World()
     plain = world.agent_info
 
@@ -79,7 +79,7 @@ def test_what_operators_should_know_is_shown_for_as_long_as_it_is_so() -> None:
     assert not [text for text in world.ask("status")[0]["warnings"] if "kept apart" in text]
 
 
-def test_what_cannot_be_reached_is_no_capacity() -> None:
+def test_unreachable_agents_do_not_count_as_capacity() -> None:
     world = World()
     framework, _ = world.run()
     world.agent("b")
@@ -196,7 +196,7 @@ def test_matching_tasks(match: dict[str, str], expected: list[str]) -> None:
     assert expected == [row["task_id"] for row in world.ask("tasks", "", 1_000, **match)]
 
 
-def test_no_question_looks_at_more_than_its_share(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_work_of_each_query_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(queries, "MAX_SCAN", 3)
     world, _ = crowd()
 
@@ -262,7 +262,7 @@ def test_why_tells_a_tasks_history() -> None:
     assert [step["state"] for step in row["history"]] == ["STAGING", "RUNNING", "FAILED"]
 
 
-def test_why_of_nobody_is_empty() -> None:
+def test_why_of_an_unknown_subject_is_empty() -> None:
     world = World()
 
     assert [] == world.ask("why", task_id="t") == world.ask("why", framework_id="f") == world.ask("why")
@@ -335,7 +335,7 @@ def test_an_instruction_reaches_its_framework_and_the_answer_its_asker() -> None
     assert world.take("tcp://victim:1/master", OperationResult) == []
 
 
-def test_an_instruction_to_nobody_is_unavailable() -> None:
+def test_an_instruction_to_an_absent_framework_is_unavailable() -> None:
     world = World()
     framework = world.framework()
 

@@ -114,7 +114,7 @@ def test_a_framework_that_left_is_not_answered() -> None:
     assert not backlog
 
 
-def test_only_so_many_questions_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pending_reconciliations_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reconcile, "MAX_QUESTIONS", 2)
     world, [framework] = worlds("f")
     backlog = Backlog()
@@ -183,7 +183,7 @@ def test_operations_are_bounded_closed_once_and_overdue_in_order() -> None:
     assert (len(pending), pending.about("b")) == (1, None)
 
 
-def test_nobody_waits_behind_a_lost_link() -> None:
+def test_a_lost_link_removes_its_waiting_requests() -> None:
     pending = Pending(2, 1_000)
     operation = pending.open("s", OperationId("o"), COMMAND, 0)
     assert operation is not None

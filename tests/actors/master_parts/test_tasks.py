@@ -596,7 +596,7 @@ def test_acknowledging_a_later_update_acknowledges_the_earlier_ones() -> None:
     assert world.master.cluster.frameworks[framework].tasks == {}
 
 
-def test_an_update_whose_forerunner_was_lost_is_not_taken_for_told() -> None:
+def test_an_update_whose_predecessor_was_lost_does_not_count_as_delivered() -> None:
     world = World()
     framework, agent_id = world.run()
 
@@ -708,7 +708,7 @@ def test_an_order_that_no_agent_confirms_is_refused_and_repeated() -> None:
 
 
 @pytest.mark.parametrize(("by_operator", "killer"), [(True, "cluster"), (False, "")])
-def test_who_had_a_task_killed_is_told_when_it_was_not_its_framework(by_operator: bool, killer: str) -> None:
+def test_a_kill_by_another_principal_names_that_principal(by_operator: bool, killer: str) -> None:
     world = World()
     framework, agent_id = world.run()
     order = KillByOperator(OperationId("k"), TaskId("t")) if by_operator else Kill(framework, TaskId("t"))
@@ -721,7 +721,7 @@ def test_who_had_a_task_killed_is_told_when_it_was_not_its_framework(by_operator
     assert ("killed by the order of 'cluster'" in status.message) is by_operator
 
 
-def test_an_operator_must_say_which_of_two() -> None:
+def test_an_ambiguous_task_id_is_refused() -> None:
     world = World()
     framework, _ = world.run("t", "f", "a")
     world.deliver(F, Suppress(framework))

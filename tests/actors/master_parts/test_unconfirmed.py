@@ -33,7 +33,7 @@ def enter(
     return task
 
 
-def test_only_tasks_that_are_silent_for_long_are_asked_about_and_again_after_as_long() -> None:
+def test_only_long_silent_tasks_are_reconciled_at_intervals() -> None:
     a = agent()
     enter(a, "silent", 0)
     enter(a, "young", STAGING_DOUBT_US)

@@ -68,7 +68,9 @@ def test_agents_that_take_turns_at_one_address_are_welcome() -> None:
 
 
 @pytest.mark.parametrize(("second", "is_problem"), [("1.1.1.1", False), ("2.2.2.2", True), ("192.168.1.2", True)])
-def test_one_host_must_not_come_from_two_places(monkeypatch: pytest.MonkeyPatch, second: str, is_problem: bool) -> None:
+def test_two_hosts_that_announce_one_address_are_a_problem(
+    monkeypatch: pytest.MonkeyPatch, second: str, is_problem: bool
+) -> None:
     origins = {"tcp://192.168.1.2:1": "1.1.1.1", "tcp://192.168.1.2:2": second}
     monkeypatch.setattr(master_world, "Context", partial(Context, origin_of=lambda node: origins.get(node, "")))
     world = World()
@@ -97,7 +99,7 @@ def test_a_link_that_keeps_breaking_is_a_problem_for_a_while(launches: bool, cau
     assert problems(world) == []
 
 
-def test_restarts_are_no_breaks() -> None:
+def test_agent_restarts_do_not_count_as_broken_links() -> None:
     world = World()
     for _ in range(5):
         join(world, "a", "10.0.0.1", has_restarted=True)

@@ -219,7 +219,7 @@ def test_a_problem_quotes_only_the_start_of_long_constraints() -> None:
         ({"cpus": 2, "role": "small"}, "a task needs 2 cpus, and the quota of the role 'small' allows 1 cpus in all"),
     ],
 )
-def test_what_no_host_can_ever_hold_is_told_before_and_is_a_problem_at_once(fields: dict[str, Any], text: str) -> None:
+def test_a_task_that_fits_no_host_is_reported_before_and_after_submission(fields: dict[str, Any], text: str) -> None:
     sim = cluster(agents=2)
     ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("small"), limits={"cpus": 1_000}),)), "cluster")
     spec = service_spec(WEB | fields)

@@ -57,7 +57,7 @@ def counts(made: Iterable[Allocation]) -> dict[str, int]:
     return found
 
 
-def test_it_is_an_allocator() -> None:
+def test_an_empty_core_makes_no_offers() -> None:
     core = SchedulerCore()
 
     assert core.allocate(0, random.Random(1)) == []
@@ -90,7 +90,7 @@ def test_the_framework_with_the_smaller_dominant_share_is_next() -> None:
     assert offers(core) == [("a2", "f1", "*", "cpus:5;mem:5000")]
 
 
-def test_between_equal_shares_whoever_was_chosen_less_often_is_next_and_then_the_name() -> None:
+def test_equal_shares_are_ordered_by_allocation_count_and_then_by_name() -> None:
     core = SchedulerCore()
     add(core, F2)
     add(core, F1)
@@ -121,7 +121,7 @@ def test_what_is_freed_is_offered_again_by_the_next_call() -> None:
     ("free", "is_offered"),
     [("cpus:0.01", True), ("cpus:0.009;mem:31.999", False), ("mem:32", True), ("disk:9999;ports:[1-9]", False)],
 )
-def test_less_than_the_least_is_not_offered(free: str, is_offered: bool) -> None:
+def test_resources_below_the_minimum_are_not_offered(free: str, is_offered: bool) -> None:
     core = SchedulerCore()
     add(core, F1)
     add_agent(core, A1, free)
@@ -183,7 +183,7 @@ def test_reserved_resources_go_only_to_the_role_and_those_below_it() -> None:
     assert ("a3", "ops", "reserved") in reasons(core, F1)
 
 
-def test_what_one_may_not_take_of_an_agent_goes_to_the_next_in_the_same_run() -> None:
+def test_resources_that_a_framework_may_not_use_go_to_the_next_framework() -> None:
     core = SchedulerCore()
     add(core, F1, ENG)
     add(core, F2, OPS)
@@ -260,7 +260,7 @@ def test_an_agent_may_shrink_below_what_is_taken_and_grow_again() -> None:
     assert offers(core) == [("a1", "f1", "*", "cpus:8;mem:800;ports:[1-30];zones:{a,b,c}")]
 
 
-def test_reports_that_overlap_are_borne() -> None:
+def test_overlapping_resource_reports_are_tolerated() -> None:
     core = SchedulerCore()
     add(core, F1)
     used = {(F1, ANY): parse("cpus:3;mem:100;ports:[1-5]"), (F2, ENG): parse("cpus:3;mem:100;ports:[5-6]")}
@@ -365,7 +365,7 @@ def test_unknown_names_are_ignored() -> None:
     ("framework", "role", "resources"),
     [(F1, ANY, "cpus:5"), (F1, ENG, "cpus:1"), (F2, ANY, "cpus:1"), (F1, ANY, "cpus:1;gpus:1")],
 )
-def test_giving_back_more_than_was_taken_is_our_bug_and_changes_nothing(
+def test_recovering_more_than_was_allocated_is_an_internal_error(
     framework: FrameworkId, role: Role, resources: str
 ) -> None:
     core = SchedulerCore()
@@ -380,7 +380,7 @@ def test_giving_back_more_than_was_taken_is_our_bug_and_changes_nothing(
     assert core.shares() == [("*", None, 1_000_000), ("*", "f1", 1_000_000)]
 
 
-def test_a_weight_of_nothing_is_our_bug() -> None:
+def test_a_zero_weight_is_an_internal_error() -> None:
     with pytest.raises(InternalError, match="weight of eng"):
         SchedulerCore().set_weight(ENG, 0)
 

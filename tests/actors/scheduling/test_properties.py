@@ -260,7 +260,7 @@ TestBoundedCluster.settings = settings(max_examples=40, stateful_step_count=40)
     st.integers(20, 60),
     st.integers(0, 2**32),
 )
-def test_two_that_take_everything_hold_what_their_weights_say(weights: tuple[int, int], count: int, seed: int) -> None:
+def test_two_greedy_frameworks_get_shares_by_their_weights(weights: tuple[int, int], count: int, seed: int) -> None:
     """Within one agent of a whole share."""
     core, rng = SchedulerCore(), random.Random(seed)
     for name, role, weight in zip(FRAMEWORKS, ("x", "y/z"), weights, strict=False):

@@ -205,7 +205,7 @@ def test_the_same_offers_in_the_same_order(
 @pytest.mark.slow
 @settings(max_examples=10)
 @given(st.integers(8, 14), st.integers(1, 8), st.randoms(use_true_random=False))
-def test_the_same_offers_when_runs_are_big_enough_to_park_who_can_get_nothing(
+def test_large_runs_that_skip_frameworks_match_the_reference_offers(
     agents: int, frameworks: int, rng: random.Random
 ) -> None:
     both = Both([[rng.choice(ROLES)] for _ in range(frameworks)], [rng.choice(TOTALS) for _ in range(agents)])

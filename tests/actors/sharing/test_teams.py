@@ -76,7 +76,7 @@ def test_a_gang_is_no_way_around_the_limit(host: str) -> None:
 
 
 @pytest.mark.parametrize("host", ["cpus:4", "cpus(lab):4"])
-def test_at_her_limit_a_priority_takes_only_her_own_room(host: str) -> None:
+def test_at_the_user_limit_a_priority_preempts_only_that_users_tasks(host: str) -> None:
     sim = lab(host, rights="kill")
     sim.play([TWO_EACH, batch(5, "own", 999, role="lab", instances=2)])
     sim.play([batch(8, "his", 999, "bob", role="lab", instances=2), batch(12, "urgent", 999, role="lab", priority=5)])

@@ -68,7 +68,7 @@ def test_no_more_than_a_minority_of_the_masters_is_stopped_at_once(
     )
 
 
-def test_a_process_that_ends_by_itself_is_trouble_unless_it_may(tmp_path: Path) -> None:
+def test_an_unexpected_process_exit_is_a_violation(tmp_path: Path) -> None:
     made = faults(tmp_path, [("kill", "agent")])
     made.check_processes()
     framework = made.parts[-1]
@@ -83,7 +83,9 @@ def test_a_process_that_ends_by_itself_is_trouble_unless_it_may(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("lives", [True, False])
-def test_a_full_disk_may_end_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lives: bool) -> None:
+def test_a_process_that_exits_on_a_full_disk_is_a_violation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lives: bool
+) -> None:
     monkeypatch.setattr("mesos_actor.apps.chaos.faults.BETWEEN_S", (0, 0))
     monkeypatch.setattr("mesos_actor.apps.chaos.faults.STOPPED_S", (0, 0))
     made = faults(tmp_path, [("disk-full", "agent")])
@@ -147,7 +149,7 @@ def test_a_flipped_bit_may_keep_a_process_from_starting_that_names_the_file(
             asyncio.run(run())
 
 
-def test_only_what_a_killed_process_reads_again_may_rot(tmp_path: Path) -> None:
+def test_bits_are_flipped_only_in_files_that_are_read_after_a_restart(tmp_path: Path) -> None:
     for name in ("agent/state.sqlite3", "agent/launcher/exits.log", "agent/sandboxes/f/t/stdout", "agent/lock"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_bytes(b"x")

@@ -24,7 +24,7 @@ def refused(command: Sequence[str]) -> subprocess.CompletedProcess[str]:
     return subprocess.CompletedProcess(command, 1, "", "unshare failed: Operation not permitted\n")
 
 
-def test_what_is_missing_is_named() -> None:
+def test_missing_prerequisites_are_named() -> None:
     assert hosts.missing("--cut", found, 0, works) == ""
     assert hosts.missing("--disk-full", found, 0, works) == ""
     assert "the commands ip are missing (Debian: iproute2" in hosts.missing(
@@ -40,7 +40,7 @@ def test_without_options_nothing_is_entered(monkeypatch: pytest.MonkeyPatch) -> 
     hosts.enter(cut=False, disk_full=False)
 
 
-def test_the_same_command_goes_on_inside(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_command_is_executed_again_inside_the_namespaces(monkeypatch: pytest.MonkeyPatch) -> None:
     executed: list[list[str]] = []
     monkeypatch.setattr("os.execvp", lambda program, words: executed.append(words))
     monkeypatch.setattr("sys.executable", "/bin/python")

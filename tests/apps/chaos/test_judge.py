@@ -59,7 +59,7 @@ def found(verdict: RunVerdict) -> set[str]:
         ([GONE, DROPPED], 1, "untrue"),
     ],
 )
-def test_a_task_of_the_ledger(told: list[Told], runs: int, violation: str) -> None:
+def test_ledger_tasks_are_judged(told: list[Told], runs: int, violation: str) -> None:
     """It is the first attempt of a job whose second one was well."""
     tasks = {"l-0.0": TaskRecord("agent", told), "l-0.1": TaskRecord("agent", [FINISHED])}
     ran = {"l-0.0": runs, "l-0.1": 1}
@@ -101,7 +101,7 @@ def batch(state: str, last: int, told: Mapping[str, list[Told]], outcome: str = 
         (batch("done", 0, {"map.1": [FINISHED]}, "failed: x"), {"b-map.1": 1}, "untrue"),
     ],
 )
-def test_a_batch(history: History, runs: Mapping[str, int], violation: str) -> None:
+def test_batches_are_judged(history: History, runs: Mapping[str, int], violation: str) -> None:
     verdict = judge([history], lambda name: runs[name])
 
     assert found(verdict) == ({violation} if violation else set())
@@ -124,7 +124,7 @@ def service(state: str, told: list[list[Told]], outcome: str = "removed") -> His
         (service("", [[FINISHED]], ""), 1, "untrue"),
     ],
 )
-def test_a_service(history: History, runs: int, violation: str) -> None:
+def test_services_are_judged(history: History, runs: int, violation: str) -> None:
     verdict = judge([history], lambda name: runs)
 
     assert found(verdict) == ({violation} if violation else set())

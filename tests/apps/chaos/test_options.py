@@ -36,7 +36,7 @@ def test_bad_options_are_refused_by_name(options: Options, text: str) -> None:
         options.check()
 
 
-def test_a_flood_is_fault_enough() -> None:
+def test_a_flood_alone_is_a_valid_choice_of_faults() -> None:
     Options(kill=frozenset(), flood=True).check()
 
 

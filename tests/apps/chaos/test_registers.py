@@ -36,7 +36,7 @@ INF = float("inf")
         [write(1, 0, 1, "fail"), read(0, 2, 3)],
     ],
 )
-def test_histories_of_a_register(history: list[Op]) -> None:
+def test_linearizable_histories_are_accepted(history: list[Op]) -> None:
     assert register_errors(history) == []
 
 
@@ -52,7 +52,7 @@ def test_histories_of_a_register(history: list[Op]) -> None:
         [read(7, 0, 1)],
     ],
 )
-def test_histories_of_no_register(history: list[Op]) -> None:
+def test_nonlinearizable_histories_are_rejected(history: list[Op]) -> None:
     assert register_errors(history) != []
 
 

@@ -19,7 +19,7 @@ def test_a_command_is_built_without_the_others(command: str) -> None:
     assert names(application(command)) == [command]
 
 
-def test_a_word_that_is_no_command_gets_all_of_them() -> None:
+def test_an_unknown_command_loads_all_commands() -> None:
     assert names(application("--help")) == names(application("bogus")) == list(COMMANDS)
 
 
@@ -51,7 +51,7 @@ def test_a_misspelt_variable_sends_no_command_to_another_cluster(
 
 
 @pytest.mark.parametrize("name", ["MESOS_ACTOR_AGENT_UPDATE_RETRY", "MESOS_ACTOR_INDEX", "MESOS_ACTOR_IN_VM"])
-def test_variables_that_mean_something_to_others_are_none_of_a_commands_business(
+def test_a_command_ignores_the_variables_of_other_programs(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], name: str
 ) -> None:
     monkeypatch.setenv(name, "1s")

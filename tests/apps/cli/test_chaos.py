@@ -22,7 +22,7 @@ from mesos_actor.apps.cli import app
         (["--keep", "/"], "--keep /: is not empty"),
     ],
 )
-def test_bad_words_are_refused(capfd: pytest.CaptureFixture[str], words: list[str], said: str) -> None:
+def test_invalid_arguments_are_refused(capfd: pytest.CaptureFixture[str], words: list[str], said: str) -> None:
     with pytest.raises(SystemExit) as stopped:
         app.run(["chaos", *words])
 
@@ -31,7 +31,7 @@ def test_bad_words_are_refused(capfd: pytest.CaptureFixture[str], words: list[st
 
 
 @pytest.mark.parametrize("option", ["--cut", "--disk-full"])
-def test_what_takes_root_is_refused_to_others(
+def test_faults_that_need_root_are_refused_without_root(
     capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, option: str
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1_000)

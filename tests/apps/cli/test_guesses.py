@@ -48,7 +48,7 @@ def test_no_guess_is_a_line_that_would_run() -> None:
         assert arguments == [], spelling
 
 
-def test_nobody_is_told_to_stop_the_cluster() -> None:
+def test_no_suggestion_tells_the_user_to_stop_the_cluster() -> None:
     assert [guess for guess in GUESSES if guess.command.split()[0] == "stop"] == []
 
 

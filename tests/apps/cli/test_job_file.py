@@ -51,7 +51,7 @@ def test_standard_input(monkeypatch: pytest.MonkeyPatch) -> None:
         (b"#!/bin/sh\nls\n", "mesos-actor submit -- /ITS/PATH"),
     ],
 )
-def test_what_is_neither_is_named(tmp_path: Path, content: bytes, words: str) -> None:
+def test_a_file_that_is_neither_toml_nor_json_is_refused(tmp_path: Path, content: bytes, words: str) -> None:
     (tmp_path / "bad").write_bytes(content)
 
     with pytest.raises(InvalidInput, match=words):
@@ -66,7 +66,7 @@ def test_a_file_that_is_too_large(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         JobFile(tmp_path / "large.toml")
 
 
-def test_a_file_without_an_end_is_not_read_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_endless_file_is_read_only_up_to_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(spec_files, "MAX_SPEC_BYTES", 10)
 
     with pytest.raises(InvalidInput, match="/dev/zero: larger than 10 bytes"):
@@ -190,7 +190,7 @@ def test_usual_mistakes_get_their_remedy(tmp_path: Path, text: str) -> None:
         ),
     ],
 )
-def test_each_command_tells_the_place(
+def test_each_command_names_the_errors_location(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str, text: str, said: str
 ) -> None:
     (tmp_path / "a.toml").write_text(text)

@@ -98,7 +98,7 @@ def test_the_same_content_is_the_same_text(tmp_path: Path) -> None:
         ("device", "'./out' in it is neither a file, a directory nor a link"),
     ],
 )
-def test_what_cannot_travel_is_refused_here(tmp_path: Path, uri: str, text: str) -> None:
+def test_files_that_cannot_be_sent_are_refused_locally(tmp_path: Path, uri: str, text: str) -> None:
     (tmp_path / "directory" / ".git").mkdir(parents=True)
     (tmp_path / "directory" / "a").write_bytes(bytes(9))
     for path in (tmp_path / "big", tmp_path / "directory" / ".git" / "pack"):
@@ -125,7 +125,7 @@ def test_two_files_of_one_name_are_refused(tmp_path: Path) -> None:
         with_local_files(spec("a/part", "/srv/part"))
 
 
-def test_what_is_no_spec_is_left_to_its_judge() -> None:
+def test_an_invalid_spec_is_left_to_validation() -> None:
     strange: list[Any] = [None, [], {"uris": 3}, {"task": 3}, {"task": [{"uris": [3]}]}]
     for data in strange:
         assert with_local_files(data) == data

@@ -247,7 +247,7 @@ def test_masters_shows_who_leads_and_how_far_each_is(cli: Cli, replicas: Replica
 @pytest.mark.parametrize(
     ("silent_ms", "heard", "since"), [(-1, "never", "since it was started"), (734_000, "734 s", "for 734 s")]
 )
-def test_how_far_a_master_is_that_hears_no_leader_is_not_known(
+def test_the_lag_of_a_master_without_a_leader_is_unknown(
     cli: Cli, replicas: Replicas, silent_ms: int, heard: str, since: str
 ) -> None:
     replicas.silent_ms["h3:5050"] = silent_ms
@@ -266,7 +266,7 @@ def test_any_master_leads_to_the_others(cli: Cli, replicas: Replicas, given: str
     assert sorted(name for name, _ in replicas.asked) == list(NAMES)
 
 
-def test_one_that_is_down_is_shown_with_what_the_leader_knows(cli: Cli, replicas: Replicas) -> None:
+def test_a_dead_master_is_shown_with_the_leaders_data(cli: Cli, replicas: Replicas) -> None:
     del replicas.state["h2:5050"]
     ended = cli("masters")
 
@@ -335,7 +335,7 @@ def test_options_before_the_subcommand_are_refused_not_ignored(cli: Cli, replica
 # -- transfer
 
 
-def test_transfer_gives_the_lead_to_whoever_has_most(cli: Cli, replicas: Replicas) -> None:
+def test_transfer_chooses_the_most_up_to_date_master(cli: Cli, replicas: Replicas) -> None:
     ended = cli("masters", "transfer", "--masters", "h2:5050")
 
     assert (ended.status, ended.out) == (0, "h3:5050 leads\n"), ended
@@ -383,7 +383,7 @@ def test_show_counts_and_lists_what_is_replicated(cli: Cli, replicas: Replicas) 
     assert words[-2:] == [["PRINCIPAL", "FRAMEWORKS", "REMOVED", "BYTES"], ["ann", "1", "1", str(taken)]]
 
 
-def test_show_for_programs(cli: Cli, replicas: Replicas) -> None:
+def test_registry_show_prints_json(cli: Cli, replicas: Replicas) -> None:
     data = json.loads(cli("registry", "show", "--json").out)
 
     assert (data["index"], data["term"], data["source"], data["leader"]) == (40, 3, "h1:5050", "h1:5050")
@@ -392,7 +392,7 @@ def test_show_for_programs(cli: Cli, replicas: Replicas) -> None:
     assert [(row["principal"], row["frameworks"], row["removed"]) for row in data["accounts"]] == [("ann", 1, 1)]
 
 
-def test_stale_asks_any_and_says_how_old_it_is(cli: Cli, replicas: Replicas) -> None:
+def test_a_stale_read_asks_any_master_and_reports_its_age(cli: Cli, replicas: Replicas) -> None:
     ended = cli("registry", "show", "--stale", "--masters", "h7:5050,h2:5050")
 
     assert ended.status == 0, ended
@@ -683,5 +683,5 @@ def test_every_command_explains_itself_with_an_example(cli: Cli, command: tuple[
         ),
     ],
 )
-def test_wrong_words_end_in_one_line(cli: Cli, arguments: tuple[str, ...], words: str) -> None:
+def test_a_usage_error_is_one_line(cli: Cli, arguments: tuple[str, ...], words: str) -> None:
     failed(cli(*arguments), 2, words)

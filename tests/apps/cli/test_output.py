@@ -25,7 +25,7 @@ def test_a_note_is_one_line_without_control_characters(capsys: pytest.CaptureFix
     assert capsys.readouterr().err == "a? b\n"
 
 
-def test_json_is_all_there_is(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_output_has_no_other_text(capsys: pytest.CaptureFixture[str]) -> None:
     print_rows(ROWS, COLUMNS, True, "none")
 
     assert json.loads(capsys.readouterr().out) == ROWS
@@ -44,7 +44,7 @@ def test_what_a_peer_sent_cannot_move_the_cursor(capsys: pytest.CaptureFixture[s
     assert "a?[2Jb?c" in capsys.readouterr().out
 
 
-def test_an_object_a_field_a_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_object_is_printed_with_one_field_per_line(capsys: pytest.CaptureFixture[str]) -> None:
     print_object({"one": 1, "another_name": True}, False)
 
     assert capsys.readouterr().out == "one           1\nanother name  yes\n"

@@ -66,12 +66,12 @@ def check(*groups: dict[str, Any]) -> None:
         "--cwd HERE --instances 2 --stdout %a.txt --shell -- 'sort $MESOS_ACTOR_INDEX.txt'",
     ],
 )
-def test_by_options(verb: str, options: str, capfd: Capture) -> None:
+def test_options_cannot_overwrite_an_input(verb: str, options: str, capfd: Capture) -> None:
     assert_refused(f"{verb} {options}", capfd)
 
 
 @pytest.mark.parametrize("line", ["run --stdout hard -- sort", "submit --each --stdout a.txt -- echo"])
-def test_the_standard_input(line: str, capfd: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_output_cannot_overwrite_the_standard_input(line: str, capfd: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
     with open("a.txt") as source, os.fdopen(os.dup(0)) as original:
         monkeypatch.setattr("sys.stdin", source)
         os.dup2(source.fileno(), 0)
@@ -82,7 +82,7 @@ def test_the_standard_input(line: str, capfd: Capture, monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize("keys", ['stdout = "job.toml"', 'stderr = "a.txt"\nenv_file = "a.txt"'])
-def test_a_job_file(keys: str, capfd: Capture) -> None:
+def test_a_job_file_cannot_overwrite_an_input(keys: str, capfd: Capture) -> None:
     Path("job.toml").write_text(f'name = "b"\n[[task]]\nname = "t"\ncommand = ["work"]\n{keys}')
 
     assert_refused("submit job.toml", capfd)

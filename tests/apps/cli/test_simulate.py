@@ -31,7 +31,7 @@ def command(*arguments: str, cwd: Path) -> Ended:
 
 @pytest.mark.thorough
 @pytest.mark.slow
-def test_runs_are_counted_with_what_came_about(tmp_path: Path) -> None:
+def test_runs_and_their_faults_are_counted(tmp_path: Path) -> None:
     line = [sys.executable, "-m", "mesos_actor", "sim", "--runs", "3", "--jobs", "2", "--seed", "12"]
     ended = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, check=False)
 
@@ -63,7 +63,7 @@ def test_a_replay_that_ends_well_says_so(tmp_path: Path) -> None:
     assert (tmp_path / "picture.svg").read_text().startswith("<svg")
 
 
-def test_where_a_run_parts_from_the_calm_one_is_shown(tmp_path: Path) -> None:
+def test_diff_shows_the_first_difference_from_the_run_without_faults(tmp_path: Path) -> None:
     ended = command("replay", str(FILE), "--diff", "calm", "--until", "4.5", cwd=tmp_path)
 
     assert "differs:" in ended.out and "\n+ " in ended.out, ended
@@ -88,7 +88,7 @@ def test_a_diagram_and_a_trace_are_printed(tmp_path: Path) -> None:
         (("replay", "old.json"), "format 99"),
     ],
 )
-def test_bad_words_are_refused_with_the_fix(options: tuple[str, ...], told: str, tmp_path: Path) -> None:
+def test_invalid_arguments_are_refused_with_the_fix(options: tuple[str, ...], told: str, tmp_path: Path) -> None:
     (tmp_path / "README.json").write_text("[]")
     trial, _ = draw_trial(0)
     test = Replay(broken=Broken("liveness", "x"), test="test_mine.py::test_it")

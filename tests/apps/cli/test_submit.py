@@ -44,7 +44,7 @@ def chain(*ids: str) -> dict[str, Any]:
     }
 
 
-def test_only_the_rest_runs_with_what_it_lacked(ended: Any) -> None:
+def test_again_runs_only_unfinished_instances_with_the_new_options(ended: Any) -> None:
     changes = {"mem": "4GiB", "files": [{"name": "same.py", "data": "bmV3"}, {"name": "new.py", "data": ""}]}
     spec = again.unfinished(CLUSTER, {"x": ended}, "x", changes)
     (group,) = batch_spec(spec).task

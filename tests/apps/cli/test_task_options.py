@@ -167,7 +167,7 @@ def test_only_some_instances_run() -> None:
         ),
     ],
 )
-def test_what_cannot_be_meant_is_refused(words: list[str], told: str, capfd: pytest.CaptureFixture[str]) -> None:
+def test_contradictory_options_are_refused(words: list[str], told: str, capfd: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as stopped:
         app.run(words)
 

@@ -50,7 +50,7 @@ def test_a_pipe_is_read_when_it_is_asked_for_only() -> None:
     os.close(reader)
 
 
-def test_a_pipe_that_does_not_wait_is_waited_for() -> None:
+def test_a_nonblocking_pipe_is_waited_for() -> None:
     """Programs that share it with us may have set that: ssh, node."""
     reader, writer = os.pipe()
     os.set_blocking(reader, False)
@@ -84,7 +84,7 @@ def test_a_terminal_of_nobodys_session_is_read() -> None:
     os.close(terminal)
 
 
-def test_what_cannot_be_read_says_why(tmp_path: Path) -> None:
+def test_unreadable_input_reports_the_cause(tmp_path: Path) -> None:
     directory = os.open(tmp_path, os.O_RDONLY)
     source, posted = begun(directory)
     source.read(0)
@@ -151,7 +151,7 @@ def test_lines_of_several_tasks_name_them(capfdbinary: pytest.CaptureFixture[byt
     assert tuple(capfdbinary.readouterr()) == (b"[a] 1\n[a] 2\n", b"[b] 50%\n")
 
 
-def test_output_of_one_task_is_as_it_is(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_the_output_of_a_single_task_has_no_prefix(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     output = TaskOutput(several=False)
 
     output.write(TaskId("a"), "stdout", b"\r50%")

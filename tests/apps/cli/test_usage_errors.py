@@ -243,7 +243,7 @@ WRONG = [
 
 
 @pytest.mark.parametrize(("arguments", "words"), WRONG, ids=[ascii(" ".join(words))[1:60] for words, _ in WRONG])
-def test_wrong_words_end_in_one_line(cli, arguments: list[str], words: str) -> None:  # type: ignore[no-untyped-def]
+def test_a_usage_error_is_one_line(cli, arguments: list[str], words: str) -> None:  # type: ignore[no-untyped-def]
     wrong(cli(*arguments), words)
 
 
@@ -364,7 +364,7 @@ def test_init_for_a_client_prints_the_line_for_the_operator(cli, tmp_path: Path)
     assert not (tmp_path / "mine" / "cluster.key").exists()
 
 
-def test_what_is_piped_into_head_is_no_failure() -> None:
+def test_a_closed_output_pipe_is_not_a_failure() -> None:
     line = f"{sys.executable} -m mesos_actor --help | head -1 > /dev/null; echo ${{PIPESTATUS[0]}}"
     done = subprocess.run(["bash", "-c", line], capture_output=True, text=True, check=True)
 

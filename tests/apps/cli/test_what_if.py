@@ -85,7 +85,7 @@ def test_the_plot_and_the_export_have_every_job(tmp_path: Path) -> None:
         ("--hosts 1x0.5,64", "3 did not fit"),
     ],
 )
-def test_what_would_mean_something_else_is_refused(tmp_path: Path, options: str, text: str) -> None:
+def test_ambiguous_options_are_refused(tmp_path: Path, options: str, text: str) -> None:
     ended = what_if(tmp_path, options)
 
     assert ended.status == 2 and text in ended.err, ended

@@ -28,7 +28,7 @@ def damaged(tmp_path: Path) -> Path:
     return path
 
 
-def test_what_still_runs_is_named(damaged: Path, tmp_path: Path) -> None:
+def test_running_containers_are_named(damaged: Path, tmp_path: Path) -> None:
     with pytest.raises(StorageError, match=r"agent/identity.* --as agent --replace` does; its launcher runs nothing"):
         open_agents_store(damaged, tmp_path)
     descriptor = os.open(tmp_path, os.O_RDONLY)

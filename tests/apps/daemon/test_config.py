@@ -47,7 +47,7 @@ def test_the_mail_program_must_be_a_program(path: str) -> None:
         role_of(load({"mail_program": path}), ())
 
 
-def test_nothing_given_is_a_cluster_of_this_host_with_every_default() -> None:
+def test_the_default_is_a_one_host_cluster() -> None:
     config = load()
 
     assert config == StartConfig(hostname=socket.gethostname(), work_dir=config.work_dir)
@@ -503,7 +503,7 @@ def test_a_process_is_a_master_when_its_own_address_is_in_the_list(
         ({"masters": "h1:1,h1:2"}, "names this host 2 times; say which master this is with --port, or --as agent"),
     ],
 )
-def test_a_process_that_cannot_know_what_it_is_says_so(options: dict[str, object], words: str) -> None:
+def test_an_ambiguous_process_role_is_refused(options: dict[str, object], words: str) -> None:
     with pytest.raises(ConfigError) as refusal:
         role_of(load(options), ("h1",))
 
@@ -539,7 +539,7 @@ def test_a_master_is_told_how_its_registry_begins() -> None:
         assert role_of(load(alone), ("h1",)).role != "agent"
 
 
-def test_a_registry_is_not_begun_in_two_ways(file: Path) -> None:
+def test_conflicting_first_start_options_are_refused(file: Path) -> None:
     file.write_text("replace = true\n")
 
     with pytest.raises(ConfigError) as refusal:
@@ -591,7 +591,7 @@ def test_a_master_finds_its_own_entry(options: dict[str, object], own: tuple[str
         ({"masters": "h1,h1.local,h3", "as": "master", "port": 5_050}, "has 2 entries for this host with port 5050"),
     ],
 )
-def test_a_list_of_masters_that_cannot_be_is_refused(options: dict[str, object], words: str) -> None:
+def test_an_invalid_list_of_masters_is_refused(options: dict[str, object], words: str) -> None:
     config, own = load(options), ("h1", "h1.local")
 
     with pytest.raises(ConfigError) as refusal:

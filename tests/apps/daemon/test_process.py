@@ -101,7 +101,7 @@ def test_only_the_own_agent_touches_the_keys_of_executors(tmp_path: Path, opened
     assert keys.changed == []
 
 
-def test_a_work_directory_is_used_as_what_it_was(tmp_path: Path, opened: list[Runtime]) -> None:
+def test_a_work_directory_cannot_change_its_role(tmp_path: Path, opened: list[Runtime]) -> None:
     opened.append(agent(tmp_path)._runtime())
 
     with pytest.raises(ConfigError, match=r"holds the state of agent, and this would be a one-host cluster"):
@@ -135,7 +135,7 @@ def test_a_damaged_port_is_not_taken_for_another(tmp_path: Path) -> None:
     assert f"{path}: is damaged" in log.events("port_forgotten")[0]["text"]
 
 
-def test_what_is_kept_is_for_its_owner_alone(tmp_path: Path, opened: list[Runtime]) -> None:
+def test_stored_state_is_private_to_its_owner(tmp_path: Path, opened: list[Runtime]) -> None:
     opened.append(agent(tmp_path)._runtime())
 
     assert stat.S_IMODE((tmp_path / "w" / "agent" / STORE_FILE).stat().st_mode) == 0o600
@@ -181,7 +181,7 @@ def test_an_agent_of_a_cluster_refuses_a_host_that_cannot_keep_limits(tmp_path: 
 
 
 @pytest.mark.skipif(possible_here().name == "cgroups", reason="not applicable: this host can do cgroups")
-def test_the_trial_goes_on_without_limits_and_says_so(tmp_path: Path) -> None:
+def test_a_one_host_cluster_runs_without_limits_and_warns(tmp_path: Path) -> None:
     process = host(tmp_path)
     process.log = log = MemoryLog()
 

@@ -59,7 +59,7 @@ def intruder(user: User, restriction: str, action: str, name: str) -> list[str]:
 
 
 @pytest.mark.parametrize("restriction", ["none", "Landlock", *RESTRICTIONS])
-def test_only_an_equal_is_served(victim: tuple[User, str], restriction: str) -> None:
+def test_only_a_peer_with_the_same_privileges_is_served(victim: tuple[User, str], restriction: str) -> None:
     user, name = victim
 
     said = user.run(*intruder(user, restriction, "ask", name), cwd="/").stdout
@@ -68,7 +68,7 @@ def test_only_an_equal_is_served(victim: tuple[User, str], restriction: str) -> 
 
 
 @pytest.mark.parametrize("restriction", ["none", "Landlock", "mount namespace", "user", "seccomp"])
-def test_only_an_equal_gets_descriptors_and_variables(user: User, restriction: str) -> None:
+def test_only_a_peer_with_the_same_privileges_gets_descriptors_and_variables(user: User, restriction: str) -> None:
     name = user.run(*AS_A_TASK, *INTRUDER, "name").stdout.strip()
     command = intruder(user, restriction, "squat", name)
     with subprocess.Popen(command, env=user.env, cwd="/", stdout=subprocess.PIPE, text=True) as squatter:

@@ -27,7 +27,7 @@ def with_setting(user: User, statement: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_second_command_starts_it_and_it_keeps_nothing_of_that_command(user: User) -> None:
+def test_the_second_command_starts_the_resident_which_inherits_nothing(user: User) -> None:
     with_setting(user, "from mesos_actor.apps.resident import start; start.REPEATED_WITHIN_S = 1e6")
     for _ in range(3):
         user.run(*SLURM, *HELLO, env=user.env | {OFF_VARIABLE: "1"})
@@ -46,7 +46,7 @@ def test_the_second_command_starts_it_and_it_keeps_nothing_of_that_command(user:
 
 
 @pytest.mark.slow
-def test_it_ends_when_it_is_idle(user: User) -> None:
+def test_an_idle_resident_exits(user: User) -> None:
     setting = "server.IDLE_S = server.LOOK_S = server.UNLIMITED_LOOK_S = 0.5"
     with_setting(user, f"import sys\nif '-X' in sys.orig_argv: from mesos_actor.apps.resident import server; {setting}")
 
@@ -142,7 +142,7 @@ def test_loading_learns_nothing_that_differs_between_commands() -> None:
         ({"job/task/pids.max": 10}, False, False),
     ],
 )
-def test_it_needs_room_below_every_limit(
+def test_the_resident_needs_headroom_below_every_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, int], may_start: bool, may_stay: bool
 ) -> None:
     """The task holds 40 MiB, and the rest of its 60 MiB is cache."""

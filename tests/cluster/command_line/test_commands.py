@@ -84,7 +84,7 @@ def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cl
     assert "killed by the order of 'cluster'" in shared.ok("why", "victim.0")
 
 
-def test_a_name_that_is_not_there_is_status_1_and_one_line_whatever_is_wanted_of_it(shared: Cluster) -> None:
+def test_an_unknown_name_gives_status_1_and_one_line_in_every_command(shared: Cluster) -> None:
     for line, words in {
         **dict.fromkeys(
             ("kill nosuch", "why nosuch", "teardown nosuch", "gone nosuch", "wait nosuch", "submit --again nosuch"), ""

@@ -93,7 +93,7 @@ def test_an_agent_lives_through_a_full_disk_and_starts_on_one(bare: Cluster, sma
 
 
 @pytest.mark.thorough
-def test_who_fills_the_disk_is_ended_and_nobody_else_notices(bare: Cluster, small_disk: Path) -> None:
+def test_only_the_task_that_fills_the_disk_is_ended(bare: Cluster, small_disk: Path) -> None:
     bare.start_master()
     agent = bare.start_agent("h1", "--work-dir", str(small_disk))
     bare.batch("neighbour", shell="sleep 100")

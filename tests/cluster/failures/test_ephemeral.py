@@ -35,7 +35,7 @@ def start_with_task(cluster: Cluster) -> tuple[LocalProcess, list[int]]:
 
 
 @pytest.mark.parametrize("signalled", ["every process", pytest.param("the agent", marks=pytest.mark.thorough)])
-def test_it_offers_its_allocation_and_leaves_nothing_after_sigterm(bare: Cluster, signalled: str) -> None:
+def test_an_ephemeral_agent_offers_its_allocation_and_cleans_up_after_sigterm(bare: Cluster, signalled: str) -> None:
     agent, children = start_with_task(bare)
     (host,) = bare.json("hosts")
     assert (host["ephemeral"], host["resources"]["cpus"], host["resources"]["mem"]) == (True, 1, 372)
@@ -72,7 +72,7 @@ def test_a_host_that_was_removed_in_its_absence_ends_its_tasks(bare: Cluster) ->
 
 
 @pytest.mark.thorough
-def test_its_tasks_and_its_key_end_even_if_it_is_killed(bare: Cluster) -> None:
+def test_a_killed_ephemeral_agent_leaves_no_tasks_or_key(bare: Cluster) -> None:
     agent, children = start_with_task(bare)
 
     agent.signal(signal.SIGKILL)
@@ -83,7 +83,7 @@ def test_its_tasks_and_its_key_end_even_if_it_is_killed(bare: Cluster) -> None:
 
 
 @pytest.mark.thorough
-def test_two_share_a_machine_and_leave_by_their_times(bare: Cluster) -> None:
+def test_two_ephemeral_agents_share_a_machine_and_leave_on_time(bare: Cluster) -> None:
     bare.start_master()
     agents = [bare.spawn_cli(*invite(bare), *times) for times in (("--idle-exit", "2s"), ("--ends-in", "20s"))]
     assert [agent.ended(60).status for agent in agents] == [0, 0], bare.logs()

@@ -103,7 +103,7 @@ def test_a_member_is_heard_by_the_same_means(shared: Cluster, strangers: list[St
     assert b"QueryResult" in member.hears(5_000)
 
 
-def test_what_is_no_frame_is_thrown_away(shared: Cluster, strangers: list[Stranger]) -> None:
+def test_malformed_frames_are_dropped(shared: Cluster, strangers: list[Stranger]) -> None:
     keys = load_keys(shared.key_dir)
     agent = shared.rows("agents")[0]["address"].removeprefix("tcp://").removesuffix("/agent")
     (before,) = shared.rows("status")

@@ -20,7 +20,7 @@ from tests.features.commands.input_source import Source, numbered
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
-def test_it_arrives_whole_over_bad_links_and_restarts_of_the_agent(seed: int) -> None:
+def test_input_arrives_whole_despite_bad_links_and_agent_restarts(seed: int) -> None:
     source = Source(numbered(600_000), repeatable=False)
     sim = cluster(agents=1, seed=seed, plan=SeededPlan(seed, Chances(drop=0.03, double=0.05, delay=0.2)))
     mine = sim.add_framework(lambda: source.batch)

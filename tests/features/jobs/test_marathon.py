@@ -62,7 +62,7 @@ DATABASE: dict[str, Any] = {
 }
 
 
-def test_an_app() -> None:
+def test_a_marathon_app_is_imported() -> None:
     table, notes = import_marathon({"app": APP})
     spec = service_spec(table)
 
@@ -83,7 +83,7 @@ def test_an_app() -> None:
     }
 
 
-def test_a_pod() -> None:
+def test_a_marathon_pod_is_imported() -> None:
     table, notes = import_marathon(POD)
     spec = service_spec(table)
 

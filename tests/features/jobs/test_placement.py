@@ -26,7 +26,7 @@ def shares_of(placement: Placement, offers: list[Offer], capacities: list[int], 
 
 
 @given(st.lists(st.integers(0, 20), max_size=8), st.integers(0, 100))
-def test_as_even_as_the_room_allows(capacities: list[int], count: int) -> None:
+def test_tasks_are_spread_as_evenly_as_the_room_allows(capacities: list[int], count: int) -> None:
     shares = shares_of(Placement(), offers_of([""] * len(capacities)), capacities, count)
 
     assert sum(shares) == min(count, sum(capacities))

@@ -15,6 +15,6 @@ def test_each_rank_gets_its_command() -> None:
 
 
 @pytest.mark.parametrize("text", ["0 a", "0-2 a", "0-1", "x a", "1-0 a", "* a\n0 b"])
-def test_each_rank_needs_exactly_one(text: str) -> None:
+def test_each_rank_needs_exactly_one_command(text: str) -> None:
     with pytest.raises(InvalidInput, match="--multi-prog"):
         parse_programs(text, 2, [])

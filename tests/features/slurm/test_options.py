@@ -126,5 +126,5 @@ def test_a_directive_is_split_as_slurm_does(line: str, name: str) -> None:
     assert directives(f"#!/bin/sh\n#SLURM settings\n{line}\n", reads_foreign=True) == {"job-name": name}
 
 
-def test_the_last_word_on_requeueing_counts() -> None:
+def test_the_last_requeue_option_wins() -> None:
     assert directives("#SBATCH --no-requeue\n#SBATCH --requeue\n", reads_foreign=True) == {"requeue": ""}

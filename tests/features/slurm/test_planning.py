@@ -77,7 +77,7 @@ def test_partitions_features_and_types_are_attributes(line: str, names: str) -> 
         ("-a 1-200000", "at most 100000 tasks"),
     ],
 )
-def test_what_cannot_be_had_is_refused(line: str, told: str) -> None:
+def test_unavailable_resources_are_refused(line: str, told: str) -> None:
     with pytest.raises(InvalidInput, match=told):
         planned(line, HOSTS)
 

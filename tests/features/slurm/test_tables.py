@@ -57,7 +57,7 @@ def test_a_variable_is_treated_like_its_option(command: str) -> None:
             assert with_variables(table, {variable: "1"}, {option.name: "2"}) == {option.name: "2"}
 
 
-def test_what_counts_as_done_occurs_in_the_code() -> None:
+def test_every_supported_option_occurs_in_the_code() -> None:
     texts = set(re.findall(r'"([\w-]+)"', CODE))
     options = {option.name for table in TABLES.values() for option in table.options if option.row.support == "done"}
     rows = [row for row in (*variables.INPUT, *variables.OUTPUT) if row.support == "done"]

@@ -333,7 +333,7 @@ def bad_day(seed: int, rounds: int = 8) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *thorough([1])])
-def test_a_bad_day(seed: int) -> None:
+def test_actors_survive_random_faults(seed: int) -> None:
     bad_day(seed)
 
 

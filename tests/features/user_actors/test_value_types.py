@@ -139,7 +139,7 @@ def test_a_value_does_not_inherit_the_type_of_the_one_before(cluster: BaseCluste
 
 
 @pytest.mark.parametrize("value", [defaultdict(lambda: 1), [re.compile("a")], 1 << 70, {DAY: 1, str(DAY): 2}])
-def test_what_cannot_return_is_refused_by_persist(cluster: BaseCluster, value: Any) -> None:
+def test_persist_refuses_a_value_that_cannot_round_trip(cluster: BaseCluster, value: Any) -> None:
     with pytest.raises(ActorCrashed, match="InvalidInput: persist 'key'"):
         after_a_restart(cluster, value)
 

@@ -125,7 +125,7 @@ def test_limits_are_written(cgroup: Cgroup) -> None:
     assert cgroup.node.cpu.weight == 200
 
 
-def test_refused_one_takes_the_others_back(cgroup: Cgroup) -> None:
+def test_a_refused_write_rolls_back_the_other_limits(cgroup: Cgroup) -> None:
     device = "8:0 rbps=1 wbps=max riops=max wiops=max"
     writes = (
         Write("cpu", "cpu.weight", "900"),
@@ -143,7 +143,7 @@ def test_refused_one_takes_the_others_back(cgroup: Cgroup) -> None:
     assert cgroup.node.read("io.max") == FILES["io.max"].strip()
 
 
-def test_what_cannot_be_taken_back_is_told(cgroup: Cgroup, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_rollback_is_reported(cgroup: Cgroup, monkeypatch: pytest.MonkeyPatch) -> None:
     write = CgroupNode.write
 
     def refusing(self: CgroupNode, file: str, content: str) -> None:
@@ -156,7 +156,7 @@ def test_what_cannot_be_taken_back_is_told(cgroup: Cgroup, monkeypatch: pytest.M
         cgroup.apply((Write("cpu", "cpu.weight", "300"), Write("pids", "pids.max", "bad")))
 
 
-def test_list_that_cannot_be_emptied_is_what_the_one_above_has(cgroup: Cgroup, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_list_that_cannot_be_emptied_takes_the_parents_value(cgroup: Cgroup, monkeypatch: pytest.MonkeyPatch) -> None:
     Path(cgroup.directory).parent.joinpath("cpuset.cpus.effective").write_text("0-7\n")
     write = CgroupNode.write
 
@@ -170,7 +170,7 @@ def test_list_that_cannot_be_emptied_is_what_the_one_above_has(cgroup: Cgroup, m
     assert cgroup.node.read("cpuset.cpus") == "0-7"
 
 
-def test_what_a_new_cgroup_holds_anyhow_is_not_written(cgroup: Cgroup) -> None:
+def test_default_values_are_not_written_to_a_new_cgroup(cgroup: Cgroup) -> None:
     cgroup.apply_fresh((Write("cpu", "cpu.max.burst", "0"), Write("cpu", "cpu.weight", "7")))
 
     assert cgroup.node.cpu.weight == 7
@@ -200,7 +200,7 @@ def test_id_that_leads_elsewhere_is_refused(name: str) -> None:
         CgroupTree("/nowhere", ()).of(name)
 
 
-def test_names_are_the_ids_again(tmp_path: Path) -> None:
+def test_directory_names_decode_to_container_ids(tmp_path: Path) -> None:
     tree = CgroupTree(str(tmp_path), ())
     ids = ("_x", "a.1", "cpu.max", "memory")
     for name in ids:
@@ -226,7 +226,7 @@ def read(events: CgroupEvents) -> list[object]:
     return list(events.read()) if select.select([events], [], [], 5)[0] else []
 
 
-def test_what_happened_before_is_not_told(cgroup: Cgroup, events: CgroupEvents) -> None:
+def test_events_before_the_watch_are_not_reported(cgroup: Cgroup, events: CgroupEvents) -> None:
     put(cgroup, "memory.events", "oom_kill 4\noom_group_kill 1\n")
 
     events.watch(cgroup)
@@ -234,7 +234,7 @@ def test_what_happened_before_is_not_told(cgroup: Cgroup, events: CgroupEvents) 
     assert events.read() == []
 
 
-def test_difference_is_told_once(cgroup: Cgroup, events: CgroupEvents) -> None:
+def test_a_counter_change_is_reported_once(cgroup: Cgroup, events: CgroupEvents) -> None:
     events.watch(cgroup)
     put(cgroup, "pids.events", "max 1\n")
     assert read(events) == [ForkRefused("task", 1)]
@@ -243,7 +243,7 @@ def test_difference_is_told_once(cgroup: Cgroup, events: CgroupEvents) -> None:
     assert read(events) == [ForkRefused("task", 4)]
 
 
-def test_full_queue_makes_it_look_at_everything(cgroup: Cgroup, tmp_path: Path, events: CgroupEvents) -> None:
+def test_an_event_queue_overflow_rescans_all_cgroups(cgroup: Cgroup, tmp_path: Path, events: CgroupEvents) -> None:
     other = make(tmp_path / "other")
     events.watch(cgroup)
     events.watch(other)
@@ -266,7 +266,7 @@ def read_now(events: CgroupEvents) -> list[object]:
     return list(events.read()) if select.select([events], [], [], 0)[0] else []
 
 
-def test_what_is_forgotten_is_silent(cgroup: Cgroup, events: CgroupEvents) -> None:
+def test_a_forgotten_cgroup_reports_no_events(cgroup: Cgroup, events: CgroupEvents) -> None:
     events.watch(cgroup)
     put(cgroup, "pids.events", "max 1\n")
     events.unwatch("task")
@@ -284,12 +284,12 @@ def test_controller_that_is_not_enabled_is_not_watched(cgroup: Cgroup, events: C
     assert read(events) == [OomKilled("task", 1)]
 
 
-def test_what_is_not_there_cannot_be_watched(tmp_path: Path, events: CgroupEvents) -> None:
+def test_a_missing_cgroup_cannot_be_watched(tmp_path: Path, events: CgroupEvents) -> None:
     with pytest.raises(CgroupError, match=r"memory\.events: cannot be watched: No such file"):
         events.watch(Cgroup("gone", f"{tmp_path}/gone"))
 
 
-def test_closed_one_may_be_closed_again() -> None:
+def test_closing_a_watcher_twice_is_harmless() -> None:
     watcher = CgroupEvents()
     watcher.close()
     watcher.close()

@@ -88,7 +88,7 @@ def host(tmp_path: Path) -> Host:
     return Host(tmp_path)
 
 
-def test_two_that_pin_have_others_and_the_rest_is_everybodys(host: Host) -> None:
+def test_pinned_containers_get_distinct_processors_and_the_rest_is_shared(host: Host) -> None:
     host.launch(A)
     assert host.cpus(A) == ""
     host.launch(B, 1)
@@ -99,7 +99,7 @@ def test_two_that_pin_have_others_and_the_rest_is_everybodys(host: Host) -> None
     assert host.remembered() == {"b": "0", "c": "1\n2"}
 
 
-def test_last_one_is_left_to_the_others(host: Host) -> None:
+def test_the_last_processor_stays_for_unpinned_containers(host: Host) -> None:
     host.launch(A)
 
     with pytest.raises(
@@ -116,7 +116,7 @@ def test_last_one_is_left_to_the_others(host: Host) -> None:
     assert e.value.reason == "processors"
 
 
-def test_ended_one_leaves_its_own_at_once_and_the_others_spread_afterwards(host: Host) -> None:
+def test_an_ended_container_frees_its_processors_for_the_others(host: Host) -> None:
     host.launch(A)
     host.launch(B, 3)
     assert host.isolator.ended(B) == Ending()
@@ -130,7 +130,7 @@ def test_ended_one_leaves_its_own_at_once_and_the_others_spread_afterwards(host:
     assert (host.cpus(A), host.remembered()) == ("", {})
 
 
-def test_restarted_agent_knows_who_has_which(host: Host) -> None:
+def test_a_restarted_agent_recovers_the_pinned_processors(host: Host) -> None:
     host.launch(A)
     host.launch(B, 1)
     host.launch(C, 1)
@@ -147,7 +147,7 @@ def test_restarted_agent_knows_who_has_which(host: Host) -> None:
     assert (host.cpus(D), host.cpus(A)) == ("1-2", "3")
 
 
-def test_processors_that_are_gone_after_a_restart_are_told(host: Host) -> None:
+def test_processors_that_are_gone_after_a_restart_are_reported(host: Host) -> None:
     host.launch(A, 3)
     host.set_allowed("0-1")
     host.restart()
@@ -158,7 +158,7 @@ def test_processors_that_are_gone_after_a_restart_are_told(host: Host) -> None:
         host.isolator.update(A, launch(A, 2))
 
 
-def test_running_container_keeps_what_it_has(host: Host) -> None:
+def test_a_running_container_keeps_its_processors(host: Host) -> None:
     host.launch(A, 1)
     host.launch(B)
 
@@ -168,7 +168,7 @@ def test_running_container_keeps_what_it_has(host: Host) -> None:
         host.isolator.update(A, launch(A, 2))
 
 
-def test_prepared_again_it_has_the_same(host: Host) -> None:
+def test_a_repeated_preparation_gives_the_same_processors(host: Host) -> None:
     host.launch(A, 2)
     host.launch(A, 2)
 
@@ -190,7 +190,7 @@ def test_agent_without_the_controller_refuses(tmp_path: Path) -> None:
     assert host.cpus(A) == ""
 
 
-def test_other_that_cannot_be_kept_off_fails_the_launch(host: Host) -> None:
+def test_a_launch_fails_if_another_container_cannot_leave_its_processors(host: Host) -> None:
     host.launch(A)
     (Path(host.tree.of(A).directory) / "cpuset.cpus").unlink()
 
@@ -206,7 +206,7 @@ def test_only_pinning_is_slow(host: Host) -> None:
     assert host.isolator.slow(launch(A, 1))
 
 
-def test_whoever_comes_while_others_pin_is_kept_off(tmp_path: Path) -> None:
+def test_a_new_container_is_kept_off_pinned_processors(tmp_path: Path) -> None:
     """Launches on one thread, pinning on another, as in an agent: no two that live share a pinned processor."""
     host = Host(tmp_path, "0-63")
     plain = [ContainerId(f"p{number}") for number in range(40)]
@@ -267,7 +267,9 @@ def some(*numbers: int) -> list[Processor]:
         ((), 0, ()),
     ],
 )
-def test_near_ones_are_chosen(free: range | tuple[int, ...], count: int, chosen: tuple[int, ...] | None) -> None:
+def test_nearby_processors_are_chosen(
+    free: range | tuple[int, ...], count: int, chosen: tuple[int, ...] | None
+) -> None:
     """Of the node that is fullest of those with enough; whole cores, then halves of those that are halves already."""
     assert choose(some(*free), count) == chosen
 
@@ -277,7 +279,7 @@ HOSTS = st.lists(PROCESSORS, max_size=24, unique_by=lambda processor: processor.
 
 
 @given(HOSTS, st.integers(0, 26))
-def test_choice_is_of_what_is_free_and_of_as_few_nodes_as_can_be(free: list[Processor], count: int) -> None:
+def test_free_processors_are_chosen_from_the_fewest_numa_nodes(free: list[Processor], count: int) -> None:
     chosen = choose(free, count)
 
     if count > len(free):
@@ -368,7 +370,7 @@ def test_kernels_lists_are_read_as_they_are_written(numbers: set[int]) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "\n", "a", "1-", "0,x", "-1"])
-def test_what_is_no_list_is_nothing(text: str) -> None:
+def test_a_malformed_processor_list_is_empty(text: str) -> None:
     assert numbers_of(text) == ()
 
 

@@ -36,7 +36,7 @@ def test_the_biggest_process_of_a_container_is_found(tmp_path: Path) -> None:
     assert log.victims("/sys/fs/cgroup/own/mesos-actor-ffffffff/a.000000000001") == []
 
 
-def test_one_below_a_container_is_the_containers(tmp_path: Path) -> None:
+def test_a_kill_in_a_child_cgroup_counts_for_the_container(tmp_path: Path) -> None:
     log = log_of(tmp_path / "kmsg", SUMMARY.replace(f"task_memcg={PLACE}", f"task_memcg={PLACE}/inner/most"), KILLED)
 
     assert [victim.pid for victim in log.victims(f"{MOUNTED}/a.000000000001")] == [71]

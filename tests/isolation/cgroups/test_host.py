@@ -88,7 +88,7 @@ def test_given_root_wins(host: FakeHost) -> None:
     assert "is not a cgroup of v2" in texts(host.find(str(host.proc)))[0]
 
 
-def test_host_with_first_version_only(host: FakeHost) -> None:
+def test_a_host_with_only_cgroup_v1(host: FakeHost) -> None:
     host.mount_first("cpu", "memory")
 
     (text,) = texts(host.find())
@@ -105,7 +105,7 @@ def test_hybrid_host(host: FakeHost) -> None:
     assert texts(host.find())[0].startswith("this host's controllers cpu, memory, pids are on cgroup v1")
 
 
-def test_host_without_any(host: FakeHost) -> None:
+def test_a_host_without_cgroups(host: FakeHost) -> None:
     assert texts(host.find())[0].startswith("this host has no cgroup v2: ")
 
 
@@ -137,7 +137,7 @@ def test_systemd_that_has_not_delegated_it(host: FakeHost) -> None:
     assert "--scope -p Delegate=yes" in text
 
 
-def test_kernel_and_kind_that_will_not_do(host: FakeHost) -> None:
+def test_an_unsuitable_kernel_or_cgroup_type_is_reported(host: FakeHost) -> None:
     host.mount()
     own = host.cgroup("/old", kind="threaded")
     (own / "cgroup.kill").unlink()

@@ -76,7 +76,7 @@ def expanded(text: str) -> set[int]:
     return numbers
 
 
-def test_nothing_asked_for_is_the_least_share_and_no_limit() -> None:
+def test_an_empty_request_gets_the_least_weight_and_no_limit() -> None:
     found = writes_of(Limits())
 
     assert found == (
@@ -130,7 +130,7 @@ def test_memory_limit_is_the_request_unless_named() -> None:
     assert contents(Limits(mem_limit_bytes=64 * MIB))["memory.low"] == "0"
 
 
-def test_small_ones_are_raised_to_the_least_that_works() -> None:
+def test_small_limits_are_raised_to_the_kernels_minimum() -> None:
     found = contents(Limits(cpus_request_milli=1, cpus_limit_milli=1, mem_request_bytes=1, mem_limit_bytes=2))
 
     assert (found["cpu.weight"], found["cpu.max"]) == (str(WEIGHT_MIN), f"{QUOTA_MIN_US} {PERIOD_US}")
@@ -178,7 +178,7 @@ def test_exactly_what_was_asked_for_is_in_the_files(limits: Limits) -> None:
 
 @pytest.mark.slow
 @given(asked(), asked())
-def test_what_a_live_container_had_does_not_show_in_what_it_gets(before: Limits, after: Limits) -> None:
+def test_updated_limits_do_not_depend_on_the_previous_limits(before: Limits, after: Limits) -> None:
     """Every file that one may have changed is written by the other, but for the ones asked for by naming them."""
     optional = {"pids.max", "io.weight", "io.max"}
     left = set(contents(before)) - set(contents(after))
@@ -237,7 +237,7 @@ def test_defaults_are_what_nothing_asked_for_would_write() -> None:
         ({"huge_pages": (HugePages(page_bytes=2 * MIB, limit_bytes=0),) * 2}, "huge_pages: pages of 2097152 bytes"),
     ],
 )
-def test_what_makes_no_sense_is_refused_by_name_value_and_fix(fields: dict[str, Any], text: str) -> None:
+def test_invalid_limits_are_refused_with_name_value_and_fix(fields: dict[str, Any], text: str) -> None:
     with pytest.raises(InvalidInput) as caught:
         writes_of(Limits(**fields))
 

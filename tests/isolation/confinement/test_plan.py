@@ -48,7 +48,7 @@ def test_fields_are_known_plain_and_in_order() -> None:
     assert fields["seccomp"] == default_program(("KILL", "CHOWN"), "x86_64")
 
 
-def test_every_field_is_carried_out_by_somebody() -> None:
+def test_every_field_of_the_plan_is_applied() -> None:
     """None of those that the launcher knows is made by no plan."""
     joined = Confinement(network="join", network_path="/run/netns/x")
     layered = Confinement(root="/image", overlay=LAYERS, directories=("/made",), stop_signal=3, has_init=False)

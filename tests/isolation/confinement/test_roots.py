@@ -277,7 +277,7 @@ def test_network_and_root_are_as_asked_for(bench: RootBench) -> None:
     assert bench.said(script, none, user="root").split() == ["1", "read-only"]
 
 
-def test_what_cannot_be_is_refused_and_leaves_nothing(bench: RootBench) -> None:
+def test_an_invalid_container_is_refused_and_leaves_nothing(bench: RootBench) -> None:
     assert "no-such-layout" in bench.refused(ContainerSpec(image="oci:/no-such-layout:v1"))
     assert "passwd has no user 'nobody-here'" in bench.refused(ContainerSpec(image=bench.image), user="nobody-here")
     assert "needs Docker Engine" in bench.refused(ContainerSpec(image="x", type="docker"))

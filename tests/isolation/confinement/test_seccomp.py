@@ -82,7 +82,7 @@ def test_only_what_is_named_is_denied(machine: str, number: int) -> None:
 
 
 @pytest.mark.parametrize("machine", MACHINES)
-def test_capability_opens_what_is_its_own(machine: str) -> None:
+def test_a_capability_allows_its_own_system_calls(machine: str) -> None:
     mount = next(call for call in DENIED if call.name == "mount")
     reboot = next(call for call in DENIED if call.name == "reboot")
     program = default_program(("SYS_ADMIN",), machine)

@@ -49,7 +49,9 @@ rules = st.lists(st.builds(DeviceRule, kinds, numbers | st.just(ANY), numbers | 
 
 
 @given(rules, kinds, letters, numbers, numbers)
-def test_decision_is_the_rules(rules: list[DeviceRule], kind: str, access: str, major: int, minor: int) -> None:
+def test_the_filter_decides_as_the_rules_say(
+    rules: list[DeviceRule], kind: str, access: str, major: int, minor: int
+) -> None:
     """Allowed exactly when the rules of one device, or one width, cover all that is wanted."""
     merged: dict[tuple[str, int, int], set[str]] = {}
     for rule in rules:
@@ -92,7 +94,7 @@ def test_no_rule_allows_nothing() -> None:
         (DeviceRule("c", 1, 1, "rx"), r"devices\[0\].access: 'rx' is none"),
     ],
 )
-def test_rule_without_sense_is_refused(rule: DeviceRule, text: str) -> None:
+def test_an_invalid_rule_is_refused(rule: DeviceRule, text: str) -> None:
     with pytest.raises(InvalidInput, match=text):
         program_of([rule])
 

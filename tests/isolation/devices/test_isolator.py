@@ -132,7 +132,7 @@ def addresses(found: tuple[Gpu, ...]) -> list[int]:
     return [gpu.nodes[0].minor for gpu in found]
 
 
-def test_whole_ones_are_given_and_taken_back() -> None:
+def test_whole_gpus_are_allocated_and_released() -> None:
     pool = pool_of(4)
 
     assert addresses(pool.assign("a", 2)) == [0, 1]
@@ -145,7 +145,7 @@ def test_whole_ones_are_given_and_taken_back() -> None:
     assert (len(pool.unassigned), pool.held("a"), addresses(pool.held("b"))) == (3, (), [2])
 
 
-def test_too_many_change_nothing() -> None:
+def test_a_request_for_too_many_gpus_changes_nothing() -> None:
     pool = pool_of(3)
     pool.assign("a", 2)
     pool.assign("b", 1)
@@ -246,7 +246,7 @@ def test_gpus_are_free_when_their_container_ends(kernel: Recorder, tmp_path: Pat
     assert isolator.prepare(launch(B, 2), "/box") == given
 
 
-def test_gpus_of_the_dead_are_free_and_those_of_the_living_are_not(kernel: Recorder, tmp_path: Path) -> None:
+def test_only_the_gpus_of_ended_containers_are_freed(kernel: Recorder, tmp_path: Path) -> None:
     before = made(kernel, tmp_path)
     before.prepare(launch(A, 1), "/box")
     before.prepare(launch(B, 1), "/box")
@@ -261,7 +261,7 @@ def test_gpus_of_the_dead_are_free_and_those_of_the_living_are_not(kernel: Recor
     assert kernel.logged == []
 
 
-def test_gpu_that_is_gone_after_a_restart_is_told(kernel: Recorder, tmp_path: Path) -> None:
+def test_gpu_that_is_gone_after_a_restart_is_reported(kernel: Recorder, tmp_path: Path) -> None:
     made(kernel, tmp_path).prepare(launch(A, 2), "/box")
 
     made(kernel, tmp_path, GPUS[:1]).recover((A,))
@@ -395,7 +395,7 @@ def test_an_image_is_told_of_a_file_that_cannot_be_used(described: DevicesIsolat
     assert "nvidia.yaml cannot be used" in described.prepare(launch(A, 1, IMAGE), "/box").confine["warning"]
 
 
-def test_a_hook_gets_the_state_and_its_failure_is_told(tmp_path: Path) -> None:
+def test_a_hook_gets_the_state_and_its_failure_is_reported(tmp_path: Path) -> None:
     hook = {"path": "/bin/sh", "args": ["sh", "-c", "cat >state; echo $A; exit 3"], "env": {"A": "b"}, "timeout_s": 600}
 
     with pytest.raises(SpawnError, match="exits with 3: b"):

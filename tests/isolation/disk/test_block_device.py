@@ -47,7 +47,7 @@ def test_disk_is_itself_and_a_partition_is_its_disk(sysfs: Sysfs) -> None:
     assert sysfs.find(254, 0) == sysfs.find(254, 1) == Disk(254, 0, "/dev/vda")
 
 
-def test_mapped_device_is_what_is_below(sysfs: Sysfs) -> None:
+def test_a_mapped_device_resolves_to_its_underlying_disk(sysfs: Sysfs) -> None:
     """LVM on dm-crypt on a partition."""
     disk = sysfs.device("sda", "8:0")
     part = sysfs.device("sda2", "8:2", parent=disk)
@@ -79,12 +79,12 @@ def test_device_over_several_disks_is_limited_itself(sysfs: Sysfs) -> None:
         (8, "sysfs does not tell of device 8:38: No such file or directory"),
     ],
 )
-def test_what_is_on_no_disk_is_told(sysfs: Sysfs, major: int, text: str) -> None:
+def test_a_path_without_a_block_device_is_reported(sysfs: Sysfs, major: int, text: str) -> None:
     with pytest.raises(NoDisk, match=text):
         sysfs.find(major, 38)
 
 
-def test_devices_on_devices_end_somewhere(sysfs: Sysfs) -> None:
+def test_the_depth_of_stacked_devices_is_bounded(sysfs: Sysfs) -> None:
     below = sysfs.device("dm-0", "253:0")
     for number in range(1, MAX_LAYERS + 1):
         below = sysfs.device(f"dm-{number}", f"253:{number}", below)
@@ -94,7 +94,7 @@ def test_devices_on_devices_end_somewhere(sysfs: Sysfs) -> None:
         sysfs.find(253, MAX_LAYERS)
 
 
-def test_damaged_sysfs_is_told(sysfs: Sysfs) -> None:
+def test_damaged_sysfs_is_reported(sysfs: Sysfs) -> None:
     (sysfs.device("vda", "254:0") / "dev").write_text("?")
 
     with pytest.raises(NoDisk, match="does not tell the number of device 254:0"):

@@ -35,7 +35,7 @@ def test_inodes_run_out_too_where_they_are_counted() -> None:
     assert lacking(Space(100 * GIB, 50 * GIB, 0, 0), GIB) == ("", 0)
 
 
-def test_it_is_looked_at_before_it_can_be_full() -> None:
+def test_a_disk_is_checked_before_it_can_fill() -> None:
     def wait_s(free: int, was_free: int) -> float:
         return next_look_s(Space(100 * GIB, free), Space(100 * GIB, was_free), 1.0, GIB)
 

@@ -155,7 +155,7 @@ def test_sandbox_past_its_limit_is_ended_at_the_next_look(bench: Bench) -> None:
     assert bench.isolator.ended(B).limitation is None
 
 
-def test_whoever_asked_for_no_disk_has_no_limit_and_is_not_looked_at(bench: Bench) -> None:
+def test_a_task_without_a_disk_request_is_not_limited_or_scanned(bench: Bench) -> None:
     assert bench.prepare(A, 0) == Contribution()
     bench.isolator.started(A, 7)
     bench.fill(A, 1)
@@ -166,7 +166,7 @@ def test_whoever_asked_for_no_disk_has_no_limit_and_is_not_looked_at(bench: Benc
     assert list((bench.work_dir / "disk").iterdir()) == []
 
 
-def test_usage_is_that_of_the_last_look(bench: Bench) -> None:
+def test_usage_comes_from_the_last_scan(bench: Bench) -> None:
     bench.run(A, 10)
     bench.fill(A, 1)
     assert bench.usage(A) == (0, 10 * MIB)
@@ -176,14 +176,14 @@ def test_usage_is_that_of_the_last_look(bench: Bench) -> None:
     assert (MIB <= used < MIB + 100_000, limit) == (True, 10 * MIB)
 
 
-def test_looking_takes_at_most_half_the_time(bench: Bench) -> None:
+def test_scanning_takes_at_most_half_the_time(bench: Bench) -> None:
     bench.run(A, 10)
     bench.schedule.work_s = 20
     bench.schedule.advance(100)
     assert bench.schedule.started_s == [15, 55, 95]
 
 
-def test_nobody_is_looked_at_once_all_have_ended(bench: Bench) -> None:
+def test_scans_stop_when_all_tasks_have_ended(bench: Bench) -> None:
     bench.run(A, 1)
     bench.isolator.ended(A)
     bench.fill(A, 2)
@@ -207,7 +207,7 @@ def test_sandbox_that_cannot_be_measured_is_too_big(bench: Bench, monkeypatch: p
     )
 
 
-def test_want_of_descriptors_ends_nobody(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lack_of_descriptors_ends_no_task(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: str) -> None:
         raise OSError(errno.EMFILE, "Too many open files")
 
@@ -221,9 +221,7 @@ def test_want_of_descriptors_ends_nobody(bench: Bench, monkeypatch: pytest.Monke
     assert [name for name, _ in bench.limited] == [A]
 
 
-def test_many_are_looked_at_side_by_side_and_everything_is_let_go(
-    work_dir: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_sandboxes_are_scanned_concurrently_without_leaks(work_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(disk_watch, "ENTRIES_A_SLICE", 32)
     targets = []
     for number in range(40):
@@ -305,7 +303,7 @@ def test_command_that_gets_a_limit_later_is_looked_at(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("has_quotas", [False, True])
-def test_limits_are_kept_by_the_next_life(work_dir: Path, has_quotas: bool) -> None:
+def test_limits_survive_an_agent_restart(work_dir: Path, has_quotas: bool) -> None:
     bench = Bench(work_dir, PretendedQuotas() if has_quotas else None)
     bench.run(A, 4)
     bench.isolator.update(A, launch(A, 2))
@@ -324,7 +322,7 @@ def test_limits_are_kept_by_the_next_life(work_dir: Path, has_quotas: bool) -> N
     assert "biggest directory 'data' with 3 MiB" in limitation.text
 
 
-def test_next_life_knows_why_it_was_ended(bench: Bench) -> None:
+def test_the_reason_for_a_kill_survives_an_agent_restart(bench: Bench) -> None:
     bench.run(A, 1)
     bench.fill(A, 2)
     bench.schedule.advance(15)
@@ -398,7 +396,7 @@ def test_project_that_still_counts_something_is_given_to_nobody(counted: Bench) 
     assert quotas_of(counted).projects == {str(counted.sandbox(A)): FIRST_PROJECT + 5}
 
 
-def test_without_a_free_project_it_is_looked_at(counted: Bench) -> None:
+def test_a_sandbox_without_a_project_id_is_scanned(counted: Bench) -> None:
     quotas_of(counted).used = dict.fromkeys(range(1 << 14), 1)
     counted.run(A, 1)
     assert counted.logged == [("disk_not_counted", {"container": A, "why": "all project ids are in use"})]

@@ -128,7 +128,7 @@ def test_want_of_descriptors_is_not_the_tasks_fault(sandbox: Path, monkeypatch: 
     walk.close()
 
 
-def test_decision() -> None:
+def test_excess_or_unmeasurable_usage_is_a_limitation() -> None:
     assert disk_limitation(1024, DiskUsage(1024, 1)) is None
     found = DiskUsage(101 * MIB, 1, "", "data/cache", 60 * MIB + MIB // 2)
     assert disk_limitation(64 * MIB, found) == Limitation(

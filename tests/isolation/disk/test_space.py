@@ -142,7 +142,7 @@ def test_with_no_byte_free_the_reserve_is_given_up_and_made_again_later(bench: B
     assert bench.reserve.pieces == PIECES
 
 
-def test_a_quota_is_seen_by_who_is_refused(bench: Bench) -> None:
+def test_a_refused_write_reveals_a_disk_quota(bench: Bench) -> None:
     bench.port.on_message(AGENT, "", OWN, LookAtDisk())
     (answer,) = bench.after(0)
     assert isinstance(answer, DiskSpace) and answer.lacking == ""

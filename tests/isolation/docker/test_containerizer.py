@@ -197,7 +197,7 @@ def test_output_is_in_the_sandbox_and_not_doubled_by_a_restart(
     assert (bench.sandbox(A) / "stderr").read_bytes() == b"xy"
 
 
-def test_output_is_whole_before_the_exit_is_told(bench: Any, make_launch: MakeLaunch) -> None:
+def test_output_is_whole_before_the_exit_is_reported(bench: Any, make_launch: MakeLaunch) -> None:
     bench.send(make_launch(A, Command(("echo", "hello"))))
     bench.expect(ContainerExited, A)
 
@@ -290,7 +290,7 @@ def test_limit_that_the_engine_cannot_keep_fails_the_launch(bench: Any, make_lau
     assert (failed.reason, "io_weight is 5" in failed.text) == ("spawn", True)
 
 
-def test_oom_is_told(bench: Any, make_launch: MakeLaunch) -> None:
+def test_oom_is_reported(bench: Any, make_launch: MakeLaunch) -> None:
     bench.send(msgspec.structs.replace(make_launch(A, Command(("oom",))), resources=Resources.parse("mem:64")))
 
     exited = bench.expect(ContainerExited, A)
@@ -310,7 +310,7 @@ def test_oom_is_told(bench: Any, make_launch: MakeLaunch) -> None:
         (ContainerSpec("app", volumes=(Volume("/etc", "/e"),)), "sandbox", "this agent lets tasks use"),
     ],
 )
-def test_launch_that_cannot_be(
+def test_an_invalid_launch_fails(
     bench: Any, make_launch: MakeLaunch, spec: ContainerSpec, reason: str, text: str
 ) -> None:
     bench.send(make_launch(A, Command(("true",), container=spec)))

@@ -90,7 +90,7 @@ def test_update_takes_back_what_is_not_limited_any_more() -> None:
         (TaskLimits(io_weight=10), "leave it out, or use container.type 'linux'"),
     ],
 )
-def test_what_the_engine_cannot_keep_is_refused(limits: TaskLimits, text: str) -> None:
+def test_limits_that_the_engine_cannot_enforce_are_refused(limits: TaskLimits, text: str) -> None:
     with pytest.raises(CommandError, match=text):
         engine_limits(Resources.parse("cpus:1"), limits)
 
@@ -246,7 +246,7 @@ def test_small_requests_are_raised_to_what_works() -> None:
         (Command(("x",), container=ContainerSpec("app"), env={"a=b": "c"}), "env: 'a=b' cannot be set"),
     ],
 )
-def test_what_cannot_be(command: Command, text: str) -> None:
+def test_invalid_containers_are_refused(command: Command, text: str) -> None:
     with pytest.raises(CommandError, match=text):
         parameters(command)
 
@@ -280,7 +280,7 @@ def test_volumes_are_the_operators_decision() -> None:
         ),
     ],
 )
-def test_ends(state: EngineState, exited: ContainerExited) -> None:
+def test_exit_codes_are_translated(state: EngineState, exited: ContainerExited) -> None:
     assert exited_of(A, state, False) == exited
 
 

@@ -46,7 +46,7 @@ def test_arguments(image: ImageConfig, command: Command, argv: tuple[str, ...]) 
     assert run_in_image(command, image).argv == argv
 
 
-def test_nothing_to_run_is_said() -> None:
+def test_nothing_to_run_is_reported() -> None:
     with pytest.raises(CommandError, match="is empty, and the image names no program either"):
         run_in_image(Command(()), ImageConfig())
 
@@ -103,7 +103,7 @@ def test_a_number_is_never_looked_up_as_a_name() -> None:
         ("99999999999", "has no user"),
     ],
 )
-def test_user_that_is_none(user: str, text: str) -> None:
+def test_an_invalid_user_is_refused(user: str, text: str) -> None:
     with pytest.raises(CommandError, match=text):
         resolve_user(user, PASSWD, GROUP)
 
@@ -176,7 +176,7 @@ def entry(text: str) -> Descriptor:
         ("amd64/v1", "arm64 ", ""),
     ],
 )
-def test_best_that_the_host_runs(own: str, listed: str, chosen: str) -> None:
+def test_the_best_platform_for_the_host_is_chosen(own: str, listed: str, chosen: str) -> None:
     platform = entry(own).platform
     assert platform is not None
 

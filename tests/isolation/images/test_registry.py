@@ -151,7 +151,7 @@ def test_token_is_fetched_and_used(pull: Pull, registry: Registry, user: tuple[s
     assert registry.requests[-1][1] == "Bearer t0ken"
 
 
-def test_wrong_credentials_are_told(pull: Pull, registry: Registry) -> None:
+def test_wrong_credentials_are_reported(pull: Pull, registry: Registry) -> None:
     registry.token, registry.user = "t0ken", USER
 
     with pytest.raises(ImageError, match=r"answers 401: .* name a secret with its login"):
@@ -163,7 +163,7 @@ def test_unknown_image_is_told_in_the_registrys_words(pull: Pull) -> None:
         pull(":v2")
 
 
-def test_registry_that_is_not_there_is_told() -> None:
+def test_registry_that_is_not_there_is_reported() -> None:
     reference = ImageReference("docker", "127.0.0.1:1", "app", "v1")
     source = RegistrySource(reference, RegistryOptions(pause_s=0.001))
 
@@ -320,7 +320,7 @@ def test_contents_that_are_not_as_promised(pull: Pull, registry: Registry) -> No
         pull(f"@{sha(manifest)}")
 
 
-def test_pull_has_an_end(pull: Pull, registry: Registry) -> None:
+def test_a_pull_has_a_deadline(pull: Pull, registry: Registry) -> None:
     with pytest.raises(ImageError, match="takes more than 0 s for it"):
         pull(timeout_s=0.0)
     assert registry.requests == []

@@ -372,7 +372,7 @@ def test_images_of_both_kinds_of_files(store: ImageStore, tmp_path: Path) -> Non
     assert names(tmp_path / "store")["layers"] == 2
 
 
-def test_what_goes_first() -> None:
+def test_the_order_of_eviction() -> None:
     layers = {"base": 10, "a": 5, "b": 5, "orphan": 100}
     images = [ImageFacts("A", ("base", "a"), 2, False), ImageFacts("B", ("base", "b"), 1, False)]
 

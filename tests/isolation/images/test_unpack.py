@@ -36,7 +36,7 @@ def order(path: Path, blob: bytes, layer: bytes = LAYER, **limits: int) -> Layer
     )
 
 
-def test_both_unpack_the_same(tmp_path: Path) -> None:
+def test_both_unpackers_give_the_same_files(tmp_path: Path) -> None:
     blob = gzip.compress(LAYER)
     here = unpack_here(io.BytesIO(blob), order(tmp_path / "here", blob))
     apart = unpack_in_helper(io.BytesIO(blob), order(tmp_path / "apart", blob))
@@ -45,7 +45,7 @@ def test_both_unpack_the_same(tmp_path: Path) -> None:
     assert tree_of(tmp_path / "apart") == tree_of(tmp_path / "here")
 
 
-def test_both_refuse_the_same_in_the_same_words(tmp_path: Path) -> None:
+def test_both_unpackers_give_the_same_errors(tmp_path: Path) -> None:
     told = []
     for number, unpack_layer in enumerate((unpack_here, unpack_in_helper)):
         # More than a pipe holds: what is read no further must not hold up whoever passes it on.

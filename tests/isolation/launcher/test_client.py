@@ -43,7 +43,7 @@ def said(client: LauncherClient) -> list[dict[str, Any]]:
     return list(unpacker)
 
 
-def test_launch_of_a_killed_container_is_not_said_again(client: LauncherClient) -> None:
+def test_the_launch_of_a_killed_container_is_not_sent_again(client: LauncherClient) -> None:
     client.launch("a", TRUE)
     client.launch("b", TRUE)
     client.kill("a", 0)
@@ -53,7 +53,7 @@ def test_launch_of_a_killed_container_is_not_said_again(client: LauncherClient) 
     assert [(message["k"], message["id"]) for message in said(client)] == [("launch", "b"), ("kill", "a")]
 
 
-def test_launch_that_is_too_long_is_never_said(client: LauncherClient) -> None:
+def test_an_oversized_launch_is_never_sent(client: LauncherClient) -> None:
     assert MAX_LAUNCH_BYTES < MAX_FRAME_BYTES
     with pytest.raises(ValueError, match="arguments and environment are too long"):
         client.launch("a", TRUE._replace(argv=["x" * MAX_LAUNCH_BYTES]))

@@ -45,7 +45,7 @@ def test_a_command_that_reads_no_more_has_all_it_wants(pipe: InputPipe) -> None:
     assert (pipe.ended, pipe.taken_bytes) == (True, 0)
 
 
-def test_its_end_waits_until_all_is_in(pipe: InputPipe) -> None:
+def test_input_is_closed_only_after_all_data_is_written(pipe: InputPipe) -> None:
     pipe.write(0, b"x" * (4 << 20), end=True)
 
     assert 0 < pipe.taken_bytes < 4 << 20

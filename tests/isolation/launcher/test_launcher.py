@@ -79,7 +79,7 @@ def test_agent_of_another_version_is_told_so(host: Host) -> None:
 
 
 @pytest.mark.parametrize("rubbish", [b"\xc1" * 100, b"\xdd\xff\xff\xff\xff", b"\xc6\xff\xff\xff\xff" + b"x" * 9999])
-def test_rubbish_costs_the_connection_and_nothing_else(host: Host, tmp_path: Path, rubbish: bytes) -> None:
+def test_malformed_input_only_closes_the_connection(host: Host, tmp_path: Path, rubbish: bytes) -> None:
     host.start()
     link = host.link()
     link.greet()
@@ -169,7 +169,7 @@ def test_inputs_are_not_limited_by_the_soft_limit_that_tasks_get(host: Host, tmp
     assert link.hear_kind("exited")["code"] == 42
 
 
-def test_it_ends_when_idle_and_keeps_what_was_not_taken_over(host: Host, tmp_path: Path) -> None:
+def test_an_idle_launcher_exits_and_keeps_unacknowledged_exits(host: Host, tmp_path: Path) -> None:
     first, link = host.start_and_greet(idle_s=0.05)
     link.launch("a.1", "false", cwd=tmp_path)
     assert link.hear_kind("exited")["code"] == 1
@@ -180,7 +180,7 @@ def test_it_ends_when_idle_and_keeps_what_was_not_taken_over(host: Host, tmp_pat
     assert [(c["id"], c["ended"], c["code"]) for c in host.link().greet()] == [("a.1", True, 1)]
 
 
-def test_it_stays_while_something_runs_and_ends_after(host: Host, tmp_path: Path) -> None:
+def test_the_launcher_stays_until_its_last_container_ends(host: Host, tmp_path: Path) -> None:
     launcher, link = host.start_and_greet(idle_s=0.05)
     link.launch("a.1", "sh", "-c", "while ! test -e go; do sleep 0.01; done", cwd=tmp_path)
     link.hear_kind("started")
@@ -192,7 +192,7 @@ def test_it_stays_while_something_runs_and_ends_after(host: Host, tmp_path: Path
     assert launcher.wait(PATIENCE_S) == 0
 
 
-def test_told_to_stop_it_ends_when_nothing_runs(host: Host, tmp_path: Path) -> None:
+def test_a_stopped_launcher_exits_when_nothing_runs(host: Host, tmp_path: Path) -> None:
     launcher = host.start()
     link = host.link()
     link.greet()
@@ -259,7 +259,7 @@ def test_nothing_of_ours_is_handed_on_to_tasks(host: Host, tmp_path: Path) -> No
     assert (tmp_path / "stdout").read_text().split() == ["/dev/null", f"{tmp_path}/stdout", f"{tmp_path}/stderr"]
 
 
-def test_it_imports_nothing_big() -> None:
+def test_the_launcher_imports_no_large_module() -> None:
     program = (
         "import sys, mesos_actor.isolation.launcher.launcher\n"
         "print(sorted({'msgspec', 'zmq', 'psutil', 'asyncio', 'ctypes', 'pathlib', 'subprocess', 'threading',"

@@ -86,7 +86,7 @@ def test_kill_ends_the_whole_family(real: RealBench, make_launch: Launch, script
 
 
 @pytest.mark.parametrize("script", FAMILIES.values(), ids=FAMILIES.keys())
-def test_what_is_left_when_the_command_ends_is_killed_before_its_exit_is_told(
+def test_what_is_left_when_the_command_ends_is_killed_before_its_exit_is_reported(
     real: RealBench, make_launch: Launch, script: str
 ) -> None:
     ends = script.replace("; wait", "").replace("& wait", "&").replace("; sleep 100", "")

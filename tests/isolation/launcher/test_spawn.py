@@ -130,7 +130,7 @@ def test_relative_and_empty_entries_of_path_mean_the_sandbox(tmp_path: Path) -> 
         (["true", "a\0b"], "spawn", "null"),
     ],
 )
-def test_what_is_wrong_is_told(tmp_path: Path, argv: list[str], reason: str, text: str) -> None:
+def test_spawn_errors_name_their_cause(tmp_path: Path, argv: list[str], reason: str, text: str) -> None:
     (tmp_path / "bin").mkdir()
     for path in (tmp_path / "plain", tmp_path / "bin" / "plain"):
         path.write_text("data")
@@ -143,7 +143,7 @@ def test_what_is_wrong_is_told(tmp_path: Path, argv: list[str], reason: str, tex
     assert caught.value.reason == reason
 
 
-def test_sandbox_that_is_gone_is_told(tmp_path: Path) -> None:
+def test_sandbox_that_is_gone_is_reported(tmp_path: Path) -> None:
     with pytest.raises(SpawnError, match="cannot enter the sandbox") as caught:
         spawn(program(tmp_path, "true", cwd=str(tmp_path / "gone")))
 
@@ -252,7 +252,7 @@ def test_isolation_that_cannot_be_read_is_refused(tmp_path: Path, fields: dict[s
         program(tmp_path, "true", **fields)
 
 
-def test_confinement_is_asked_for_in_the_child_and_its_refusal_is_told(
+def test_confinement_is_asked_for_in_the_child_and_its_refusal_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def enter(fields: dict[str, Any], _when_mounted: object) -> None:

@@ -72,7 +72,7 @@ def test_container_gets_an_address_and_its_ports(host: PretendedNetwork) -> None
     assert isolator.joined(A) is None
 
 
-def test_others_are_left_alone(host: PretendedNetwork) -> None:
+def test_containers_without_a_bridge_are_left_alone(host: PretendedNetwork) -> None:
     isolator = agent(host)
     for wanted in (launch(A, type="docker"), LaunchContainer(A, FrameworkId("f"), Command(("x",)), Resources())):
         assert not isolator.slow(wanted)
@@ -81,7 +81,7 @@ def test_others_are_left_alone(host: PretendedNetwork) -> None:
     assert (host.left(), host.transactions) == ([], 0)
 
 
-def test_two_share_the_bridge_and_the_last_one_takes_it_along(host: PretendedNetwork) -> None:
+def test_the_bridge_is_shared_and_removed_with_its_last_container(host: PretendedNetwork) -> None:
     isolator = agent(host)
     isolator.prepare(launch(A, PortMapping(31_000, 80)), "/sandbox")
     # The port is offered again before its last owner is cleaned up.
@@ -100,7 +100,7 @@ def test_two_share_the_bridge_and_the_last_one_takes_it_along(host: PretendedNet
     assert host.left() == []
 
 
-def test_next_life_of_the_agent_knows_who_is_there(host: PretendedNetwork) -> None:
+def test_a_restarted_agent_recovers_its_containers_networks(host: PretendedNetwork) -> None:
     first = agent(host)
     for name, port in ((A, 31_000), (B, 31_001)):
         first.prepare(launch(name, PortMapping(port, 80)), "/sandbox")
@@ -122,7 +122,7 @@ def test_next_life_of_the_agent_knows_who_is_there(host: PretendedNetwork) -> No
     assert host.left() == []
 
 
-def test_next_life_of_the_agent_makes_anew_what_the_host_has_lost(host: PretendedNetwork) -> None:
+def test_a_restarted_agent_recreates_lost_networks(host: PretendedNetwork) -> None:
     first = agent(host)
     for name, port in ((A, 31_000), (B, 31_001)):
         first.prepare(launch(name, PortMapping(port, 80)), "/sandbox")
@@ -150,7 +150,7 @@ def test_bridge_that_somebody_took_away_is_made_again_for_all(host: PretendedNet
     assert [line for line in host.lines if line.endswith("-2 master ma0123abcd-br up")]
 
 
-def test_network_that_cannot_be_restored_is_said(host: PretendedNetwork) -> None:
+def test_network_that_cannot_be_restored_is_reported(host: PretendedNetwork) -> None:
     agent(host).prepare(launch(A), "/sandbox")
     host.refuse["nft"] = "no such kernel"
     second, log = NetworkIsolator(host.root.parent / "work", KEY, host=host), Log()
@@ -160,7 +160,7 @@ def test_network_that_cannot_be_restored_is_said(host: PretendedNetwork) -> None
     assert log.events == ["network_not_restored"]
 
 
-def test_what_no_record_tells_of_goes_before_the_first_container(host: PretendedNetwork) -> None:
+def test_unrecorded_networks_are_removed_before_the_first_launch(host: PretendedNetwork) -> None:
     agent(host).prepare(launch(A), "/sandbox")
     ContainerRecords(host.root.parent / "work" / "networks", Endpoint).remove(A)
     (host.spaces / "somebody-else").touch()
@@ -207,7 +207,7 @@ def test_what_the_kernel_refuses_is_said_and_undone(
     isolator.prepare(launch(A, PortMapping(31_000, 80)), "/sandbox")
 
 
-def test_what_cannot_be_taken_back_is_tried_again(host: PretendedNetwork) -> None:
+def test_a_failed_cleanup_is_retried(host: PretendedNetwork) -> None:
     isolator = agent(host)
     isolator.prepare(launch(A), "/sandbox")
     host.refuse["netns delete"] = "busy"
@@ -237,7 +237,7 @@ def test_what_can_be_known_is_refused_before_anything_is_made(host: PretendedNet
             NetworkIsolator(host.root, KEY, subnet, host)
 
 
-def test_full_and_changed_subnets_are_said(host: PretendedNetwork) -> None:
+def test_full_and_changed_subnets_are_reported(host: PretendedNetwork) -> None:
     isolator = agent(host, "10.1.0.0/29")
     for number in range(5):
         isolator.prepare(launch(ContainerId(f"c{number}")), "/sandbox")

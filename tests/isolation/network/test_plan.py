@@ -57,7 +57,7 @@ def test_published_ports_are_one_map_and_the_last_owner_has_them() -> None:
     assert no_rules(PLAN) == "add table ip mesos_actor_0123abcd\ndelete table ip mesos_actor_0123abcd\n"
 
 
-def test_addresses_go_round() -> None:
+def test_address_allocation_wraps_around() -> None:
     assert free_number("10.0.0.0/29", (), FIRST - 1) == 2
     assert free_number("10.0.0.0/29", {3}, 2) == 4
     assert free_number("10.0.0.0/29", {2}, 6) == 3

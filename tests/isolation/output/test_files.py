@@ -205,7 +205,7 @@ def test_reading_looks_at_no_other_files_of_the_task(stream: Stream, monkeypatch
 
 
 @pytest.mark.parametrize("exchange", [lambda path: path.symlink_to("/etc/passwd"), lambda path: os.mkfifo(path)])
-def test_what_is_no_file_is_not_touched(stream: Stream, exchange: Callable[[Path], None]) -> None:
+def test_special_files_are_not_rotated(stream: Stream, exchange: Callable[[Path], None]) -> None:
     stream.write(2 * FILE_BYTES)
     (stream.path / "stdout").unlink()
     exchange(stream.path / "stdout")
@@ -285,9 +285,7 @@ STEPS = st.lists(
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], deadline=None, max_examples=60
 )
 @given(steps=STEPS, holes=st.booleans())
-def test_whenever_the_mover_dies_everything_that_is_kept_is_read_once(
-    steps: list[tuple[str, int]], holes: bool
-) -> None:
+def test_a_crash_during_rotation_neither_loses_nor_repeats_output(steps: list[tuple[str, int]], holes: bool) -> None:
     """`die` n: it is killed at the n-th thing that it does to the disk."""
     path = Path(tempfile.mkdtemp())
     stream = Stream(path)

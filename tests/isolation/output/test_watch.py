@@ -95,7 +95,7 @@ def test_a_task_that_writes_without_end_stays_within_its_bound(bench: Bench) -> 
     assert bench.kept(stream="stderr") == 200 * 80
 
 
-def test_who_pauses_for_a_moment_is_not_taken_for_quiet(bench: Bench) -> None:
+def test_a_short_pause_does_not_count_as_a_quiet_task(bench: Bench) -> None:
     bench.launch()
     for _ in range(20):
         bench.write(32 * KIB)
@@ -109,7 +109,7 @@ def test_who_pauses_for_a_moment_is_not_taken_for_quiet(bench: Bench) -> None:
     assert len(bench.schedule.started_s) > looks + 10
 
 
-def test_who_writes_nothing_is_looked_at_seldom(bench: Bench) -> None:
+def test_a_quiet_task_is_checked_rarely(bench: Bench) -> None:
     bench.launch()
     bench.schedule.advance(100)
 
@@ -191,7 +191,7 @@ def test_a_task_may_ask_for_another_bound(bench: Bench) -> None:
     assert bench.kept("little") <= 4 * KIB
 
 
-def test_containers_of_a_former_life_are_looked_at_at_once(bench: Bench) -> None:
+def test_recovered_containers_are_checked_at_once(bench: Bench) -> None:
     make_sandbox(bench.path())
     bench.write(MIB)
     known = KnownSandbox(ContainerId("c"), F, OutputLimit(128 * KIB, 2))
@@ -220,7 +220,7 @@ def test_a_sandbox_that_is_gone_or_no_id_for_one_hurts_nobody(bench: Bench) -> N
     assert bench.inner.logged == []
 
 
-def test_a_file_system_that_cannot_is_told_of_once(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unsupported_file_system_is_reported_once(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     def unable(*arguments: int) -> None:
         raise OSError(95, "Operation not supported")
 

@@ -118,7 +118,7 @@ def test_zip_is_unpacked_and_its_escapes_refused(sandbox: Path, tmp_path: Path) 
 
 @pytest.mark.parametrize("name", ["a.tar", "a.tar.gz", "a.tar.bz2", "a.tar.xz", "a.zip"])
 @pytest.mark.parametrize("content", [b"", b"rubbish" * 200])
-def test_damaged_archive_is_told(sandbox: Path, tmp_path: Path, name: str, content: bytes) -> None:
+def test_damaged_archive_is_reported(sandbox: Path, tmp_path: Path, name: str, content: bytes) -> None:
     (tmp_path / name).write_bytes(content)
 
     with pytest.raises(FetchError, match="archive"):

@@ -32,7 +32,7 @@ def own(number: int) -> tuple[int, int]:
     return (10, resource.RLIM_INFINITY) if number == resource.RLIMIT_CORE else (10, 100)
 
 
-def test_what_is_not_above_ones_own_may_be_had_by_everybody() -> None:
+def test_rlimits_within_the_agents_own_need_no_privilege() -> None:
     rlimits = (RLimit("nofile", 1, 100), RLimit("core", UNLIMITED, UNLIMITED), RLimit("nproc", 0, 0))
 
     assert limits_of(rlimits, own, privileged=False) == {"nofile": (1, 100), "core": (-1, -1), "nproc": (0, 0)}
@@ -51,7 +51,7 @@ def test_raising_needs_a_privilege(hard: int, shown: str) -> None:
     assert limits_of((limit,), own, privileged=True) == {"nofile": (5, hard)}
 
 
-def test_what_nobody_can_have_is_refused() -> None:
+def test_impossible_rlimits_are_refused() -> None:
     with pytest.raises(CommandError, match="rlimits: there is no resource limit 'wisdom'"):
         limits_of((RLimit("wisdom", 1, 1),))
 
@@ -74,7 +74,7 @@ def program(added: Contribution, *rlimits: RLimit) -> Program:
     ).program(launch, Sandbox("/s", None), added)
 
 
-def test_launcher_is_told_where_they_belong() -> None:
+def test_rlimits_are_passed_to_the_launcher() -> None:
     """In a confined child they are set last: what makes its namespaces must not run into them."""
     core = RLimit("core", 0, 0)
     plain = program(Contribution(), core)

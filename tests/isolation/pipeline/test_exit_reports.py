@@ -62,7 +62,7 @@ def exited(name: str) -> ContainerExited:
     return ContainerExited(ContainerId(name), exit_status=0)
 
 
-def test_end_is_told_until_it_waits_no_more(desk: Desk) -> None:
+def test_an_exit_is_repeated_until_it_is_acknowledged(desk: Desk) -> None:
     desk.waiting = [exited("a"), exited("b")]
     for one in desk.waiting:
         desk.ends.report_exit(one)
@@ -78,7 +78,7 @@ def test_end_is_told_until_it_waits_no_more(desk: Desk) -> None:
     assert (desk.told(), desk.timers) == ([], [])
 
 
-def test_nothing_is_told_again_while_it_is_held_back_nor_forgotten_by_that(desk: Desk) -> None:
+def test_a_held_back_exit_is_neither_repeated_nor_forgotten(desk: Desk) -> None:
     desk.ends.hold_back(True)
     desk.waiting = [exited("a")]
     desk.ends.repeat_later()
@@ -90,7 +90,7 @@ def test_nothing_is_told_again_while_it_is_held_back_nor_forgotten_by_that(desk:
     assert desk.told() == [exited("a")]
 
 
-def test_so_many_at_once_and_the_oldest_first(desk: Desk) -> None:
+def test_exits_are_repeated_in_bounded_batches_oldest_first(desk: Desk) -> None:
     desk.waiting = [exited(f"c{number}") for number in range(EXITS_A_REPEAT + 5)]
     desk.ends.repeat_later()
     desk.go_off()
@@ -132,7 +132,7 @@ def test_oldest_failure_goes_when_there_are_too_many(desk: Desk, monkeypatch: py
         ("local", ForgetContainer(ContainerId("c")), "unexpected_message"),
     ],
 )
-def test_who_may_not_give_orders_is_not_answered_either(
+def test_an_unauthorized_sender_gets_no_answer(
     desk: Desk, principal: str, message: KillContainer | ForgetContainer, event: str
 ) -> None:
     stranger = Address("tcp://10.0.0.9:1/agent")

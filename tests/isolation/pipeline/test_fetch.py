@@ -365,7 +365,7 @@ def test_name_and_mode_can_be_chosen(sandbox: Path, source: Path) -> None:
         (Uri("/etc/hostname", extract=True), "the archive"),
     ],
 )
-def test_what_cannot_be_had_is_told_by_name(sandbox: Path, uri: Uri, text: str) -> None:
+def test_a_file_that_cannot_be_fetched_is_named(sandbox: Path, uri: Uri, text: str) -> None:
     with pytest.raises(FetchError, match=text) as caught:
         get(sandbox, uri)
 
@@ -426,7 +426,7 @@ def test_a_teams_empty_files_and_directories_count_towards_its_disk(sandbox: Pat
     fetch([uri], str(other), threading.Event(), disk_bytes=4 * 4_096, sources=Sources(is_of_a_team=True))
 
 
-def test_memory_time_and_the_end_of_the_process_are_told(
+def test_memory_time_and_the_end_of_the_process_are_reported(
     sandbox: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "a.tar"

@@ -108,7 +108,7 @@ def test_contributions_add_up_in_order() -> None:
     )
 
 
-def test_what_one_refuses_is_undone_in_reverse() -> None:
+def test_an_isolators_refusal_undoes_the_others_in_reverse() -> None:
     diary: list[str] = []
     chain = Isolation([Diary("1", diary), Diary("2", diary, fails="prepare"), Diary("3", diary)])
 
@@ -128,7 +128,7 @@ def test_what_cannot_be_undone_is_said_and_the_rest_is_undone() -> None:
     assert diary[-1] == f"1 cleanup {A}"
 
 
-def test_two_that_give_the_same_another_value_fail_the_launch() -> None:
+def test_conflicting_contributions_fail_the_launch() -> None:
     one, two = (Contribution(confine={"root": f"/{n}"}) for n in range(2))
 
     with pytest.raises(IsolatorError, match="2: confine 'root' is given by another isolator already"):
@@ -145,7 +145,7 @@ def test_update_that_one_refuses_leaves_all_as_they_were() -> None:
     assert diary == ["1 update cpus:2", "2 update cpus:2", "1 update "]
 
 
-def test_limits_that_nobody_keeps_fail_the_launch() -> None:
+def test_limits_that_no_isolator_enforces_fail_the_launch() -> None:
     with pytest.raises(IsolatorError, match=r"limits: this host cannot enforce limits, .*--isolation cgroups"):
         Isolation([Diary("1", [])]).prepare(launch(A, SLEEP, limits=TaskLimits(pids=1)), "/s")
 
@@ -253,7 +253,7 @@ def test_limits_changed_during_a_slow_preparation_are_applied_after_it(made: Mad
 
 
 @pytest.mark.cluster
-def test_what_cannot_be_taken_back_is_tried_again(made: Made) -> None:
+def test_a_failed_cleanup_is_retried(made: Made) -> None:
     diary: list[str] = []
     one = Diary("1", diary, fails="cleanup")
     bench = made(one)
@@ -267,7 +267,7 @@ def test_what_cannot_be_taken_back_is_tried_again(made: Made) -> None:
 
 
 @pytest.mark.cluster
-def test_leftovers_of_a_former_life_are_cleaned_up(made: Made) -> None:
+def test_leftovers_from_before_a_restart_are_cleaned_up(made: Made) -> None:
     diary: list[str] = []
     one = Diary("1", diary)
     one.left = (A, ContainerId("left.000000000009"))

@@ -15,7 +15,9 @@ from mesos_actor.isolation.pipeline.paths import make_sandboxes, sandboxes_of
 EXTENTS, TOP_DIRECTORY = 0x80000, 0x20000
 
 
-def test_it_becomes_a_top_directory_and_keeps_its_other_flags(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_sandboxes_directory_gets_the_top_directory_flag_and_keeps_others(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     arguments: list[bytes] = []
 
     def ioctl(_descriptor: int, _request: int, argument: bytes) -> bytes:

@@ -48,7 +48,7 @@ def test_nothing_is_left_of_what_was_removed(records: ContainerRecords[Kept], tm
     assert list((tmp_path / "kept").iterdir()) == []
 
 
-def test_what_was_only_begun_is_no_record(records: ContainerRecords[Kept], tmp_path: Path) -> None:
+def test_a_partly_written_record_is_ignored(records: ContainerRecords[Kept], tmp_path: Path) -> None:
     records.write(A, Kept("a", 1))
     (path,) = (tmp_path / "kept").iterdir()
     torn = path.with_name("torn")
@@ -61,7 +61,7 @@ def test_what_was_only_begun_is_no_record(records: ContainerRecords[Kept], tmp_p
     assert sorted(p.suffix for p in (tmp_path / "kept").iterdir()) == ["", ".txt"]
 
 
-def test_one_that_cannot_be_read_stays_and_is_told(records: ContainerRecords[Kept], tmp_path: Path) -> None:
+def test_an_unreadable_record_is_kept_and_reported(records: ContainerRecords[Kept], tmp_path: Path) -> None:
     """A directory in its place stands for a disk that fails; root may read all else."""
     in_the_way = tmp_path / "kept" / "0123"
     in_the_way.mkdir()
@@ -71,7 +71,7 @@ def test_one_that_cannot_be_read_stays_and_is_told(records: ContainerRecords[Kep
     assert in_the_way.exists()
 
 
-def test_one_that_is_too_long_leaves_the_one_before(
+def test_an_oversized_record_leaves_the_previous_record(
     records: ContainerRecords[Kept], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     records.write(A, Kept("a", 1))
@@ -82,7 +82,7 @@ def test_one_that_is_too_long_leaves_the_one_before(
     assert list(records.read()) == [Kept("a", 1)]
 
 
-def test_a_damaged_one_is_refused_and_named(records: ContainerRecords[Kept], tmp_path: Path) -> None:
+def test_a_damaged_record_is_refused_and_named(records: ContainerRecords[Kept], tmp_path: Path) -> None:
     records.write(A, Kept("a", 1))
     (path,) = (tmp_path / "kept").iterdir()
     whole = path.read_bytes()

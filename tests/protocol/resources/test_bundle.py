@@ -269,7 +269,7 @@ def test_error_names_what_is_wrong_with_a_bundle_off_the_wire(entries: tuple[Res
     assert words in problem
 
 
-def test_normalized_repairs_what_a_hand_may_have_left_untidy() -> None:
+def test_normalized_makes_a_bundle_canonical() -> None:
     untidy = Resources(
         (
             Resource("mem", 5),

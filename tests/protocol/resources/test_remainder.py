@@ -13,7 +13,7 @@ OFFERED = Resources.parse("cpus:3;cpus(eng):9;mem:100;ports:[1-10]")
     ("usual", "count"),
     [("cpus:1;mem:10", 3), ("cpus:0.7", 4), ("cpus(eng):1;mem:50", 2), ("cpus:4", 0), ("cpus:1;gpus:1", 0)],
 )
-def test_it_takes_as_many_as_fit(usual: str, count: int) -> None:
+def test_the_remainder_takes_as_many_tasks_as_fit(usual: str, count: int) -> None:
     wanted, expected = Resources.parse(usual), OFFERED
     remainder = Remainder(OFFERED, wanted)
 

@@ -81,7 +81,7 @@ LIMITS = st.builds(
 
 
 @given(st.lists(st.tuples(AMOUNTS, LIMITS), max_size=6), st.lists(st.tuples(AMOUNTS, LIMITS), max_size=6), st.randoms())
-def test_whoever_comes_and_goes_leaves_no_trace(
+def test_adding_and_removing_a_task_restores_the_limits(
     stay: list[tuple[Resources, TaskLimits]], go: list[tuple[Resources, TaskLimits]], order: random.Random
 ) -> None:
     plain = Total(Resources(), NO_LIMITS)

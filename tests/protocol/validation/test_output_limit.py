@@ -48,5 +48,5 @@ def test_what_cannot_be_kept_to_is_refused_with_its_field(text: str) -> None:
 
 
 @pytest.mark.parametrize("limit", [OutputLimit(-1), OutputLimit(1), OutputLimit(0, -1), OutputLimit(1 << 62)])
-def test_no_command_can_have_these(limit: OutputLimit) -> None:
+def test_invalid_output_limits_are_refused(limit: OutputLimit) -> None:
     assert output_error(limit) is not None

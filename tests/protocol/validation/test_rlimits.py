@@ -23,7 +23,7 @@ def test_every_kind_is_one_of_linux() -> None:
 
 
 @given(st.sets(st.sampled_from(sorted(KINDS))), VALUES, VALUES)
-def test_pair_in_order_is_no_error_and_one_out_of_order_is(kinds: set[str], first: int, second: int) -> None:
+def test_a_soft_limit_above_the_hard_limit_is_an_error(kinds: set[str], first: int, second: int) -> None:
     def rank(value: int) -> int:
         return MAX_VALUE + 1 if value == UNLIMITED else value
 
@@ -43,5 +43,5 @@ def test_pair_in_order_is_no_error_and_one_out_of_order_is(kinds: set[str], firs
         ([RLimit("core", 0, MAX_VALUE + 1)], "'core' has a hard limit of 9223372036854775808"),
     ],
 )
-def test_what_cannot_be_is_named(rlimits: list[RLimit], problem: str) -> None:
+def test_invalid_rlimits_are_named(rlimits: list[RLimit], problem: str) -> None:
     assert problem in str(rlimits_error(rlimits))

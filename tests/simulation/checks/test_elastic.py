@@ -104,7 +104,7 @@ def test_nothing_else_is_killed_for_fairness() -> None:
     assert scene.running(SETTLED_S) == {"ann": 4, "bob": 2}
 
 
-def test_nobody_yields_to_a_richer_user_or_to_itself() -> None:
+def test_no_task_is_preempted_for_its_own_user_or_a_larger_share() -> None:
     scene = Scene(4)
     scene.job("ann", 1, preemptible=True)
     scene.job("bob", 9)
@@ -112,7 +112,7 @@ def test_nobody_yields_to_a_richer_user_or_to_itself() -> None:
     assert scene.running(SETTLED_S) == {"ann": 1, "bob": 3}
 
 
-def test_an_unanswered_offer_makes_nobody_richer() -> None:
+def test_an_unanswered_offer_does_not_count_towards_a_share() -> None:
     class Hoarder(Framework):
         roles = ("a",)
 
@@ -148,7 +148,7 @@ def test_a_colleague_gets_half_of_the_teams_limit() -> None:
     assert scene.running(SETTLED_S) == {"ann": 2, "bob": 2}
 
 
-def test_the_richest_yield_first() -> None:
+def test_the_largest_shares_are_preempted_first() -> None:
     scene = Scene(6, 6)
     scene.job("ann", 6, preemptible=True)
     scene.job("bob", 6, preemptible=True)
@@ -210,7 +210,7 @@ def test_a_gang_gets_all_or_nothing(ranks: int, expected: dict[str, int]) -> Non
 
 
 @pytest.mark.slow
-def test_a_new_leader_completes_it_without_further_victims() -> None:
+def test_a_new_leader_completes_a_preemption_without_further_victims() -> None:
     scene = Scene(3, 3, masters=3)
     scene.job("ann", 20, preemptible=True, kill_grace=15)
     scene.job("bob", 20)
@@ -356,7 +356,7 @@ def test_any_mix_of_endless_work_comes_to_rest(seed: int) -> None:
         (test_nothing_else_is_killed_for_fairness, cluster_state, "min_tasks_of", 0),
         (test_nothing_else_is_killed_for_fairness, ElasticTasks, "has_min_age", True),
         (test_a_service_yields_down_to_its_present_minimum_and_grows_again, MasterFacts, "unyielding_tasks", ()),
-        (test_nobody_yields_to_a_richer_user_or_to_itself, ElasticPlanner, "_is_richer", True),
+        (test_no_task_is_preempted_for_its_own_user_or_a_larger_share, ElasticPlanner, "_is_richer", True),
     ],
 )
 def test_a_planted_bug_is_found(

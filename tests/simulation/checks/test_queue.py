@@ -76,7 +76,7 @@ def test_a_users_jobs_go_by_priority_nice_value_and_number() -> None:
 
 
 @pytest.mark.parametrize("half_life_ms", [0, 1_000_000])
-def test_who_holds_nothing_goes_before_any_number_of_jobs(half_life_ms: int) -> None:
+def test_a_user_who_holds_nothing_goes_before_any_number_of_jobs(half_life_ms: int) -> None:
     queue = Queue("cpus:2", master={"fair_share_half_life_ms": half_life_ms})
     queue.job("long", 99)
     for _ in range(5):

@@ -162,7 +162,7 @@ def test_status_names_drivers_that_hold_each_others_room(cpus: int, limit: int, 
     ("instances", "keys", "text"),
     [(2, {}, "has one driver"), (1, {"role": "b"}, r"service\[0\].role"), (1, {"cpu": 1}, r"service\[0\].cpu: unk")],
 )
-def test_what_cannot_work_is_refused(instances: int, keys: dict[str, Any], text: str) -> None:
+def test_invalid_workers_are_refused(instances: int, keys: dict[str, Any], text: str) -> None:
     with pytest.raises(InvalidInput, match=text):
         Scene().job("ann", instances, service=[task("workers", **keys)])
 

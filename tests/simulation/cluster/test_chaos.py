@@ -84,7 +84,7 @@ def test_a_planned_bad_day_ends_well(plan: Plan, day: list[Blow]) -> None:
 
 
 @pytest.mark.slow
-def test_a_bad_day_can_be_lived_again() -> None:
+def test_a_run_with_faults_is_repeatable() -> None:
     one, again = jobs_day(7), jobs_day(7)
     replayed = jobs_day(8)
 

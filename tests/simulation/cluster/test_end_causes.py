@@ -48,7 +48,9 @@ def first_end(run: Run, crashing_hosts: Sequence[str], lost_message: int) -> Sta
         (Run(duration_us=1_500_000, signal=11), ["master"], (Reason.COMMAND_FAILED, None, 11)),
     ],
 )
-def test_whichever_message_of_the_agent_is_lost(run: Run, crashing_hosts: list[str], cause: object) -> None:
+def test_the_cause_of_an_end_survives_any_lost_agent_message(
+    run: Run, crashing_hosts: list[str], cause: object
+) -> None:
     ends = [first_end(run, crashing_hosts, lost_message) for lost_message in range(2, 12)]
 
     assert {(end.reason, end.exit_status, end.signal) for end in ends} == {cause}

@@ -136,7 +136,7 @@ def test_a_spent_or_strange_token_gets_its_reason_and_writes_nothing() -> None:
 
 
 @pytest.mark.parametrize("public", [TOKEN, "short", "é" * 40, " " * 40])
-def test_a_key_that_is_none_or_is_taken_uses_nothing_up(public: str) -> None:
+def test_an_invalid_or_taken_key_does_not_spend_an_invitation(public: str) -> None:
     sim = invited()
 
     assert [join(sim, public).reason, join(sim, "").ok, join(sim, key(1)).ok] == ["invalid", True, True]

@@ -16,7 +16,7 @@ from tests.simulation.cluster.team_secrets import YEAR_MS, secret, three_masters
 NAME = PREFIX + "1"
 
 
-def test_a_new_leader_deletes_those_without_a_job(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_leader_deletes_passed_variables_without_a_job(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = three_masters()
     jobs = []
     for name in (NAME, PREFIX + "ended"):
@@ -34,7 +34,7 @@ def test_a_new_leader_deletes_those_without_a_job(monkeypatch: pytest.MonkeyPatc
     assert [row["name"] for row in rows(sim, "eve", "secrets")] == [NAME]
 
 
-def test_a_teammate_can_neither_replace_nor_use_them() -> None:
+def test_a_teammate_can_neither_replace_nor_use_passed_variables() -> None:
     sim = teams()
     assert ask(sim, "alice", secret(NAME, "ads")).ok
     assert ask(sim, "bob", secret(NAME, "ads")).reason == "unauthorized"
@@ -45,7 +45,7 @@ def test_a_teammate_can_neither_replace_nor_use_them() -> None:
     assert [sim.leader.cluster.removed[one].outcome == "finished" for one in jobs] == [True, False]
 
 
-def test_those_of_a_waiting_job_are_not_looked_at_until_it_ends() -> None:
+def test_a_waiting_jobs_variables_are_not_examined_until_it_ends() -> None:
     sim = teams()
     assert ask(sim, "alice", secret(NAME, "ads")).ok
     info = FrameworkInfo("job", roles=(Role("ads"),), failover_timeout_ms=YEAR_MS, labels={SECRET_LABEL: NAME})

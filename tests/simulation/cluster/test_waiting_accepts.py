@@ -30,7 +30,9 @@ class Prompt(Framework):
 
 
 @pytest.mark.parametrize(("wait_s", "timeout_s"), [(7, 30), (3, 2)])
-def test_only_the_offer_timeout_ends_it(wait_s: int, timeout_s: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_offer_timeout_ends_a_waiting_accept(
+    wait_s: int, timeout_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """7 s exceed `offer_patience_ms`."""
     monkeypatch.setattr(launches, "TASKS_PER_TURN", 1)
     monkeypatch.setattr(sessions, "PORTION_PAUSE_US", wait_s * 1_000_000)  # as behind many other portions

@@ -80,7 +80,7 @@ def test_the_lead_is_given_to_the_master_that_is_named(to: int) -> None:
 
 
 @pytest.mark.parametrize("to", [3, -1, "1"])
-def test_a_master_that_there_is_not_is_refused(to: int) -> None:
+def test_an_unknown_master_is_refused(to: int) -> None:
     sim = cluster(masters=3)
 
     with pytest.raises(ConfigError, match=f"to {to!r} of a transfer: must be the number of a master, below 3"):

@@ -264,7 +264,7 @@ def test_bad_options_are_refused(pytester: pytest.Pytester, options: tuple[str, 
 
 
 @pytest.mark.slow
-def test_it_costs_nothing_where_no_test_asks_for_it(pytester: pytest.Pytester) -> None:
+def test_the_plugin_costs_nothing_unless_a_test_uses_it(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
 import sys

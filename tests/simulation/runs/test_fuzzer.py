@@ -121,7 +121,7 @@ def test_no_fault_is_called_needed_if_shrinking_was_cut_short(monkeypatch: pytes
     assert "1 fault occurred; the failure may need fewer:" in found.story.splitlines()
 
 
-def test_a_long_story_keeps_what_is_telling() -> None:
+def test_a_long_story_keeps_the_relevant_events() -> None:
     long = [Told(n, "a", "b", f"event {n}") for n in range(1_000)]
     told = [replace(one, fault=n == 3, telling=n in (3, 700)) for n, one in enumerate(long)]
 
@@ -233,7 +233,7 @@ def test_many_small_faults_shrink_to_one_that_does_the_same() -> None:
     assert shrinker.broken.what == "late"
 
 
-def test_where_two_traces_part_is_shown() -> None:
+def test_the_first_difference_of_two_traces_is_shown() -> None:
     assert first_difference(["a", "b"], ["a", "b"]) == ""
     assert "event 2 differs" in first_difference(["a", "b"], ["a", "c"])
     assert "goes on" in first_difference(["a"], ["a", "b"])

@@ -72,7 +72,7 @@ def test_lost_exit_is_told_by_the_repetition_only(fake_bench: Callable[..., Any]
     assert fake.inbox.take(ContainerExited, A) == ContainerExited(A, exit_status=0)
 
 
-def test_one_that_ended_while_the_agent_was_down_has_its_status(fake: FakeBench, make_launch: Launch) -> None:
+def test_a_container_that_ended_while_the_agent_was_down_has_its_status(fake: FakeBench, make_launch: Launch) -> None:
     fake.send(make_launch(A, Command(("sleep", "10"))))
     fake.expect(ContainerStarted, A)
     fake._heap.clear()

@@ -120,7 +120,7 @@ def test_two_faults_at_one_place_are_refused() -> None:
     ],
     ids=lambda fault: fault.kind,
 )
-def test_a_fault_comes_about_is_told_and_is_got_over(fault: F.AnyFault) -> None:
+def test_a_fault_occurs_is_reported_and_heals(fault: F.AnyFault) -> None:
     sim = busy(plan=Plan.of([fault]))
     sim.run(12)
 
@@ -261,7 +261,7 @@ def test_names_are_taken_with_and_without_a_hyphen_and_from_what_runs_there() ->
         (lambda sim: sim.faults.drop(Jobs(1, 1), "agent-0", nth=9), "sim.spawn"),
     ],
 )
-def test_what_cannot_be_is_refused_with_the_fix(add: object, told: str) -> None:
+def test_an_invalid_fault_is_refused_with_the_fix(add: object, told: str) -> None:
     sim = cluster(agents=2)
     sim.mine = sim.spawn(Jobs(1, 1))  # type: ignore[attr-defined]
     sim.run(5)

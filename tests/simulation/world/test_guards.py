@@ -30,7 +30,9 @@ FORBIDDEN: list[tuple[str, Callable[[], Any], str]] = [
 
 
 @pytest.mark.parametrize(("name", "call", "fix"), FORBIDDEN[1:], ids=[item[0] for item in FORBIDDEN[1:]])
-def test_it_is_refused_with_the_fix_and_works_again_afterwards(name: str, call: Callable[[], Any], fix: str) -> None:
+def test_a_guarded_call_is_refused_with_the_fix_and_works_afterwards(
+    name: str, call: Callable[[], Any], fix: str
+) -> None:
     def inside() -> None:
         call()
 
@@ -43,7 +45,7 @@ def test_it_is_refused_with_the_fix_and_works_again_afterwards(name: str, call: 
         found.close()
 
 
-def test_it_is_told_though_somebody_has_caught_it() -> None:
+def test_a_guarded_call_is_reported_even_if_its_error_is_caught() -> None:
     def careless() -> None:
         try:
             time.time()

@@ -123,7 +123,7 @@ def test_time_passes_only_by_the_schedule() -> None:
     assert sender(client).got == [0, 1, 2]
 
 
-def test_the_link_states_who_it_is() -> None:
+def test_a_link_identifies_its_peer() -> None:
     world = World()
     client, server = pair(world, count=1)
     world.run(SECOND_US)
@@ -196,7 +196,7 @@ def test_a_client_that_crashes_is_told_and_has_another_name_afterwards() -> None
     assert 0 in sender(client).got
 
 
-def test_who_listens_nowhere_is_told_lost_after_the_connect_timeout() -> None:
+def test_a_peer_that_does_not_listen_is_lost_after_the_connect_timeout() -> None:
     world = World()
     client = world.add_host("client").spawn("sender", lambda: Sender(Address("tcp://10.9.9.9:1/echo"), 1)).start()
     world.run(10 * SECOND_US)
@@ -275,7 +275,7 @@ def test_broken_links_are_told_and_used_again() -> None:
     assert sender(client).got[-1] > 80
 
 
-def test_a_stall_is_only_late() -> None:
+def test_a_stall_only_delays_messages() -> None:
     world = World()
     client, server = pair(world)
     world.run(50_000)
@@ -324,7 +324,7 @@ def test_a_stall_during_another_makes_it_longer_and_one_after_it_is_a_new_one() 
     assert echo(server).got == list(range(len(echo(server).got)))
 
 
-def test_who_dies_behind_a_stalled_line_is_missed_when_it_is_over_or_silent_for_long() -> None:
+def test_a_death_behind_a_stalled_link_is_noticed_after_the_stall_or_a_timeout() -> None:
     for lasts_us, missed_us in ((2 * SECOND_US, 2_050_000), (60 * SECOND_US, 6_050_000)):
         world = World()
         client, server = pair(world, count=20)
@@ -339,7 +339,7 @@ def test_who_dies_behind_a_stalled_line_is_missed_when_it_is_over_or_silent_for_
         assert len(echo(server).got) == (20 if lasts_us < missed_us else 6)
 
 
-def test_who_begins_again_behind_a_stalled_line_is_heard_afterwards() -> None:
+def test_a_peer_that_restarts_behind_a_stalled_link_is_heard_afterwards() -> None:
     world = World()
     client, server = pair(world)
     world.run(50_000)
@@ -369,7 +369,7 @@ def test_a_long_stall_ends_the_link() -> None:
     assert echo(server).got[-1] > sender(client).next - 5
 
 
-def test_a_letter_to_nobody_is_answered() -> None:
+def test_a_message_to_an_unknown_actor_is_answered() -> None:
     world = World()
     world.add_host("server", node=SERVER).spawn("echo", Echo).start()
     client = world.add_host("client").spawn("sender", lambda: Sender(Address(f"{SERVER}/nobody"), 1)).start()
@@ -392,7 +392,7 @@ def test_a_pause_delays_everything_and_loses_nothing() -> None:
 
 
 @pytest.mark.parametrize("forever", [False, True], ids=["pauses", "hangs"])
-def test_who_stands_still_for_long_has_lost_its_links_when_it_goes_on(forever: bool) -> None:
+def test_a_long_paused_process_loses_its_links(forever: bool) -> None:
     world = World()
     client, server = pair(world, count=10)
     world.run(5_000)

@@ -25,7 +25,7 @@ def silent() -> OfferBackoff:
     return backoff
 
 
-def test_one_silent_framework_puts_its_untried_fellows_in_doubt_and_nobody_else() -> None:
+def test_an_expired_offer_backs_off_only_new_frameworks_of_the_same_principal() -> None:
     backoff = silent()
     backoff.joined(A, ALICE)
 
@@ -33,7 +33,7 @@ def test_one_silent_framework_puts_its_untried_fellows_in_doubt_and_nobody_else(
     assert backoff.is_eligible(A, ALICE)
 
 
-def test_whoever_has_answered_before_is_not_in_doubt() -> None:
+def test_a_framework_that_has_answered_before_is_not_backed_off() -> None:
     backoff = OfferBackoff()
     assert not backoff.answered(CROWD[1], BOB)
 
@@ -42,7 +42,7 @@ def test_whoever_has_answered_before_is_not_in_doubt() -> None:
     assert backoff.is_eligible(CROWD[1], BOB)
 
 
-def test_those_in_doubt_take_turns_ever_more_slowly_while_none_answers() -> None:
+def test_backed_off_frameworks_take_turns_with_growing_delays() -> None:
     backoff = silent()
     times = []
 
@@ -59,7 +59,7 @@ def test_those_in_doubt_take_turns_ever_more_slowly_while_none_answers() -> None
     assert (pauses[0], pauses[-1]) == (FIRST_PAUSE_US, MAX_PAUSE_US)
 
 
-def test_an_answer_ends_the_doubt_and_the_wait_of_the_next() -> None:
+def test_an_answer_ends_the_backoff() -> None:
     backoff = silent()
     assert backoff.due(FIRST_PAUSE_US - 1) == []
     (turn,) = backoff.due(FIRST_PAUSE_US)
@@ -84,7 +84,7 @@ def test_a_new_framework_beside_one_that_hangs_is_served_at_once() -> None:
     assert backoff.due(last_us) == [B]
 
 
-def test_who_was_silent_and_comes_under_another_name_is_remembered() -> None:
+def test_a_silent_framework_cannot_escape_backoff_under_another_name() -> None:
     backoff = OfferBackoff()
     backoff.lapsed(A, BOB, [A], 0)
     backoff.left(A, BOB)
@@ -97,7 +97,7 @@ def test_who_was_silent_and_comes_under_another_name_is_remembered() -> None:
     assert not backoff
 
 
-def test_who_gives_everything_back_at_once_is_served_later_and_later_until_it_uses_something() -> None:
+def test_a_framework_that_declines_everything_is_delayed_until_it_launches() -> None:
     backoff = OfferBackoff()
 
     assert not any(backoff.returned(A, 0) for _ in range(FREE_RETURNS))

@@ -47,7 +47,7 @@ def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: Request
 
 
 @pytest.mark.parametrize("seed", [*range(2), *thorough(range(2, 6))])
-def test_the_victims_are_those_of_one_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_victims_are_the_same_as_when_chosen_one_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng, sizes, choose = random.Random(seed), list[int](), VictimPlanner._choose
 
     def compared(planner: VictimPlanner, candidate: Candidate, request: Request) -> list[VictimCandidate] | None:

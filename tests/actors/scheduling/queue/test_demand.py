@@ -96,7 +96,7 @@ def test_tasks_that_spread_are_offered_an_agent_each() -> None:
     assert len(run(core)) == 1
 
 
-def test_what_is_declined_is_missing_again() -> None:
+def test_a_declined_offer_restores_the_unmet_demand() -> None:
     core = cluster(BIG, BIG)
     core.set_demand(F1, [demand("cpus:4", 1)])
     (offer,) = run(core)
@@ -106,7 +106,7 @@ def test_what_is_declined_is_missing_again() -> None:
     assert [{"a1": "a2", "a2": "a1"}[offer.agent_id]] == agents(core)
 
 
-def test_what_is_launched_is_missing_no_more_and_what_is_left_over_is() -> None:
+def test_a_launch_reduces_the_unmet_demand_only_by_the_launched_tasks() -> None:
     core = cluster(BIG, BIG, BIG, BIG)
     core.set_demand(F1, [demand("cpus:4", 2)])
     (offer,) = run(core)
@@ -140,7 +140,7 @@ def test_demand_is_of_one_role() -> None:
     assert [offer.role for offer in run(core)] == [OPS]
 
 
-def test_what_no_agent_has_fits_nowhere_until_one_has_it() -> None:
+def test_demand_for_a_missing_resource_fits_once_an_agent_has_it() -> None:
     core = cluster(BIG, BIG)
     core.set_demand(F1, [demand("gpus:1")])
     assert run(core) == []
@@ -149,7 +149,7 @@ def test_what_no_agent_has_fits_nowhere_until_one_has_it() -> None:
     assert agents(core) == ["a3"]
 
 
-def test_others_are_offered_what_does_not_fit() -> None:
+def test_resources_that_do_not_fit_a_demand_go_to_other_frameworks() -> None:
     core = cluster(*[SMALL] * 10)
     core.set_demand(F1, [demand(BIG)])
     core.add_framework(F2, (ENG,), ())
@@ -187,7 +187,7 @@ def test_shapes_beyond_the_bound_are_not_waited_for() -> None:
     assert pending.is_large_enough((2_000, 0, 0))
 
 
-def test_who_waits_too_long_goes_first_once() -> None:
+def test_an_overdue_job_goes_first_once() -> None:
     """f1 holds nearly everything, so that every share is against it."""
     core = cluster("cpus:100;mem:1")
     run(core)

@@ -62,7 +62,7 @@ def test_what_was_declined_is_not_offered_again_until_the_filter_runs_out() -> N
     assert core.next_expiry_us() is None
 
 
-def test_others_are_offered_what_one_declined() -> None:
+def test_declined_resources_are_offered_to_other_frameworks() -> None:
     core = declined()
     core.add_framework(F2, (ENG,), ())
 
@@ -93,7 +93,7 @@ def test_more_than_what_was_declined_is_offered() -> None:
     assert [Allocation(F1, A1, ENG, Resources.parse("cpus:3;mem:64;ports:[1-2]"))] == run(core)
 
 
-def test_less_than_what_was_declined_is_not() -> None:
+def test_a_subset_of_declined_resources_is_not_offered() -> None:
     core = declined()
     core.add_used(A1, F2, OPS, Resources.parse("cpus:1;ports:[3-4]"))
 
@@ -103,7 +103,7 @@ def test_less_than_what_was_declined_is_not() -> None:
 
 
 @pytest.mark.parametrize("deed", ["revive", "update_agent", "deactivate", "rejoin", "replace"])
-def test_what_drops_filters(deed: str) -> None:
+def test_events_that_clear_filters(deed: str) -> None:
     core = declined()
     if deed == "revive":
         core.revive(F1, (ENG,))
@@ -141,7 +141,7 @@ def test_the_longer_of_two_filters_for_the_same_counts() -> None:
     assert [Allocation(F1, A1, ENG, WHOLE)] == run(core, 5 * SECOND_US)
 
 
-def test_many_who_declined_everything_are_taken_out_of_a_big_run() -> None:
+def test_a_large_run_skips_frameworks_that_declined_everything() -> None:
     agents = [AgentId(f"a{number}") for number in range(20)]
     core = declined(*agents)
     assert core.allocate_all(0, random.Random(1)) == []
@@ -153,7 +153,7 @@ def test_many_who_declined_everything_are_taken_out_of_a_big_run() -> None:
 
 
 @pytest.mark.parametrize("deed", ["wait", "revive", "give back"])
-def test_those_taken_out_come_back_when_there_is_something_for_them(deed: str) -> None:
+def test_skipped_frameworks_return_when_new_resources_are_free(deed: str) -> None:
     """Three runs: that all of it is declined is found out, remembered, and forgotten again."""
     agents = [AgentId(f"a{number}") for number in range(20)]
     core = cluster(*agents)
@@ -176,7 +176,7 @@ def test_those_taken_out_come_back_when_there_is_something_for_them(deed: str) -
     assert set(expected) == {offer.agent_id for offer in made}
 
 
-def test_a_half_of_the_agents_declined_is_no_reason_to_keep_back_the_other() -> None:
+def test_declining_half_of_the_agents_does_not_filter_the_other_half() -> None:
     agents = [AgentId(f"a{number}") for number in range(20)]
     core = declined(*agents)
     for agent in agents[:10]:
@@ -212,7 +212,7 @@ def test_too_many_filters_on_one_agent_push_out_the_oldest() -> None:
     book.check([one])
 
 
-def test_a_filter_that_says_less_than_a_new_one_goes() -> None:
+def test_a_wider_filter_replaces_a_narrower_filter() -> None:
     book, one = FilterBook(), job()
     book.add(one, A1, Resources.parse("cpus:1"), 50)
     book.add(one, A1, Resources.parse("cpus:9"), 40)
@@ -238,7 +238,7 @@ agents = st.sampled_from([AgentId(f"a{number}") for number in range(6)])
         max_size=80,
     )
 )
-def test_the_book_agrees_with_a_list(deeds: list[tuple[str, FrameworkId, AgentId, int]]) -> None:
+def test_the_filter_book_agrees_with_a_list_model(deeds: list[tuple[str, FrameworkId, AgentId, int]]) -> None:
     book, jobs = FilterBook(max_per_framework=5), {name: job(name) for name in (F1, F2)}
     model: list[tuple[FrameworkId, AgentId, int]] = []
     for deed, name, agent, time_us in deeds:

@@ -51,7 +51,9 @@ def cpus(made: list[Allocation]) -> dict[str, float]:
         (["a", "b", "c"], [quota("a", "cpus:40"), quota("b", "cpus:40")], {"a": 20, "b": 20}),
     ],
 )
-def test_what_roles_get_of_forty_cpus(roles: list[str], quotas: list[Quota], expected: dict[str, float]) -> None:
+def test_quotas_divide_forty_cpus_among_roles(
+    roles: list[str], quotas: list[Quota], expected: dict[str, float]
+) -> None:
     assert cpus(offers(build([FOUR] * 10, roles, *quotas))) == expected
 
 

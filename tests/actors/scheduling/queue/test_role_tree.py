@@ -76,7 +76,7 @@ def test_a_role_gets_and_loses_its_virtual_leaf() -> None:
     assert f2.user.parent is tree.roles["a"]
 
 
-def test_roles_go_with_the_last_below_them() -> None:
+def test_a_role_is_removed_with_its_last_member() -> None:
     tree, (job,) = tree_of(("a/b/c", "f1"))
     assert sorted(tree.roles) == ["a", "a/b", "a/b/c"]
 
@@ -85,7 +85,7 @@ def test_roles_go_with_the_last_below_them() -> None:
     assert tree.first() is None
 
 
-def test_who_does_not_compete_is_not_met() -> None:
+def test_the_walk_skips_inactive_members() -> None:
     tree, (f1, f2, f3) = tree_of(("a", "f1"), ("a/b", "f2"), ("c", "f3"))
     tree.leave(f1)
     tree.leave(f1)
@@ -110,14 +110,14 @@ def test_walking_some_roles_keeps_the_order_of_all() -> None:
     assert [f"{job.role}:{job.framework_id}" for job in found] == ["c/x:f4", "c:f5", "a/x:f1", "b:f3"]
 
 
-def test_twice_in_a_role_is_our_bug() -> None:
+def test_adding_a_member_twice_is_an_internal_error() -> None:
     tree, _ = tree_of(("a", "f1"))
 
     with pytest.raises(AssertionError, match="twice"):
         tree.add_job(FrameworkId("f1"), Role("a"))
 
 
-def test_going_while_holding_something_is_our_bug() -> None:
+def test_removing_a_member_that_holds_resources_is_an_internal_error() -> None:
     tree, (job,) = tree_of(("a", "f1"))
     tree.charge(job, (1, 0, 0))
 

@@ -27,7 +27,7 @@ def test_a_changed_file_is_fetched_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("mode", "kept"), [(0o700, MAX_CACHED), (0o755, 0)])
-def test_it_keeps_few_files_and_none_that_others_could_read(tmp_path: Path, mode: int, kept: int) -> None:
+def test_the_cache_is_bounded_and_private(tmp_path: Path, mode: int, kept: int) -> None:
     tmp_path.chmod(mode)
     assert all(is_fetched(b"%d" % number) for number in range(2 * MAX_CACHED))
     assert len(list(tmp_path.iterdir())) == kept

@@ -190,7 +190,7 @@ def sent(effects: list[Any], kind: type[Message]) -> list[Any]:
     return [e.message for e in effects if isinstance(e, Send) and isinstance(e.message, kind)]
 
 
-def test_it_takes_no_offers_while_nothing_waits() -> None:
+def test_no_offers_are_taken_while_no_call_waits() -> None:
     bench = Bench()
 
     assert bench.framework.is_suppressed
@@ -360,7 +360,7 @@ def test_a_worker_that_is_ending_is_given_nothing_more() -> None:
     assert again.executor != task.executor
 
 
-def test_no_more_calls_run_at_once_than_are_wished() -> None:
+def test_concurrent_calls_stay_within_the_limit() -> None:
     bench = Bench(max_workers=2)
     bench.submit(1, 2, 3)
 

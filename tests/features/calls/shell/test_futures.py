@@ -157,7 +157,7 @@ def test_the_callback_of_a_large_result_does_not_wait_for_the_scheduler(idle: Id
     assert seen.get(timeout=PATIENCE_S) and not calls.in_own_thread()
 
 
-def test_an_exception_that_is_false_is_raised() -> None:
+def test_a_falsy_exception_is_raised() -> None:
     class Empty(Exception):
         def __len__(self) -> int:
             return 0

@@ -151,7 +151,7 @@ def test_a_worker_runs_a_call_in_a_thread_and_tells_the_end(tmp_path: Path) -> N
     assert status.data[:1] == VALUE and str(threading.get_ident()).encode() not in status.data
 
 
-def test_a_call_that_takes_longer_is_told_to_run(tmp_path: Path) -> None:
+def test_a_long_call_is_reported_as_running(tmp_path: Path) -> None:
     worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
     gate = threading.Lock()
     with gate:

@@ -14,7 +14,9 @@ from mesos_actor.protocol.messages.exec_sessions import BATCH_BYTES, CHUNK_BYTES
 
 
 @pytest.mark.parametrize(("prompt_s", "window_bytes"), [(math.inf, MAX_WRITES * BATCH_BYTES), (0, CHUNK_BYTES)])
-def test_only_prompt_answers_open_it(prompt_s: float, window_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_prompt_answers_widen_the_window(
+    prompt_s: float, window_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(exec_session, "PROMPT_S", prompt_s)
     source = io.BytesIO(random.Random(0).randbytes(6 << 20))
     written = bytearray()

@@ -129,7 +129,7 @@ def test_what_is_too_large_is_refused_before_it_is_kept(monkeypatch: pytest.Monk
     }
 
 
-def test_what_is_no_http_is_closed_without_an_answer() -> None:
+def test_input_that_is_not_http_is_closed_without_an_answer() -> None:
     assert talk(b"\x00\x01\x02\r\n\r\n") == ([], b"")
 
 
@@ -143,7 +143,7 @@ def test_what_is_no_http_is_closed_without_an_answer() -> None:
         ("gzip;q=0", 1_024, False),
     ],
 )
-def test_a_long_answer_is_packed_for_who_takes_that(accepted: str, length: int, packed: bool) -> None:
+def test_a_long_answer_is_compressed_if_the_client_accepts_that(accepted: str, length: int, packed: bool) -> None:
     outlet = Outlet()
     outlet.answers = lambda request: [HttpResponse(request.exchange, 200, body=b"x" * length)]
 
@@ -155,7 +155,7 @@ def test_a_long_answer_is_packed_for_who_takes_that(accepted: str, length: int, 
     assert (gzip.decompress(body) if packed else body) == b"x" * length
 
 
-def test_the_host_tells_what_it_has() -> None:
+def test_the_host_reports_its_load() -> None:
     outlet, port = Outlet(), HostLoadPort()
     port.start(outlet)
     port.on_message(local("gateway"), "", Principal("local"), MeasureHost(7))

@@ -136,7 +136,7 @@ def test_a_batch_goes_on_past_failures_and_ends_as_failed() -> None:
     assert batch.outcome == "failed: t[1]: status 1; 2 instances failed"
 
 
-def test_one_failure_more_gives_the_batch_up() -> None:
+def test_exceeding_max_failures_aborts_the_batch() -> None:
     groups = {"name": "t", "instances": 5, "max_failures": 1}, {"name": "other"}
     batch = state(*groups)
     tasks = place(batch)
@@ -221,7 +221,7 @@ def test_a_long_chain_by_index_is_skipped_at_once() -> None:
     assert play(batch, g0=FAILED) == ["g0.0"]
 
 
-def test_what_is_ended_for_good_is_not_run_again_and_fails_nothing() -> None:
+def test_a_cancelled_instance_is_not_retried_and_fails_nothing() -> None:
     groups = (
         {"name": "a", "instances": 4, "max_running": 2},
         {"name": "b", "instances": 4, "after": ["a:same-index"]},
@@ -253,7 +253,7 @@ def test_a_task_is_ended_for_good_between_two_attempts() -> None:
 
 
 @pytest.mark.parametrize("task_id", ["b.0", "a.1", "a.x", "a", "a.0.x", ""])
-def test_a_task_of_nobody_is_not_found(task_id: str) -> None:
+def test_an_unknown_task_is_not_found(task_id: str) -> None:
     batch = state({"name": "a"})
 
     assert find(batch, "a.0.7") == ("a", 0)
@@ -261,7 +261,7 @@ def test_a_task_of_nobody_is_not_found(task_id: str) -> None:
         find(batch, task_id)
 
 
-def test_only_what_was_chosen_runs() -> None:
+def test_only_the_chosen_indexes_run() -> None:
     batch = state({"name": "a", "instances": 9, "indexes": [1, "3-4"]}, {"name": "b", "after": ["a"]})
 
     assert play(batch) == ["a.1", "a.3", "a.4", "b.0"]
@@ -353,7 +353,9 @@ def batches(draw: st.DrawFn) -> list[dict[str, Any]]:
 
 @pytest.mark.slow
 @given(batches(), st.data())
-def test_whatever_ends_how_nothing_begins_too_early(groups: list[dict[str, Any]], data: st.DataObject) -> None:
+def test_no_task_starts_before_its_dependencies_for_any_outcomes(
+    groups: list[dict[str, Any]], data: st.DataObject
+) -> None:
     """Judged by what the tasks did, not by what the batch believes. Schedulers die in between."""
     batch, kept = state(*groups), dict[str, bytes]()
     ends: dict[tuple[str, int], TaskState] = {}

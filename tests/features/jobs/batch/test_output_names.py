@@ -23,7 +23,7 @@ VALUES = {"index": "3", "framework": "f-1", "task": "map.3.1", "group": "map"}
         ("%x_%A_%04a", "map_f-1_0003"),
     ],
 )
-def test_letters_stand_for_what_is_the_tasks_own(pattern: str, name: str) -> None:
+def test_placeholders_expand_to_the_tasks_values(pattern: str, name: str) -> None:
     assert pattern_error(pattern, 1) is None
     assert file_name(pattern, VALUES) == name
 
@@ -40,7 +40,7 @@ def test_letters_stand_for_what_is_the_tasks_own(pattern: str, name: str) -> Non
         ("%%a", "2 instances would write to one file"),
     ],
 )
-def test_a_pattern_that_cannot_do_is_refused(pattern: str, text: str) -> None:
+def test_an_invalid_pattern_is_refused(pattern: str, text: str) -> None:
     with pytest.raises(InvalidInput, match=f"stdout: '{pattern}':? .*{text}"):
         batch_spec({"name": "b", "task": [{"name": "t", "command": ["x"], "instances": 2, "stdout": pattern}]})
 

@@ -110,7 +110,7 @@ def test_a_task_whose_end_nobody_saw_is_tried_again_without_counting() -> None:
     assert "2 agents in a row were lost while they ran it" in batch.outcome
 
 
-def test_what_somebody_else_kills_is_run_again_without_counting() -> None:
+def test_a_task_killed_by_another_principal_is_retried_for_free() -> None:
     batch = state({"name": "t"})
     for _ in range(MAX_LOSSES + 1):
         (task,) = batch.place(offer())
@@ -118,7 +118,7 @@ def test_what_somebody_else_kills_is_run_again_without_counting() -> None:
     assert not batch.outcome and batch.waiting()
 
 
-def test_what_a_batch_that_is_over_has_killed_stays_dead() -> None:
+def test_tasks_killed_by_an_ended_batch_are_not_retried() -> None:
     batch = state({"name": "t", "instances": 2})
     first, second = batch.place(offer())
     batch.apply_status(status(first, TaskState.FAILED))
@@ -289,7 +289,7 @@ def test_an_instance_that_is_always_lost_fails_the_batch() -> None:
     assert batch.outcome.startswith(f"failed: t[0] was lost {MAX_LOSSES + 1} times in a row; last GONE")
 
 
-def test_a_task_under_which_agents_are_lost_does_not_travel_on() -> None:
+def test_a_task_that_keeps_losing_its_agents_is_not_launched_again() -> None:
     batch = state({"name": "t", "retries": 9})
     for _ in range(2):
         (task,) = batch.place(offer())

@@ -14,7 +14,7 @@ from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from tests.features.jobs.service.service_states import S, note, offer, running, spec
 
 
-def test_every_place_gets_a_task_with_a_port_of_its_own() -> None:
+def test_every_copy_gets_a_task_with_its_own_port() -> None:
     tasks = ServiceState(spec()).place(offer(), 0)
 
     assert [task.task_id for task in tasks] == ["web.0.1", "web.1.1", "web.2.1"]
@@ -48,7 +48,7 @@ def test_a_launch_that_a_bound_refuses_is_repeated_after_a_pause(reason: Reason,
         assert (service.place(offer(), now_us), service.next_wake_us(now_us)) == ([], now_us + S)
 
 
-def test_a_copy_that_lives_for_long_has_not_failed_lately() -> None:
+def test_a_long_run_resets_a_copys_failure_count() -> None:
     service = running(backoff_max="30s")
     note(service, "web.1.1", TaskState.FAILED, 10 * S)
     (second,) = service.place(offer(), 11 * S)
@@ -85,7 +85,7 @@ def test_scaling_replaces_nothing_and_ends_only_what_is_too_many() -> None:
 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_of_fewer_copies_those_stay_that_work_until_the_first_ones_do(order: str) -> None:
+def test_scaling_down_keeps_working_copies_until_the_lowest_copies_work(order: str) -> None:
     service = running(update={"order": order}, scale_down="highest")
     note(service, "web.0.1", TaskState.FAILED, 10 * S)
     service.scale(1)
@@ -108,7 +108,7 @@ def test_scaling_down_drops_an_empty_slot_before_a_starting_copy(ended: int) -> 
     assert service.members == {0, 1, 2} - {ended}
 
 
-def test_who_wants_no_copy_gets_none_whatever_works() -> None:
+def test_scaling_to_zero_ends_all_copies() -> None:
     service = running()
     note(service, "web.0.1", TaskState.FAILED, 10 * S)
     service.scale(0)
@@ -116,7 +116,7 @@ def test_who_wants_no_copy_gets_none_whatever_works() -> None:
     assert len(service.advance(10 * S)) == 2
 
 
-def test_what_is_kept_brings_the_service_back() -> None:
+def test_a_service_is_restored_from_its_records() -> None:
     service = running()
     kept = dict(service.take_changes())
 
@@ -183,7 +183,7 @@ def test_an_agent_that_comes_back_with_its_copy_was_not_lost() -> None:
     assert service.copies[0].agent_losses == 2
 
 
-def test_a_copy_that_lived_for_a_day_has_ended_no_agent() -> None:
+def test_a_day_of_running_resets_a_copys_count_of_lost_agents() -> None:
     service = running()
     for day in range(1, 6):
         task_id = service.copies[0].task_id

@@ -103,7 +103,7 @@ def test_a_copy_that_is_lost_during_an_update_is_replaced_by_what_ran_there() ->
     assert clock.versions() == [0, 0, 0]
 
 
-def test_what_never_ran_has_nothing_to_lose_and_its_backoff_ends_with_it() -> None:
+def test_a_version_that_never_ran_is_replaced_without_backoff() -> None:
     clock = Clock(ServiceState(spec(backoff=1_000, backoff_max=1_000)))
     clock.step(runs=False)
     clock.service.apply(spec(**BETTER))
@@ -136,7 +136,7 @@ def test_a_correction_of_what_ran_well_once_and_now_fails_runs_at_once() -> None
     ],
     ids=str,
 )
-def test_what_concerns_no_task_replaces_none(fields: dict[str, Any]) -> None:
+def test_a_change_that_does_not_affect_tasks_replaces_no_copy(fields: dict[str, Any]) -> None:
     clock = Clock(running())
 
     assert not clock.service.apply(spec(**fields))
@@ -157,11 +157,11 @@ def test_what_concerns_no_task_replaces_none(fields: dict[str, Any]) -> None:
     ],
     ids=str,
 )
-def test_what_concerns_the_tasks_replaces_them(fields: dict[str, Any]) -> None:
+def test_a_change_that_affects_tasks_replaces_the_copies(fields: dict[str, Any]) -> None:
     assert Clock(running()).service.apply(spec(**fields))
 
 
-def test_it_goes_back_to_what_ran_well_and_ends_nothing_that_still_runs_it() -> None:
+def test_a_rollback_keeps_the_copies_of_the_last_good_version() -> None:
     clock = applied()
     clock.step()
     clock.step(2)
@@ -188,7 +188,7 @@ def test_applying_the_former_spec_again_is_going_back() -> None:
     assert (clock.killed, clock.launched, clock.versions()) == ([], [], [0, 0, 0])
 
 
-def test_there_is_no_going_back_to_what_never_ran_well() -> None:
+def test_a_rollback_without_a_good_version_is_refused() -> None:
     service = ServiceState(spec())
     service.apply(spec(**BETTER))
 
@@ -196,7 +196,7 @@ def test_there_is_no_going_back_to_what_never_ran_well() -> None:
         service.roll_back()
 
 
-def test_another_attempt_ends_every_wait() -> None:
+def test_retry_ends_every_backoff() -> None:
     clock = applied(backoff=1_000, backoff_max=1_000)
     clock.step(runs=False)
     clock.step(200)
@@ -208,7 +208,7 @@ def test_another_attempt_ends_every_wait() -> None:
 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_a_restart_replaces_every_task_by_its_like(order: str) -> None:
+def test_a_restart_replaces_every_task_with_the_same_version(order: str) -> None:
     clock = Clock(running(update={"order": order}))
     clock.service.restart()
     for _ in range(8):
@@ -275,7 +275,7 @@ def test_a_version_that_comes_up_and_fails_later_goes_no_further() -> None:
 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_copies_that_are_wanted_again_begin_with_the_version_of_today(order: str) -> None:
+def test_scaling_up_uses_the_current_version(order: str) -> None:
     clock = Clock(running(update={"order": order}))
     clock.service.scale(1)
     clock.step()
@@ -355,5 +355,5 @@ def test_a_stopped_update_refills_a_slot_in_which_it_has_failed_with_the_good_ve
     assert clock.versions() == [0, 0, 0]
 
 
-def test_a_service_at_rest_asks_for_no_wake() -> None:
+def test_an_idle_service_sets_no_timer() -> None:
     assert running().next_wake_us(10 * S) == 0

@@ -13,5 +13,5 @@ def test_neighbours_are_written_as_ranges() -> None:
 
 
 @given(st.frozensets(st.integers(0, 99)))
-def test_what_is_written_is_read_back(indexes: frozenset[int]) -> None:
+def test_index_ranges_round_trip(indexes: frozenset[int]) -> None:
     assert list(parse_indexes(tuple(index_texts(indexes)), "x")) == sorted(indexes)

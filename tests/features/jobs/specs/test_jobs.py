@@ -239,7 +239,7 @@ def test_a_service_is_read_and_a_bad_one_refused() -> None:
 
 
 @pytest.mark.parametrize("field", ["backoff", "backoff_max", "failover_timeout", "kill_grace"])
-def test_a_time_of_a_service_that_nobody_could_count_is_refused(field: str) -> None:
+def test_an_out_of_range_duration_of_a_service_is_refused(field: str) -> None:
     with pytest.raises(InvalidInput, match=rf"service\.{field}: '9{{20}}d' is longer than 100 years"):
         service_spec({"name": "web", "command": ["x"], field: "9" * 20 + "d"})
     with pytest.raises(InvalidInput, match=r"update\.healthy_after: .* is longer than 100 years"):

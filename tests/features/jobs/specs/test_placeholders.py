@@ -100,6 +100,6 @@ def test_an_arrays_numbers_are_in_ids_variables_and_file_names() -> None:
         ({"each": [], "array": "1-5:2", "indexes": [2]}, "2 is not within 1-5:2"),
     ],
 )
-def test_what_would_silently_mean_something_else_is_refused(fields: dict[str, Any], text: str) -> None:
+def test_ambiguous_placeholders_are_refused(fields: dict[str, Any], text: str) -> None:
     with pytest.raises(InvalidInput, match=text):
         batch(**{"each": ["a/x", "b/x"], **fields})

@@ -43,7 +43,7 @@ RESOURCES = "cpus:4;mem:1024;ports:[100-199]"
         ({"stop_signal": "STOP"}, "stop_signal: 'STOP' is not one of"),
     ],
 )
-def test_what_would_mean_something_else_is_refused(fields: dict[str, Any], text: str) -> None:
+def test_ambiguous_ports_are_refused(fields: dict[str, Any], text: str) -> None:
     with pytest.raises(InvalidInput) as refusal:
         service_spec(WEB | fields).check_ports("service")
 

@@ -121,7 +121,7 @@ def test_what_mesos_lets_pass_is_read(framework: dict[str, object], read: dict[s
     ("text", "data"),
     [("aGk=", b"hi"), ("aGk", b"hi"), ("a G\nk=!", b"hi"), ("aGkh", b"hi!"), ("aGkhx", b"hi!"), ("", b"")],
 )
-def test_base64_is_read_without_fuss(text: str, data: bytes) -> None:
+def test_base64_is_read_leniently(text: str, data: bytes) -> None:
     call = codec.read_json("scheduler.Call", json.dumps(_acknowledge(text)).encode())
 
     assert call["acknowledge"]["uuid"] == data
@@ -153,7 +153,7 @@ def test_defaults_are_written_where_fields_are_absent() -> None:
 @pytest.mark.parametrize(
     "value", [{"typ": "UPDATE"}, {"type": "SUBSCRIBE"}, {"update": 1}, {"update": {"status": {"state": 1}}}]
 )
-def test_what_is_no_message_of_the_kind_is_not_written(value: dict[str, object]) -> None:
+def test_a_value_of_the_wrong_message_type_is_not_encoded(value: dict[str, object]) -> None:
     with pytest.raises(LocalError, match=r"scheduler\.Event"):
         codec.write_json("scheduler.Event", value)
 
@@ -218,14 +218,14 @@ def test_containers_are_read_only_so_deep_as_any_reader_can_follow() -> None:
     ],
     ids=["bytes", "values", "depth", "digits", "items"],
 )
-def test_json_without_measure_is_refused(body: bytes, status: int, text: str) -> None:
+def test_oversized_json_is_refused(body: bytes, status: int, text: str) -> None:
     with pytest.raises(CallError) as caught:
         codec.read_json("scheduler.Call", body)
 
     assert (caught.value.status, caught.value.text) == (status, text)
 
 
-def test_protobuf_without_measure_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_protobuf_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wire, "MAX_VALUES", 10)
     roles = codec.write_protobuf("scheduler.Call.Suppress", {"roles": [""]})
 

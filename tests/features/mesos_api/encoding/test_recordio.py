@@ -38,7 +38,7 @@ def test_records_are_read_from_pieces_of_any_size(datas: list[bytes], sizes: lis
         (b"%d\n" % (MAX_RECORD_BYTES + 1), 413, "A record of 16777217 bytes is longer than 16777216"),
     ],
 )
-def test_what_is_no_record_is_refused_before_it_is_kept(data: bytes, status: int, text: str) -> None:
+def test_a_malformed_record_is_refused_before_it_is_buffered(data: bytes, status: int, text: str) -> None:
     with pytest.raises(CallError) as caught:
         RecordReader().feed(data)
 

@@ -44,7 +44,7 @@ def test_json_and_protobuf_say_the_same(drawn: tuple[str, dict[str, Any]]) -> No
 @pytest.mark.slow
 @laws
 @given(ANY_MESSAGE)
-def test_the_long_way_of_reading_json_ends_where_the_short_one_does(drawn: tuple[str, dict[str, Any]]) -> None:
+def test_the_slow_and_fast_json_readers_agree(drawn: tuple[str, dict[str, Any]]) -> None:
     kind, value = drawn
     body = write_json(kind, value)
     unknown = body[:-1] + b"," * (len(body) > 2) + b'"unheard_of":1}'
@@ -55,7 +55,7 @@ def test_the_long_way_of_reading_json_ends_where_the_short_one_does(drawn: tuple
 @pytest.mark.slow
 @laws
 @given(st.sampled_from(KINDS), ANY_JSON.map(json.dumps).map(str.encode) | st.binary())
-def test_no_json_does_more_than_be_refused(kind: str, body: bytes) -> None:
+def test_any_json_is_read_or_refused(kind: str, body: bytes) -> None:
     with contextlib.suppress(CallError):
         read_json(kind, body)
 
@@ -63,7 +63,7 @@ def test_no_json_does_more_than_be_refused(kind: str, body: bytes) -> None:
 @pytest.mark.slow
 @laws
 @given(ANY_MESSAGE, st.data())
-def test_no_protobuf_does_more_than_be_refused(drawn: tuple[str, dict[str, Any]], data: st.DataObject) -> None:
+def test_any_protobuf_is_read_or_refused(drawn: tuple[str, dict[str, Any]], data: st.DataObject) -> None:
     kind, value = drawn
     body = bytearray(wire.write(kind, value) or b"\0")
     at = data.draw(st.integers(0, len(body) - 1))
@@ -77,7 +77,7 @@ def test_no_protobuf_does_more_than_be_refused(drawn: tuple[str, dict[str, Any]]
     ("kind", "protobuf", "text"),
     [line.split(" ", 2) for line in Path(__file__).with_name("protobuf.txt").read_text(encoding="utf-8").splitlines()],
 )
-def test_protobuf_is_that_of_google(kind: str, protobuf: str, text: str) -> None:
+def test_the_encoding_matches_googles_protobuf(kind: str, protobuf: str, text: str) -> None:
     """protobuf.txt has captured messages, in Base64 as Google's own library wrote them by Apache's .proto files."""
     value = read_json(kind, text.encode())
 

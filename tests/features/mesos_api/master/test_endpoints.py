@@ -66,7 +66,7 @@ def test_credentials_are_asked_for_by_name_where_mesos_does(cluster: Cluster) ->
     assert realm("/api/v1/scheduler") == 'Basic realm="mesos-master-scheduler"'
 
 
-def test_scripts_get_a_call_of_their_function_and_no_program(cluster: Cluster) -> None:
+def test_jsonp_accepts_only_a_function_name(cluster: Cluster) -> None:
     answer = cluster.ask("/weights?jsonp=angular.callbacks._0")
 
     assert (answer.headers["Content-Type"], answer.text) == ("text/javascript", "angular.callbacks._0([])")
@@ -158,7 +158,7 @@ def test_weights_are_set_by_the_master_and_shown(cluster: Cluster) -> None:
     assert '"weight":2.5' in cluster.ask("/weights").text
 
 
-def test_who_holds_no_key_of_the_cluster_changes_only_what_is_his(cluster: Cluster) -> None:
+def test_a_user_without_the_cluster_key_changes_only_own_frameworks(cluster: Cluster) -> None:
     framework, _ = cluster.world.run()
     form = f"frameworkId={framework}".encode()
 

@@ -132,7 +132,7 @@ def test_a_driver_whose_connection_ends_is_away(bench: DriverBench) -> None:
     assert NAME in bench.actors
 
 
-def test_whoever_is_replaced_hears_of_it(bench: DriverBench) -> None:
+def test_a_replaced_driver_is_notified(bench: DriverBench) -> None:
     bench.register()
     bench.messages()
     bench.give(NAME, Refused("failed-over", "Framework failed over", fatal=True))

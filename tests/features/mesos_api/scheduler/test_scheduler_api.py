@@ -196,7 +196,7 @@ def test_a_client_that_goes_away_starts_the_failover_timeout(bench: Bench) -> No
     assert name in bench.actors
 
 
-def test_whoever_was_replaced_hears_of_it(bench: Bench) -> None:
+def test_a_replaced_subscriber_is_notified(bench: Bench) -> None:
     name, _ = bench.subscribed()
     bench.events()
     bench.give(name, Refused("failed-over", "Framework failed over", fatal=True))

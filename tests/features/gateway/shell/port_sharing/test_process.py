@@ -83,7 +83,7 @@ def test_a_request_that_no_gateway_takes_is_answered(monkeypatch: pytest.MonkeyP
         assert port.control.recv(100) == b"gateway=1"
 
 
-def test_who_says_nothing_is_closed_after_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_silent_connection_is_closed_after_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     assert SILENT_S == 10
     with sharing() as port, port.connect(GREETING) as speaks, port.accept() as inner, port.connect() as silent:
         monkeypatch.setattr(process, "SILENT_S", 0.05)

@@ -124,7 +124,7 @@ def test_one_way_may_end_before_the_other(bench: Bench) -> None:
     assert bench.relay.ends == {}
 
 
-def test_the_masters_end_is_its_peers_end_at_once_whatever_the_peer_does(bench: Bench) -> None:
+def test_closing_the_masters_side_closes_the_peer_at_once(bench: Bench) -> None:
     bench.master.send(b"goodbye")
     bench.master.close()
 

@@ -228,7 +228,7 @@ def _problem(gauge: Gauge, command: Command) -> str:
     text = f"holds {-(-gauge.used_bytes // MIB)} MB, and its size is {gauge.size_bytes // MIB} MB"
     if gauge.incomplete:
         text = f"cannot be measured, because {gauge.incomplete}"
-    fix = "destroy it" if gauge.incomplete else "grow or destroy the volume"
+    fix = "destroy the volume" if gauge.incomplete else "grow or destroy the volume"
     cleaner = ", or delete files in a task with the rlimit fsize=0" if gauge.admits_cleaner else ""
     return f"Volume '{gauge.directory.volume_id}' {text}; {fix}{cleaner}"
 

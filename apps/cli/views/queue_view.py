@@ -17,7 +17,7 @@ MAX_NAMED_HOSTS = 3
 
 
 def queue_text(row: QueueRow, now_s: float) -> str:
-    """Return all that the row says: `place 2 of 5: jobs ahead of it go first; estimated start in 3h0m on n1`."""
+    """Return the row as text: `place 2 of 5: jobs ahead in the queue go first; estimated start in 3h0m on n1`."""
     text = f"place {row['place']:,} of {row['length']:,}: {row['text']}"
     if row["start_us"] is not None:
         kind = "planned" if row["planned"] else "estimated"

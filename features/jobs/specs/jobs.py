@@ -465,7 +465,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     start_at: int = 0
     """Start nothing before this Unix time. `submit --start-at` also takes a date, a time of day or a delay."""
     failover_timeout: Duration = "1h"
-    """How long the tasks keep running if the batch's scheduler keeps failing. The cluster waits at least 10 minutes."""
+    """How long the tasks keep running if its scheduler keeps failing. The cluster waits at least 10 minutes."""
     output_marker: str = ""
     """Set by `submit`: the subdirectory by which tasks recognize the directories of `stdout` and `stderr`."""
 

@@ -90,8 +90,8 @@ def test_no_rule_allows_nothing() -> None:
         (DeviceRule("a", 1, 1, "r"), r"devices\[0\].kind: 'a' is no kind of device: use 'c' or 'b'"),
         (DeviceRule("c", 4096, 1, "r"), r"devices\[0\]: 4096:1 is no device number"),
         (DeviceRule("c", 1, -2, "r"), r"devices\[0\]: 1:-2 is no device number"),
-        (DeviceRule("c", 1, 1, ""), r"devices\[0\].access: '' is none"),
-        (DeviceRule("c", 1, 1, "rx"), r"devices\[0\].access: 'rx' is none"),
+        (DeviceRule("c", 1, 1, ""), r"devices\[0\].access: '' is not valid"),
+        (DeviceRule("c", 1, 1, "rx"), r"devices\[0\].access: 'rx' is not valid"),
     ],
 )
 def test_an_invalid_rule_is_refused(rule: DeviceRule, text: str) -> None:

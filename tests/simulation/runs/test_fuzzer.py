@@ -101,7 +101,7 @@ def test_a_failure_is_written_down_and_told(monkeypatch: pytest.MonkeyPatch, tmp
     trial = forgetful(monkeypatch)
     broken = play(trial).broken
     assert broken is not None
-    found = swarm.write_down(swarm.Found(trial, broken, drawn=40, runs=7, is_minimal=True), tmp_path)
+    found = swarm.write_down(swarm.FailingRun(trial, broken, drawn=40, runs=7, is_minimal=True), tmp_path)
 
     assert json.loads(Path(found.file).read_text())["broken"]["what"] == "nothing-kept-is-forgotten"
     lines = found.story.splitlines()
@@ -114,7 +114,7 @@ def test_a_failure_is_written_down_and_told(monkeypatch: pytest.MonkeyPatch, tmp
 
 def test_no_fault_is_called_needed_if_shrinking_was_cut_short(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     trial = forgetful(monkeypatch)
-    drawn = swarm.Found(trial, Broken("nothing-kept-is-forgotten", "it is"), drawn=40, runs=1)
+    drawn = swarm.FailingRun(trial, Broken("nothing-kept-is-forgotten", "it is"), drawn=40, runs=1)
 
     found = swarm.write_down(swarm.shrink(drawn, max_runs=0), tmp_path)
 

@@ -148,6 +148,7 @@ class LeaderTerm:
         self.offers.before_allocation = self.startup_gate.hold_opened_hosts
         self.progress_reports.on_stored = self.startup_gate.note_report
         self.ended_copies = EndedCopies(tables, self.offers)
+        self.volume_moves.on_rooms = self.ended_copies.keep_for_moves
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.time_limits = TimeLimits(tables, self.registry, self.offers, self.operators)
         self.team_orders = TeamOrders(tables, self.authorizer, self.quotas, self.time_limits, self.operators)

@@ -4,7 +4,7 @@ A task may use an address for as long as it runs, also while the service is stop
 a stranger:
 
 - An agent hears of a port only when the registry has both, in the service's record. So the next leader keeps the port
-  too, even if it never hears from that agent.
+  too, even if it never hears from that agent. Until an upgrade from 0.3.0 is finished, only the leader's memory has it.
 - The scheduler core offers the ports in a record only to that service.
 - In each **round**, the leader asks the record's agents which of its ports they still know. An answer says nothing
   about what was told in the same round or later, and the agent ignores what arrives late from earlier rounds.
@@ -208,7 +208,9 @@ class GivenPorts(TermPart):
     @after_commit(SetGivenPorts)
     def written(self, ctx: Context, operation: Operation, _committed: Committed) -> None:
         assert isinstance(operation.command, SetGivenPorts)
-        record = operation.command.record
+        self._note_stored(ctx, operation.command.record)
+
+    def _note_stored(self, ctx: Context, record: GivenPortsRecord) -> None:
         service = self._services[record.owner]
         if not record.addresses and not service.is_changed:
             del self._services[record.owner]
@@ -221,10 +223,14 @@ class GivenPorts(TermPart):
             self._send_if_stored(ctx, agent_id, question)
 
     @after_refusal(SetGivenPorts)
-    def refused(self, _ctx: Context, operation: Operation, _refused: ProposalRefused) -> bool:
+    def refused(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
         """The next round tries again."""
         assert isinstance(operation.command, SetGivenPorts)
-        self._services[operation.command.record.owner].is_changed = True
+        record = operation.command.record
+        if refused.reason == "invalid":  # the registry is held at an older version, perhaps for weeks
+            self._note_stored(ctx, record)
+        if record.owner in self._services:
+            self._services[record.owner].is_changed = True
         return True
 
 

@@ -4,7 +4,7 @@ tables/move_rules.py. The files go from agent to agent (isolation/transfer); the
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -12,10 +12,12 @@ from msgspec.structs import replace
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId
 from ...protocol.messages.agents import ShutdownExecutor
+from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.operations import MovePhase, MoveVolume, PollTransfer, TransferReport, VolumeMove
 from ...protocol.messages.scheduler import OperationResult
+from ...protocol.messages.values import KeptRoom
 from ...protocol.ownership import VOLUME_MOVE
-from ...protocol.resources.bundle import Resource, total
+from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.details import NO_DETAILS
 from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
@@ -27,6 +29,7 @@ from ..tables.entries import AgentEntry, TaskEntry, users_of
 from ..tables.move_rules import End, Peer, is_held, next_step, peer_of
 from ..tables.term_tables import TermPart, TermTables
 from .kills import Kills
+from .move_rooms import check_room, has_rooms, rooms_of, rooms_without_tasks
 from .resource_operations import ResourceOperations, order_error
 
 TIMER = "volume-moves"
@@ -34,7 +37,9 @@ PASS_US = 100_000
 AWAY_US = 20 * SECOND_US
 """A move is cancelled if its target has not reported for so long, because the service may be down meanwhile."""
 START_US = 60 * SECOND_US
-"""The old copy is deleted when a stopped user runs on the new one, or after this time."""
+"""The old copy is deleted when the stopped users run on the new one, or after this time."""
+ROOM_WAIT_MINUTES = 30
+"""How long a move waits for batch tasks to leave its target. No backup can start meanwhile."""
 MAX_MOVED_VOLUMES = 32
 
 
@@ -45,6 +50,7 @@ class _Watch(msgspec.Struct):
     """When the other side last reported, or this side changed its phase."""
     has_stopped_users: bool = True
     """A leader that has taken the move over must assume so."""
+    lacks_room_since_us: int = 0
 
 
 class VolumeMoves(TermPart):
@@ -56,6 +62,8 @@ class VolumeMoves(TermPart):
         self.kills = kills
         #: each agent that takes part in moves -> their ids
         self._watches: dict[AgentEntry, dict[str, _Watch]] = {}
+        self._rooms: dict[FrameworkId, list[KeptRoom]] = {}
+        self.on_rooms: Callable[[Context, FrameworkId, Sequence[KeptRoom]], None] = lambda _ctx, _service, _rooms: None
         operations.on_moves = self._wake
 
     def _wake(self, ctx: Context, agent: AgentEntry) -> None:
@@ -81,6 +89,8 @@ class VolumeMoves(TermPart):
 
     def _obey(self, ctx: Context, sender: Address, message: MoveVolume) -> None:
         """Begin, join or cancel a move. Raises InvalidInput, before any change."""
+        if problem := message.needs.error():
+            raise InvalidInput(f"needs: {problem}")
         source = self._connected(message.source)
         if self.operations.answer_repeat(ctx, sender, source, message.operation_id):
             return
@@ -95,7 +105,8 @@ class VolumeMoves(TermPart):
         move = _ledger(source).move_of(found[0])
         stays = message.target == message.source
         if move is None and not stays:
-            moves = [*source.moves, self._prepare_target(ctx, source, self._connected(message.target), found[0])]
+            target = self._connected(message.target)
+            moves = [*source.moves, self._prepare_target(ctx, source, target, found[0], message.needs)]
         elif (
             move is not None and stays and (move.phase == "sending" or is_held(move.phase, peer_of(self.cluster, move)))
         ):
@@ -116,7 +127,9 @@ class VolumeMoves(TermPart):
             raise InvalidInput(f"{agent.info.hostname} has not confirmed its last changes; try again later")
         return agent
 
-    def _prepare_target(self, ctx: Context, source: AgentEntry, target: AgentEntry, volume: Resource) -> VolumeMove:
+    def _prepare_target(
+        self, ctx: Context, source: AgentEntry, target: AgentEntry, volume: Resource, needs: Resources
+    ) -> VolumeMove:
         """Create the locked volumes on the target, and return the source's record. Raises InvalidInput."""
         volumes = _companions(source, volume)
         if len(volumes) > MAX_MOVED_VOLUMES:
@@ -129,11 +142,17 @@ class VolumeMoves(TermPart):
             if framework is not None and not access.may(ctx.principal, "kill", framework.info):
                 raise InvalidInput(f"A job must stop: {access.refusal_text(ctx.principal, framework.info, 'kill')}")
 
+        tasks = _groups_using(source, volumes)
+        rooms = rooms_of(self.cluster, tasks, needs.ranges("ports"))
+        if len(rooms) > MAX_FEW:
+            raise InvalidInput(f"{len(rooms)} services use the volume, and at most {MAX_FEW} can move; stop some")
+
         volume_ids = tuple(entry.volume_id for entry in volumes)
         move_id = f"{ctx.rng.getrandbits(64):016x}"
-        move = VolumeMove(move_id, volume.role, volume_ids, source.agent_id, target.agent_id, "receiving")
+        move = VolumeMove(move_id, volume.role, volume_ids, source.agent_id, target.agent_id, "receiving", rooms)
         try:
-            plan = self._plan_creation(source, target, volumes)
+            plan = self._plan_creation(target, volumes)
+            check_room(self.cluster, target, volume.role, tasks, needs)
             self.operations.set_moves(ctx, target, [*target.moves, move], plan)
         except InvalidInput as error:
             raise InvalidInput(f"{target.info.hostname} cannot take '{volume.volume_id}': {error}") from None
@@ -141,8 +160,8 @@ class VolumeMoves(TermPart):
         self._watches.setdefault(source, {})[move_id] = _Watch(ctx.now_us, has_stopped_users=False)
         return replace(move, phase="sending")
 
-    def _plan_creation(self, source: AgentEntry, target: AgentEntry, volumes: Sequence[Resource]) -> plans.Plan:
-        """Raises InvalidInput unless the target has room for the volumes, and for the tasks that will follow them."""
+    def _plan_creation(self, target: AgentEntry, volumes: Sequence[Resource]) -> plans.Plan:
+        """Raises InvalidInput unless the target has room for the volumes."""
         if target.info.ephemeral or not target.ready:
             raise InvalidInput("it is ephemeral, cordoned or unhealthy; see `mesos-actor hosts`")
 
@@ -164,12 +183,6 @@ class VolumeMoves(TermPart):
             )
             free = plans.after(steps, free)
             plan += steps
-
-        room = (free - free.volumes()).scalars()
-        needed = total(task.resources - task.resources.volumes() for task in _tasks_using(source, volumes))
-        for name, amount in needed.scalars().items():
-            if amount > room.get(name, 0):
-                raise InvalidInput(f"it lacks the free {name} for the tasks that use the volume; make room there first")
         return plan
 
     # -- the phases
@@ -187,6 +200,7 @@ class VolumeMoves(TermPart):
     @timer(TIMER)
     def run_pass(self, ctx: Context, _rest: str) -> None:
         self.cluster.flush()
+        self._keep_rooms(ctx)
         for agent, known in list(self._watches.items()):
             watches = {move.move_id: known.get(move.move_id, _Watch(ctx.now_us)) for move in agent.moves}
             self._watches[agent] = watches
@@ -202,6 +216,23 @@ class VolumeMoves(TermPart):
         if self._watches:
             self.timers.arm(ctx, TIMER, PASS_US)
 
+    def _keep_rooms(self, ctx: Context) -> None:
+        """Keep the services' rooms on the targets, until their tasks are there."""
+        rooms: dict[FrameworkId, list[KeptRoom]] = {}
+        for agent, watches in self._watches.items():
+            for move in agent.moves if self.cluster.agents.get(agent.agent_id) is agent else ():
+                is_stalled = move.move_id in watches and ctx.now_us - watches[move.move_id].heard_us > START_US
+                if move.is_source or is_stalled:
+                    continue
+                for room in rooms_without_tasks(move, _tasks_of(agent, move)):
+                    kept = KeptRoom(agent.agent_id, room.resources, is_due=not move.is_locked)
+                    rooms.setdefault(room.framework_id, []).append(kept)
+
+        for framework_id in self._rooms | rooms:
+            if rooms.get(framework_id) != self._rooms.get(framework_id):
+                self.on_rooms(ctx, framework_id, rooms.get(framework_id, ()))
+        self._rooms = rooms
+
     def _advance(self, ctx: Context, agent: AgentEntry, move: VolumeMove, watch: _Watch) -> None:
         peer = self.cluster.agents.get(move.peer)
         peer_state = peer_of(self.cluster, move)
@@ -214,6 +245,8 @@ class VolumeMoves(TermPart):
             awaits_start = move.phase == "sent" and watch.has_stopped_users and silent_us < START_US
             if not (awaits_start and peer is not None and not _is_in_use(peer, move)):
                 watch.heard_us = ctx.now_us
+                if watch.lacks_room_since_us:
+                    _set_note(agent, move, "")
                 self._take_step(ctx, agent, move, step)
         elif move.phase == "sending" and silent_us > AWAY_US:
             self._cancel(ctx, agent, move, f"the new host has not answered for {AWAY_US // SECOND_US} s")
@@ -229,8 +262,10 @@ class VolumeMoves(TermPart):
             self._cancel(ctx, source, move, f"{target.info.hostname}: {received.error}")
         elif not target.ready:
             self._cancel(ctx, source, move, f"{target.info.hostname} takes no tasks any more")
+        elif problem := self._await_rooms(ctx, source, move, watch):
+            self._cancel(ctx, source, move, f"{target.info.hostname} has no room {problem}")
         elif not (sent.digest and received.digest):
-            if received.is_ready:
+            if received.is_ready and not watch.lacks_room_since_us:
                 watch.has_stopped_users |= self._stop_users(ctx, source, move)
             ctx.send(source.address, PollTransfer(self.term.number, received))
             ctx.send(target.address, PollTransfer(self.term.number, sent))
@@ -239,6 +274,23 @@ class VolumeMoves(TermPart):
             self._take_step(ctx, target, move, "received")
         else:
             self._cancel(ctx, source, move, f"the copy on {target.info.hostname} differs from the original")
+
+    def _await_rooms(self, ctx: Context, source: AgentEntry, move: VolumeMove, watch: _Watch) -> str:
+        """Note whether the target lacks room. Returns why the move cannot wait for that; empty if it can."""
+        if has_rooms(self.cluster, move):
+            if watch.lacks_room_since_us:
+                _set_note(source, move, "")
+            watch.lacks_room_since_us = 0
+            return ""
+
+        if not watch.lacks_room_since_us:
+            watch.lacks_room_since_us = ctx.now_us
+            _set_note(source, move, "waiting for tasks on the new host to end; the service runs meanwhile")
+        if rooms_without_tasks(move, _tasks_of(source, move)):
+            return "yet, and a service that uses the volume must start again"
+        if ctx.now_us - watch.lacks_room_since_us > ROOM_WAIT_MINUTES * 60 * SECOND_US:
+            return f"after {ROOM_WAIT_MINUTES} minutes; stop tasks there, or choose another host"
+        return ""
 
     def _stop_users(self, ctx: Context, source: AgentEntry, move: VolumeMove) -> bool:
         """Returns whether there is any."""
@@ -300,9 +352,19 @@ def _tasks_using(agent: AgentEntry, volumes: Sequence[Resource]) -> list[TaskEnt
     return [task for task in agent.tasks if (task.framework_id, task.task_id) in users]
 
 
+def _groups_using(agent: AgentEntry, volumes: Sequence[Resource]) -> list[TaskEntry]:
+    """The tasks that use the volumes, with the sidecars that will follow them."""
+    groups = {(framework_id, name.partition(":")[0]) for framework_id, name in _users(agent, volumes)}
+    return [task for task in agent.tasks if task.held and (task.framework_id, task.task_id.partition(":")[0]) in groups]
+
+
+def _tasks_of(agent: AgentEntry, move: VolumeMove) -> list[TaskEntry]:
+    return _groups_using(agent, _ledger(agent).volumes_of(move).entries)
+
+
 def _is_in_use(agent: AgentEntry, move: VolumeMove) -> bool:
-    tasks = _tasks_using(agent, _ledger(agent).volumes_of(move).entries)
-    return any(task.state is TaskState.RUNNING for task in tasks)
+    tasks = _tasks_of(agent, move)
+    return any(task.state is TaskState.RUNNING for task in tasks) and not rooms_without_tasks(move, tasks)
 
 
 def _companions(agent: AgentEntry, volume: Resource) -> list[Resource]:

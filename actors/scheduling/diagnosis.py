@@ -103,6 +103,10 @@ class Diagnoser:
 
         active = search.only_on(attrgetter("active"))
         if len(active.all_hosts()) < len(search.all_hosts()) and not self._fits_when_empty(active):
+            state = self._snapshot.state
+            admitting = search.only_on(lambda host: host.active or state.passes_cordon(search.job, host))
+            if len(admitting.all_hosts()) > len(active.all_hosts()) and self._fits_when_empty(admitting):
+                return Diagnosis(reason="quota" if is_at_limit(search) else "resources")
             return Diagnosis(reason="unavailable")
         return Diagnosis(active)
 

@@ -122,7 +122,7 @@ class Explainer:
     def _cause_on(self, host: Host) -> _Cause:
         state = self._state
         job = self._job
-        if not host.active:
+        if not (host.active or state.passes_cordon(job, host)):
             return _Cause("inactive-agent", "the host is not connected")
         if job.pending is not None and job.pending.is_met:
             return _Cause("demand", "the job has been given all that it asked for")

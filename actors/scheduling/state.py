@@ -198,6 +198,11 @@ class SchedulingState:
             and not (job.pending is not None and job.pending.is_met)
         )
 
+    def passes_cordon(self, job: QueueEntry, host: Host) -> bool:
+        """Whether the job waits with tasks that may start on this inactive host, because they borrow a volume."""
+        borrows = job.pending is not None and job.pending.borrows_volumes
+        return borrows and job.role in self.facts.roles_past_cordon(host.agent_id)
+
     def may_keep_rooms(self, job: QueueEntry) -> bool:
         """Workers end with their driver, and get their room together with its next attempt."""
         has_role = job.role in self.frameworks[job.framework_id].roles

@@ -10,7 +10,6 @@ also after a reboot of the whole cluster.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 
 import msgspec
@@ -18,8 +17,6 @@ import msgspec
 from ...protocol.ids import FrameworkId, TaskId, is_sidecar
 from ...protocol.messages.values import KeptRoom
 from ...protocol.ownership import DRAIN, PREEMPTION
-from ...protocol.resources import ranges
-from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context
 from ..composition import timer
@@ -44,6 +41,7 @@ class _Service(msgspec.Struct):
     declared: Sequence[KeptRoom] = ()
     declared_ends: set[TaskId] = set()
     ends: dict[TaskEntry, _End] = {}
+    moving: Sequence[KeptRoom] = ()
 
 
 class EndedCopies(TermPart):
@@ -68,7 +66,7 @@ class EndedCopies(TermPart):
         if _main_task_of(task) in service.declared_ends:
             return
 
-        room = KeptRoom(task.agent_id, _room_of(task))
+        room = KeptRoom(task.agent_id, task.room())
         service.ends[task] = _End(room)
         self._has_ends = True
         self.scheduling.keep_further_room(task.framework_id, room)
@@ -83,10 +81,18 @@ class EndedCopies(TermPart):
                 del service.ends[task]
         self._apply(framework.framework_id, service)
 
+    def keep_for_moves(self, ctx: Context, framework_id: FrameworkId, rooms: Sequence[KeptRoom]) -> None:
+        """Keep these rooms too, on the hosts to which the service's volumes are moving."""
+        service = self._services.setdefault(framework_id, _Service())
+        service.moving = rooms
+        self._apply(framework_id, service)
+        self._offers.schedule_allocation(ctx)
+
     def _apply(self, framework_id: FrameworkId, service: _Service) -> None:
         self.cluster.flush()
-        self.scheduling.keep_rooms(framework_id, [*service.declared, *(end.room for end in service.ends.values())])
-        if not (service.declared or service.ends):
+        rooms = [*service.declared, *service.moving, *(end.room for end in service.ends.values())]
+        self.scheduling.keep_rooms(framework_id, rooms)
+        if not rooms:
             del self._services[framework_id]
 
     def _schedule_check(self, ctx: Context) -> None:
@@ -130,15 +136,3 @@ def _is_heard(framework: FrameworkEntry, task: TaskEntry) -> bool:
 
 def _main_task_of(task: TaskEntry) -> TaskId:
     return TaskId(task.task_id.partition(":")[0])
-
-
-def _room_of(task: TaskEntry) -> Resources:
-    """The task's scalars and ports. Its volumes are the service's anyway."""
-    amounts = Counter[str]()
-    for entry in task.resources:
-        if entry.scalar and entry.is_general:
-            amounts[entry.name] += entry.scalar
-
-    unlisted_ports = ranges.canonical((port, port) for port in task.summary.unlisted_ports)
-    ports = Resource("ports", ranges=ranges.union(task.resources.ranges("ports"), unlisted_ports))
-    return Resources((*(Resource(name, amount) for name, amount in amounts.items()), ports)).normalized()

@@ -5,7 +5,7 @@ Source: Mesos src/master/master.hpp `struct Slave`, `struct Framework`.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -228,6 +228,17 @@ class TaskEntry(msgspec.Struct, eq=False):
             self.history = list(brief(self.history))
             self.size_bytes = 0
             self.resources = Resources(tuple(entry for entry in self.resources if entry.scalar))
+
+    def room(self) -> Resources:
+        """Return its scalars and ports, without roles and volumes."""
+        amounts = Counter[str]()
+        for entry in self.resources:
+            if entry.scalar and entry.is_general:
+                amounts[entry.name] += entry.scalar
+
+        unlisted_ports = canonical((port, port) for port in self.summary.unlisted_ports)
+        ports = Resource("ports", ranges=union(self.resources.ranges("ports"), unlisted_ports))
+        return Resources((*(Resource(name, amount) for name, amount in amounts.items()), ports)).normalized()
 
 
 class ExecutorEntry(msgspec.Struct, eq=False):

@@ -32,6 +32,14 @@ MovePhase = Literal["sending", "sent", "receiving", "received", "arrived"]
 ByteCount = Annotated[int, msgspec.Meta(ge=0)]
 
 
+class MovedRoom(Value, frozen=True):
+    """What is kept for a service on the host to which a volume of its tasks is moving."""
+
+    framework_id: Id[FrameworkId]
+    resources: Resources
+    """The scalars and fixed ports of those tasks, without roles."""
+
+
 class VolumeMove(Value, frozen=True):
     """One agent's record of a move of volumes. actors/tables/move_rules.py has the rules."""
 
@@ -41,6 +49,7 @@ class VolumeMove(Value, frozen=True):
     source: Id[AgentId]
     target: Id[AgentId]
     phase: MovePhase
+    rooms: Few[MovedRoom] = ()
 
     @property
     def is_source(self) -> bool:
@@ -113,6 +122,8 @@ class MoveVolume(Message, frozen=True):
     volume_id: Id[str]
     source: Id[AgentId]
     target: Id[AgentId]
+    needs: Resources = Resources()
+    """The scalars and fixed ports in the definitions of the volume's services. A target without them is refused."""
 
 
 class TransferReport(Message, frozen=True):

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from ..durations import MAX_DURATION_MS
 from ..ids import ExecutorId, FrameworkId, Principal, Role, TaskId, id_error, role_error
-from ..messages.agents import RegisterAgent
 from ..messages.bounds import (
     MAX_CARRIED_BYTES,
     MAX_COMMAND_BYTES,
@@ -54,6 +54,9 @@ from .rlimits import rlimits_error
 from .secrets import secret_uses_error, secrets_error
 from .templates import templates_error
 from .uris import uri_error
+
+if TYPE_CHECKING:
+    from ..messages.agents import RegisterAgent
 
 MAX_DEMAND_PARTS = 10_000
 """Kinds, ranges and items of resources in all demands of a framework together."""

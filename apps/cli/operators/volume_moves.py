@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import msgspec
+
 from ....actors.constraints import Operator, Site, parse_constraint
+from ....features.jobs.specs.services import ServiceSpec
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.operations import MoveVolume
-from ....protocol.resources.bundle import MIB
+from ....protocol.resources.bundle import MIB, Resources, port_resources, total
 from ....protocol.rows.hosts import HostRow
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import Activity, activity
@@ -19,9 +22,10 @@ from ..submission import jobs
 def move_volume(cluster: Connection, volume: Row, target: HostRow) -> None:
     """Return when the volume is on `target`. Raises InvalidInput if the move is refused; exits if it fails."""
     name = volume["volume_id"]
-    if volume["agent_id"] != target["agent_id"]:
-        _check_constraints(cluster, volume, target)
-    cluster.order(MoveVolume(new_id(), volume["role"], name, volume["agent_id"], target["agent_id"]))
+    services = [] if volume["agent_id"] == target["agent_id"] else _find_services(cluster, volume)
+    _check_constraints(cluster, services, volume, target)
+    needs = total(map(_shape_of, services))
+    cluster.order(MoveVolume(new_id(), volume["role"], name, volume["agent_id"], target["agent_id"], needs))
 
     with activity(f"moving {name}") as waiting:
         progress = _Progress(volume, target, waiting)
@@ -36,24 +40,39 @@ def _site_of(host: HostRow) -> Site:
     }
 
 
-def _check_constraints(cluster: Connection, volume: Row, target: HostRow) -> None:
-    """Raises InvalidInput if a service that uses the volume may not run on the target."""
+def _find_services(cluster: Connection, volume: Row) -> list[Row]:
+    """Return the state of the services that use the volume, and of its own service even if that is down."""
+    name, _, _ = volume["volume_id"].partition(".")
+    rows = [row for row in cluster.query("frameworks", {"name": name}) if volume["role"] in row["roles"]]
+    for framework_id in {user["framework_id"] for user in volume["used_by"]}:
+        rows += cluster.query("frameworks", {"framework_id": framework_id})
+
+    live = (row for row in rows if row["state"] != "removed")
+    service_ids = {row["framework_id"] for row in live if row.get("job", {}).get("kind") == "service"}
+    return [jobs.instruct(cluster, framework_id, {"do": "show"}) for framework_id in sorted(service_ids)]
+
+
+def _shape_of(service: Row) -> Resources:
+    spec = msgspec.convert(service["spec"], ServiceSpec)
+    return spec.total_resources("service") + port_resources(spec.fixed_ports())
+
+
+def _check_constraints(cluster: Connection, services: Sequence[Row], volume: Row, target: HostRow) -> None:
+    """Raises InvalidInput if one of the services may not run on the target."""
     site = _site_of(target)
     sites = {host["agent_id"]: _site_of(host) for host in cluster.query("agents")}
     task_ids = {user["task_id"] for user in volume["used_by"]}
-    for framework_id in {user["framework_id"] for user in volume["used_by"]}:
-        rows = cluster.query("frameworks", {"framework_id": framework_id})
-        if not rows or rows[0].get("job", {}).get("kind") != "service":
-            continue
-
-        service = jobs.instruct(cluster, framework_id, {"do": "show"})
-        staying = (copy for copy in service["copies"] if copy["task_id"] not in task_ids)
+    owner, _, _ = volume["volume_id"].partition(".")
+    _, _, index = volume["volume_id"].rpartition(".")
+    for service in services:
+        staying = [copy for copy in service["copies"] if copy["task_id"] not in task_ids]
+        staying = [copy for copy in staying if (service["name"], str(copy["index"])) != (owner, index)]
         peers = [sites.get(copy["agent_id"] or copy["volume_agent_id"], {}) for copy in staying]
         for constraint in map(parse_constraint, service["spec"].get("constraints", ())):
             neighbours = sum(peer.get(constraint.name) == site.get(constraint.name) for peer in peers)
             is_distance = constraint.operator in (Operator.UNIQUE, Operator.MAX_PER)
             if not constraint.holds_at(site) or (is_distance and neighbours >= int(constraint.value or 1)):
-                text = f"{rows[0]['name']} may not run on {target['hostname']}, because of its constraint {constraint}"
+                text = f"{service['name']} may not run on {target['hostname']}, because of its constraint {constraint}"
                 raise InvalidInput(printable(f"{text}; choose another host, or change the service first"))
 
 
@@ -91,6 +110,8 @@ class _Progress:
         host = self._target["hostname"]
         if move["is_peer_away"]:
             self._tell(f"waiting for {host}")
+        elif "move_note" in row:
+            self._tell(row["move_note"])
         elif move["copied_bytes"] or not row["used_by"]:
             self._tell(f"copying {', '.join(move['volume_ids'])} to {host}")
             self._waiting.text = f"copied {move['copied_bytes'] // MIB:,} of about {move['total_bytes'] // MIB:,} MB"

@@ -11,6 +11,7 @@ from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.resources.operations import reserve
+from tests.actors.problems.listing import rows
 from tests.actors.reservations.scenes import VOLUME, database, order
 from tests.simulation.cluster.team_scene import ask
 from tests.simulation.judge.scenes import batch, runs_of
@@ -30,6 +31,21 @@ def test_only_a_task_that_mounts_a_volume_passes_a_cordon(drain: Drain | None) -
 
     assert [run.exit_status for run in runs_of(sim, "t.")] == ([] if drain and drain.force else [0])
     assert not runs_of(sim, "other")
+
+
+def test_the_cordon_is_not_blamed_when_a_backup_waits_for_room() -> None:
+    sim = database("cpus:0.1")
+    sim.play([batch(6, "busy", 30, cpus=3)])
+    sim.until(lambda: len(sim.agents[0].running()) == 2)
+    order(sim, lambda name: CordonAgent(name, sim.agents[0].agent_id, "disk errors"))
+    sim.play([batch(10, "backup", 5, role="db", mounts=[f"{VOLUME}:data"])])
+    sim.run(15)
+
+    (backup,) = rows(sim, "frameworks", name="backup")
+    why = str(rows(sim, "why", framework_id=backup["framework_id"]))
+    assert "holds cpus:3" in why
+    assert "cordon" not in why
+    assert "unavailable" not in why
 
 
 def test_a_member_creates_volumes_within_her_quota_and_reserves_nothing_else() -> None:

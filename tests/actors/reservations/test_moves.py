@@ -5,14 +5,17 @@ from __future__ import annotations
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
-from mesos_actor import OperationResult
+from mesos_actor import OperationResult, Resources
+from mesos_actor.actors.master_parts import volume_moves
 from mesos_actor.actors.reservations import plans
-from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.clients import MarkAgentGone
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
 from mesos_actor.protocol.messages.operations import ChangeResources, MoveVolume
+from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.testing import SimCluster
 from tests.actors.reservations.scenes import VOLUME, database, order
 from tests.protocol.access_rules import rule
@@ -170,3 +173,69 @@ def test_a_backup_and_a_service_that_mount_the_volume_follow_it() -> None:
 
     assert layout(sim, 60) == [EMPTY, (2, [VOLUME])]
     assert [(run.host, run.exit_status) for run in runs_of(sim, "t.")][1:] == [(sim.agents[1].name, 0)]
+
+
+def full_cluster(task_s: int) -> SimCluster:
+    """The database has two cpus, and a long queue takes every other cpu."""
+    sim = database(cpus=2)
+    order(sim, lambda name: UpdateQuotas(name, (Quota(Role("db"), limits={"cpus": 2_000}),)))
+    sim.play([batch(6, "queue", task_s, "bob", instances=100)])
+    sim.until(lambda: len(sim.agents[1].running()) == 4)
+    return sim
+
+
+def database_hosts(sim: SimCluster) -> list[int]:
+    names = [agent.name for agent in sim.agents]
+    return [names.index(run.host) for run in runs_of(sim, "db")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("leader_dies_in", [None, *PHASES])
+def test_on_a_full_cluster_the_service_stops_only_when_its_new_room_is_kept(leader_dies_in: str | None) -> None:
+    sim = full_cluster(task_s=60)
+    assert move(sim).ok
+    sim.run(30)
+    (volume,) = rows(sim, "cluster", "volumes")
+    assert volume["used_by"]
+    assert "waiting for tasks" in volume["move_note"]
+
+    if leader_dies_in:
+        sim.until(lambda: leader_dies_in in phases(sim), 40)
+        sim.master.crash()
+        sim.master.start()
+
+    assert layout(sim, 45) == [(4, []), (3, [VOLUME])]
+    assert database_hosts(sim) == [0, 1]
+
+
+@pytest.mark.slow
+def test_the_wait_for_room_ends_and_has_stopped_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(volume_moves, "ROOM_WAIT_MINUTES", 1)
+    sim = full_cluster(task_s=80)
+    assert move(sim).ok
+
+    assert layout(sim, 90) == [(3, [VOLUME]), (4, [])]
+    assert database_hosts(sim) == [0]
+    assert "has no room after" in rows(sim, "cluster", "volumes")[0]["move_note"]
+
+
+@pytest.mark.slow
+def test_a_service_that_ends_during_the_wait_for_room_starts_again_where_it_is() -> None:
+    sim = database(command=["sleep", "20"])
+    sim.play([batch(6, "long", 1_000, cpus=4)])
+    sim.until(lambda: bool(sim.agents[1].running()))
+    assert move(sim).ok
+
+    assert layout(sim, 25) == [HERE, (1, [])]
+    assert database_hosts(sim) == [0, 0]
+
+
+@pytest.mark.parametrize(
+    ("needs", "text"), [("ports:[80-80]", "port 80"), ("ports:[1050-1050]", "port 1050"), ("cpus:2", "free cpus")]
+)
+def test_a_target_is_refused_if_another_service_has_what_the_definition_needs(needs: str, text: str) -> None:
+    sim = database("cpus:5;disk:1000;ports:[1000-1099]")
+    sim.play([service(6, "other", cpus=4, ports={"http": 80, "admin": 1_050})])
+    sim.until(lambda: bool(sim.agents[1].running()))
+
+    assert text in ask(sim, "cluster", replace(move_order(sim, 0, 1), needs=Resources.parse(needs))).text

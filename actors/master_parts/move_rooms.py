@@ -1,0 +1,88 @@
+"""The room on a move's target for the tasks that follow the volumes.
+
+The target may be full of batch tasks. The services' room is kept as those end (scheduling/kept_rooms.py), and the
+services stop only when all of it is there. The move's record has the rooms, so a new leader keeps them too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import FrameworkId
+from ...protocol.messages.jobs import is_batch
+from ...protocol.messages.operations import MovedRoom, VolumeMove
+from ...protocol.resources import ranges
+from ...protocol.resources.bundle import Resource, Resources, total
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import AgentEntry, TaskEntry
+from ..task_ports import port_owner
+
+
+def rooms_of(cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ranges.Ranges) -> tuple[MovedRoom, ...]:
+    """Return the room of each service among the tasks. A room never has more than its tasks have now."""
+    rooms: dict[FrameworkId, Resources] = {}
+    for task in tasks:
+        if task.framework_id in cluster.services:
+            room = task.room()
+            picked_ports = Resource("ports", ranges=ranges.subtract(room.ranges("ports"), fixed_ports))
+            room = room.without(Resources((picked_ports,)).normalized())
+            rooms[task.framework_id] = rooms.get(task.framework_id, Resources()) + room
+    return tuple(MovedRoom(framework_id, room) for framework_id, room in rooms.items())
+
+
+def check_room(
+    cluster: ClusterState, target: AgentEntry, role: str, tasks: Sequence[TaskEntry], needs: Resources
+) -> None:
+    """Raise InvalidInput unless the tasks, and also `needs`, will fit when the target's batch tasks have ended."""
+    lasting = total(
+        used
+        for (framework_id, _), used in target.used.items()
+        if framework_id not in cluster.frameworks or not is_batch(cluster.frameworks[framework_id].job)
+    )
+    kept = total(keeping.held for keeping in cluster.scheduling.state.kept.on(target.agent_id).values())
+    room = target.total.without(lasting).without(kept).for_role(role)
+    room -= room.volumes()
+
+    for needed in (total(task.room() for task in tasks), needs):
+        for name, amount in needed.scalars().items():
+            if amount > room.scalar(name):
+                raise InvalidInput(f"it lacks the free {name} for the tasks that use the volume; make room there first")
+
+    fixed_ports = needs.ranges("ports")
+    taken = ranges.subtract(fixed_ports, ranges.union(room.ranges("ports"), target.unlisted_ports()))
+    host = cluster.scheduling.state.hosts[target.agent_id]
+    for moved in rooms_of(cluster, tasks, fixed_ports):
+        info = cluster.frameworks[moved.framework_id].info
+        allowed = room.ranges("ports")
+        if cluster.may_fix_ports(info):
+            allowed = ranges.union(allowed, target.unlisted_ports())
+        allowed = ranges.subtract(allowed, host.closed_ports(port_owner(info)))
+        taken = ranges.union(taken, ranges.subtract(moved.resources.ranges("ports"), allowed))
+    if taken:
+        raise InvalidInput(f"the service cannot have its port {taken[0][0]} there; choose another host")
+
+
+def has_rooms(cluster: ClusterState, move: VolumeMove) -> bool:
+    """Whether all room that is to be kept for the move's services on its target has become free."""
+    state = cluster.scheduling.state
+    services = {room.framework_id for room in move.rooms}
+    for job, keeping in state.kept.on(move.target).items():
+        if job.framework_id not in services:
+            continue
+        wanted = keeping.wanted()
+        ports = ranges.union(keeping.held.ranges("ports"), keeping.unlisted_ports(state.hosts[move.target]))
+        lacks_scalars = any(keeping.held.scalar(name) < amount for name, amount in wanted.scalars().items())
+        if lacks_scalars or not ranges.contains(ports, wanted.ranges("ports")):
+            return False
+    return True
+
+
+def rooms_without_tasks(move: VolumeMove, tasks: Sequence[TaskEntry]) -> list[MovedRoom]:
+    """Return the parts of the move's rooms that these tasks do not fill."""
+    rooms = []
+    for room in move.rooms:
+        filled = total(task.room() for task in tasks if task.framework_id == room.framework_id)
+        if not room.resources.error() and (rest := room.resources.without(filled)):
+            rooms.append(MovedRoom(room.framework_id, rest))
+    return rooms

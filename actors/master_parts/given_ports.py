@@ -37,6 +37,8 @@ from .offers import Offers
 
 ROUND_US = 5 * SECOND_US
 """A port is freed a round after the last answer without it, which gives a proxy time to read its new file."""
+UPGRADE_RETRY_ROUNDS = 60
+"""Each refused write is a warning in the log, so a held registry is asked only rarely."""
 MAX_ADDRESSES = 20_000
 """The ports that are kept for one service, whose record must fit into a message."""
 
@@ -52,6 +54,8 @@ class _Service(msgspec.Struct):
     """What the registry has, whether or not the write that is under way succeeds."""
     is_changed: bool = False
     """Whether another write is needed."""
+    retry_round: int = 0
+    """When to repeat a write that the registry's version has refused."""
 
 
 class _Answer(NamedTuple):
@@ -155,6 +159,7 @@ class GivenPorts(TermPart):
         self._unsent = {}  # the agents would ignore these, and ask again anyway
         for owner, service in list(self._services.items()):
             self._free_unknown(ctx, owner, service)
+            service.is_changed |= service.retry_round == self._round
             self._write(ctx, owner)
 
             question = AskKnownPorts(self.term.number, self._round, owner, tuple(sorted(service.addresses)))
@@ -224,12 +229,13 @@ class GivenPorts(TermPart):
 
     @after_refusal(SetGivenPorts)
     def refused(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
-        """The next round tries again."""
+        """A later round tries again."""
         assert isinstance(operation.command, SetGivenPorts)
         record = operation.command.record
         if refused.reason == "invalid":  # the registry is held at an older version, perhaps for weeks
+            self._services[record.owner].retry_round = self._round + UPGRADE_RETRY_ROUNDS
             self._note_stored(ctx, record)
-        if record.owner in self._services:
+        else:
             self._services[record.owner].is_changed = True
         return True
 

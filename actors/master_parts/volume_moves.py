@@ -226,7 +226,8 @@ class VolumeMoves(TermPart):
                     continue
                 for room in rooms_without_tasks(move, _tasks_of(agent, move)):
                     kept = KeptRoom(agent.agent_id, room.resources, is_due=not move.is_locked)
-                    rooms.setdefault(room.framework_id, []).append(kept)
+                    if room.framework_id in self.cluster.services:
+                        rooms.setdefault(room.framework_id, []).append(kept)
 
         for framework_id in self._rooms | rooms:
             if rooms.get(framework_id) != self._rooms.get(framework_id):

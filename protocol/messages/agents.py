@@ -6,7 +6,9 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from .. import replaced_release as replaced_release  # for its effect, before any other module of ours
+from ..upgrades import replaced_release as replaced_release  # for its effect, before any other module of ours
+
+# isort: split
 from ..ids import (
     AgentId,
     ClusterId,

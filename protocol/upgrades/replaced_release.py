@@ -7,20 +7,21 @@ its job would never end. So `agents.py` imports this module first, which does no
 
 from __future__ import annotations
 
-import sys
-
 import msgspec
 
-from . import messages
-from .messages.base import Message
+from ... import protocol
+from ..messages.base import Message
+
+_LOADED = vars(vars(protocol)["messages"])
+"""The names in the package of messages that this process has in its memory, which may be of either release."""
 
 
 def _is_previous_release() -> bool:
-    values = sys.modules.get(f"{messages.__name__}.values")
+    values = _LOADED.get("values")
     return values is not None and not hasattr(values, "__path__")  # it was a single file
 
 
 if _is_previous_release():
     # The process handles only the messages that it has loaded. After this error, its codec reads the frame again.
-    vars(messages)["MESSAGES"] = {kind.__name__: kind for kind in Message.__subclasses__()}
+    _LOADED["MESSAGES"] = {kind.__name__: kind for kind in Message.__subclasses__()}
     raise msgspec.DecodeError("the installation has been upgraded under this process")

@@ -1,0 +1,1 @@
+"""What a running process of the previous release needs from this release's files."""

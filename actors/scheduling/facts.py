@@ -32,7 +32,7 @@ class Occupant(msgspec.Struct, eq=False):
     is_ending: bool = False
     """Whether somebody has asked for it to be killed."""
     is_preempted: bool = False
-    """Whether the cluster is taking its room away, or it is a stopping copy of an elastic service. It then ends soon."""
+    """Whether the cluster is taking its room away, or it is a stopping copy of an elastic service. It ends soon."""
     number: int = 0
     """A later task has a higher one."""
     subject: Hashable = None

@@ -102,8 +102,8 @@ def _explain_silence(process: Process, last_seen_s: float, record: Record) -> No
 def add_history(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[str, str]) -> None:
     """Add the two things that no witness sees, as the cluster tells them.
 
-    One is which kills were preemptions, a drain's or a move's; the judge still checks their causes. The other is the room of
-    tasks without a job file, such as Spark's. `host_names` gives the machine for the name of a rented host.
+    One is which kills were preemptions, a drain's or a move's; the judge still checks their causes. The other
+    is the room of tasks without a job file, such as Spark's. `host_names` gives the machine of each rented host.
     """
     judged = {job_id for job in record.jobs for job_id in job.ids}
     killed = [process for process in record.processes if process.ended_by is EndedBy.SCHEDULER]

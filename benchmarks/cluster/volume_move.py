@@ -45,7 +45,7 @@ def rows(cluster: LocalCluster, *arguments: str) -> Any:
 
 
 def directories(cluster: LocalCluster) -> list[Path]:
-    return [path for host in HOSTS for path in cluster.file(host).glob(f"**/volumes/roles/db/{VOLUME}.*")]
+    return [path for host in HOSTS for path in cluster.file(host).glob(f"agent/volumes/roles/db/{VOLUME}.*")]
 
 
 def other_host(cluster: LocalCluster) -> str:

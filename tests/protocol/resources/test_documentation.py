@@ -19,8 +19,8 @@ def section(title: str) -> str:
 
 
 def test_the_text_and_the_json_say_what_they_show() -> None:
-    text = re.findall(r"^    (\S+)$", section("Text"), re.MULTILINE)[0]
-    in_json = section("JSON").split("```json")[1].split("```")[0]
+    text = re.findall(r"^    (\S+)$", section("Text format"), re.MULTILINE)[0]
+    in_json = section("JSON format").split("```json")[1].split("```")[0]
 
     resources = Resources.parse(text)
     assert str(resources.reserved("ads") + resources.reserved("role")) == "bugs(role):{a,b,c};disk(ads):409600"

@@ -40,7 +40,10 @@ class Exemption(enum.Enum):
     """
 
     # Why work may wait beside free room.
-    PLANNED_START = "work/queue.md", "Later jobs may pass the planned job only if they end before that time, or fit beside the planned job."
+    PLANNED_START = (
+        "work/queue.md",
+        "Later jobs may pass the planned job only if they end before that time, or fit beside the planned job.",
+    )
     ROOM_IS_KEPT = "work/services.md", "A copy that has run **keeps its resources**"
     GOES_BEFORE_REPLACEMENTS = "work/services.md", "Only a role below its guarantee, or a higher priority, goes earlier"
     HAS_MORE = "work/elastic.md", "If fair share does not put you first, that happens when your job is overdue"
@@ -83,7 +86,10 @@ class Exemption(enum.Enum):
     UNHEALTHY = "work/services.md", "When the **health check** fails, the copy is killed and replaced."
     UPDATE = "work/services.md", "An old copy stops only when its replacement"
     STOP_FIRST = "work/services.md", 'if two copies cannot run side by side, set `order = "stop-first"`'
-    FAILED_UPDATE = "work/services.md", "If the new version fails, the service returns to the last good version by itself"
+    FAILED_UPDATE = (
+        "work/services.md",
+        "If the new version fails, the service returns to the last good version by itself",
+    )
     ADDRESS_HAS_MOVED = "work/configuration.md", "a service restarts copy by copy"
     SCALED_DOWN = "work/services.md", "Scaling down stops unready copies first"
     REPLACED = "operate/recovery.md", "A task is stopped at its host's return only if its replacement was launched"
@@ -92,8 +98,14 @@ class Exemption(enum.Enum):
     FOR_PRIORITY = "operate/quotas.md", "The victim has a lower priority in the same role"
     FOR_FAIR_SHARE = "work/elastic.md", "A preemptible task is stopped for another role, or another user of its role"
     FOR_REPLACEMENT = "work/services.md", "may take the room of [preemptible work](elastic.md) at once"
-    FOR_OWN_JOB = "work/elastic.md", "A service's extra copies are also stopped in this way for the other jobs of the same user."
-    FOR_OVERDUE = "work/elastic.md", "Any preemptible work gives up room for a single task or gang of a job that is overdue"
+    FOR_OWN_JOB = (
+        "work/elastic.md",
+        "A service's extra copies are also stopped in this way for the other jobs of the same user.",
+    )
+    FOR_OVERDUE = (
+        "work/elastic.md",
+        "Any preemptible work gives up room for a single task or gang of a job that is overdue",
+    )
     REVOKED = "operate/quotas.md", "When the regular tasks need their share back, the agent kills revocable ones"
     SCHEDULER_GAVE_UP = "reference/job-files.md", "How long the tasks keep running if its scheduler keeps failing."
 

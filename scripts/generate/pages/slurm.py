@@ -25,8 +25,8 @@ BEGIN = "<!-- From here to the next comment, scripts/generate/reference writes t
 END = "<!-- End of what it writes. -->\n"
 INTRODUCTION = f"""# Slurm's options, variables and fields
 
-What becomes of each name that Slurm {SLURM_VERSION} has. [Migrating from Slurm](../start/from-slurm.md) is the guide, and lists
-where we differ on purpose.
+What becomes of each name that Slurm {SLURM_VERSION} has. [Migrating from Slurm](../start/from-slurm.md) is the guide,
+and lists where we differ on purpose.
 
 | class | meaning |
 |---|---|

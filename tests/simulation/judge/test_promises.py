@@ -11,7 +11,17 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.simulation.judge.promises import Exemption, Promise
-from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record, Sickness, Stop, Trouble, TroubleKind
+from mesos_actor.simulation.judge.record import (
+    NEVER,
+    EndedBy,
+    MoveOrder,
+    Process,
+    Record,
+    Sickness,
+    Stop,
+    Trouble,
+    TroubleKind,
+)
 from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.testing import SECOND_US, workload
 from tests.simulation.judge.scenes import POOL, batch, hosts, service
@@ -173,6 +183,12 @@ def cut_off_in_an_orderly_stop() -> Record:
     return replace(record, hosts=[replace(host, stops=(Stop(100, 101),)) for host in record.hosts])
 
 
+def moved_without_a_copy() -> Record:
+    record = changed(good_day(), "db", 0, end_s=100, ended_by=EndedBy.CRASH, volumes={"*/data": "old"})
+    record = repeated(record, "db", 0, start_s=101, end_s=NEVER, volumes={"*/data": "new"})
+    return replace(record, moves=[MoveOrder(sent_s=99, volume="*/data")])
+
+
 LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.WORK_STARTS, lambda: never_started(good_day(), "gang")),
     (Promise.WORK_STARTS, idle_beside_a_planned_start),
@@ -204,6 +220,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.GANGS_HOLD, lambda: edited(good_day(), of(good_day(), "gang")[:1])),
     (Promise.PLACEMENT_HOLDS, lambda: changed(good_day(), "web", 1, host=of(good_day(), "web")[0].host)),
     (Promise.PLACEMENT_HOLDS, lambda: changed(full_day(), "second", 0, start_s=of(full_day(), "first")[0].end_s - 10)),
+    (Promise.MOVES_KEEP_DATA, moved_without_a_copy),
     (Promise.SICK_HOSTS_REST, lambda: sick_between(full_day(), 20, 200)),
     (Promise.STATUS_TELLS, lambda: sick_between(good_day(), 100, 300)),
     (Promise.ALL_COMES_BACK, lambda: changed(good_day(), "dropped", 0, end_s=NEVER)),

@@ -40,8 +40,11 @@ class Exemption(enum.Enum):
     """
 
     # Why work may wait beside free room.
-    PLANNED_START = "work/queue.md", "Later jobs may pass it only if they end before that time, or fit beside it."
-    ROOM_IS_KEPT = "work/services.md", "A copy that has run **owns its room**"
+    PLANNED_START = (
+        "work/queue.md",
+        "Later jobs may pass the planned job only if they end before that time, or fit beside the planned job.",
+    )
+    ROOM_IS_KEPT = "work/services.md", "A copy that has run **keeps its resources**"
     GOES_BEFORE_REPLACEMENTS = "work/services.md", "Only a role below its guarantee, or a higher priority, goes earlier"
     HAS_MORE = "work/elastic.md", "If fair share does not put you first, that happens when your job is overdue"
     GUARANTEE_IS_KEPT = "operate/quotas.md", "An unused guarantee stays idle"
@@ -52,9 +55,9 @@ class Exemption(enum.Enum):
     OUTLASTS_HOST = "operate/ephemeral.md", "no task whose time limit reaches beyond its end"
     USER_LIMIT = "operate/quotas.md", "Her further jobs wait, even while the cluster is idle."
     MAXIMUM_TIME = "operate/quotas.md", "A waiting job above a new maximum waits until you `update` it"
-    FAILING_HOST = "operate/monitoring.md", "keeps that job away from it"
-    AWAITS_LOST_COPY = "work/services.md", "With this key it is replaced only when the host is back"
-    KEEPS_FAILING = "work/services.md", "A copy that has kept failing for ten minutes gives its room up"
+    FAILING_HOST = "operate/monitoring.md", "keeps that job away from the host"
+    AWAITS_LOST_COPY = "work/services.md", "With `at_most_one = true`, the copy is replaced only when the host is back"
+    KEEPS_FAILING = "work/services.md", "A copy that has kept failing for ten minutes gives its resources up"
     NEEDS_LASTING_HOST = "work/services.md", "Such a service uses no [ephemeral host]"
     SUSPECTS_NETWORK = (
         "operate/recovery.md",
@@ -78,22 +81,31 @@ class Exemption(enum.Enum):
     HOST_IS_STOPPED = "operate/maintenance.md", "Each task gets its own `stop_signal` and `kill_grace`"
     GPU_HAS_GONE = "operate/health.md", "a task whose own card has been missing for a minute is stopped"
     HOST_LEAVES = "operate/ephemeral.md", "tasks get their warning signals and are stopped"
-    LAUNCH_HAS_FAILED = "operate/pools.md", "One that fails or does not join is terminated."
+    LAUNCH_HAS_FAILED = "operate/pools.md", "A host that fails to launch or does not join is terminated."
     HOST_STAYED_AWAY = "operate/pools.md", "is terminated, with its tasks, after it has been away for `boot_timeout`"
-    UNHEALTHY = "work/services.md", "A failing **health check** kills it, and it is replaced."
-    UPDATE = "work/services.md", "an old one stops only when its replacement"
+    UNHEALTHY = "work/services.md", "When the **health check** fails, the copy is killed and replaced."
+    UPDATE = "work/services.md", "An old copy stops only when its replacement"
     STOP_FIRST = "work/services.md", 'if two copies cannot run side by side, set `order = "stop-first"`'
-    FAILED_UPDATE = "work/services.md", "If the new version fails, the service returns to the last good one by itself"
+    FAILED_UPDATE = (
+        "work/services.md",
+        "If the new version fails, the service returns to the last good version by itself",
+    )
     ADDRESS_HAS_MOVED = "work/configuration.md", "a service restarts copy by copy"
     SCALED_DOWN = "work/services.md", "Scaling down stops unready copies first"
     REPLACED = "operate/recovery.md", "A task is stopped at its host's return only if its replacement was launched"
-    DISTANCE_IS_TAKEN = "operate/recovery.md", "or if it is a service's copy that would now break a distance"
+    DISTANCE_IS_TAKEN = "operate/recovery.md", "or if it is a service's copy that would now break a constraint"
     FOR_GUARANTEE = "operate/quotas.md", "The waiting task is within its role's guarantee but fits nowhere."
     FOR_PRIORITY = "operate/quotas.md", "The victim has a lower priority in the same role"
-    FOR_FAIR_SHARE = "work/elastic.md", "A task yields to another role, or another user of its role"
+    FOR_FAIR_SHARE = "work/elastic.md", "A preemptible task is stopped for another role, or another user of its role"
     FOR_REPLACEMENT = "work/services.md", "may take the room of [preemptible work](elastic.md) at once"
-    FOR_OWN_JOB = "work/elastic.md", "A service also yields in this way to the other jobs of its own user."
-    FOR_OVERDUE = "work/elastic.md", "Any such work yields room for one task or gang of a job that is overdue"
+    FOR_OWN_JOB = (
+        "work/elastic.md",
+        "A service's extra copies are also stopped in this way for the other jobs of the same user.",
+    )
+    FOR_OVERDUE = (
+        "work/elastic.md",
+        "Any preemptible work gives up room for a single task or gang of a job that is overdue",
+    )
     REVOKED = "operate/quotas.md", "When the regular tasks need their share back, the agent kills revocable ones"
     SCHEDULER_GAVE_UP = "reference/job-files.md", "How long the tasks keep running if its scheduler keeps failing."
 

@@ -23,7 +23,7 @@ _MAX_ITEMS = 3
 def _of_type(kind: inspect.Type) -> st.SearchStrategy[Any]:
     match kind:
         case inspect.IntType():
-            return _INTEGER
+            return _INTEGER if kind.ge is None else st.integers(kind.ge, 2**63 - 1)
         case inspect.FloatType():
             return st.floats(allow_nan=False)
         case inspect.StrType():

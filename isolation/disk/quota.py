@@ -141,7 +141,7 @@ def _why(error: OSError) -> str:
         return "this kernel has no quotactl_fd(2) or no quotas: Linux 5.14 with CONFIG_QUOTA is needed"
     if error.errno in (errno.ENOSYS, errno.ESRCH, errno.ENOTTY, errno.EOPNOTSUPP, errno.ENODEV, errno.EINVAL):
         return (
-            "its file system does not count projects: use ext4 (mkfs -O project,quota) or XFS, mounted with 'prjquota'"
+            "the file system has no project quotas: use ext4 (mkfs -O project,quota) or XFS, mounted with 'prjquota'"
         )
     if error.errno in (errno.EPERM, errno.EACCES):
         return "only root may read and set project quotas"

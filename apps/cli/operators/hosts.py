@@ -158,7 +158,10 @@ def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
             return None
         if host["state"] == "unreachable":
             raise InvalidInput(f"{name} is unreachable, so tasks may still run there; it is drained when it returns")
-        left = f"{sum(row['tasks'] for row in holders)} tasks left" if host["state"] == "active" else host["state"]
+        count = sum(row["tasks"] for row in holders)
+        left = "1 task left" if count == 1 else f"{count} tasks left"
+        if host["state"] != "active":
+            left = host["state"]
         if RESULTS in losses:
             left += ", saving output files"
         text = "\n".join((f"{name}: {left}", *map(holder_text, holders)))

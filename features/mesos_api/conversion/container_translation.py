@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_ID_CHARS
@@ -136,6 +136,11 @@ def port_mappings_of(network: Json) -> tuple[PortMapping, ...]:
     )
 
 
+def _port_mapping_json(mapping: PortMapping) -> Json:
+    """Mesos has no field for the host's address."""
+    return {"host_port": mapping.host_port, "container_port": mapping.container_port, "protocol": mapping.protocol}
+
+
 def _group_volume_of(info: Json) -> GroupVolume | None:
     source = info.get("source", {}).get("sandbox_path", {})
     if source.get("type") != "PARENT":
@@ -192,7 +197,7 @@ def container_json(spec: ContainerSpec) -> Json:
     if spec.dropped_capabilities:
         kept = {"capabilities": list(capabilities.remaining(spec.dropped_capabilities))}
         found["linux_info"] = {"bounding_capabilities": kept}
-    ports = {"port_mappings": list(map(asdict, spec.ports))}
+    ports = {"port_mappings": list(map(_port_mapping_json, spec.ports))}
     if spec.type == "docker":
         network = "BRIDGE" if spec.network == "own" else spec.network.upper()
         docker = {"image": spec.image, "network": network, "force_pull_image": spec.pull == "always", **ports}

@@ -198,6 +198,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "jobs-repeat-nothing",
         "lent-resources-return",
         "links-work-once",
+        "no-address-leads-to-a-stranger",
         "no-command-twice",
         "no-volume-is-lost",
         "invitations-are-not-overused",

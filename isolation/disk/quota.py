@@ -140,9 +140,7 @@ def _why(error: OSError) -> str:
     if error.errno == errno.ENOSYS and not _kernel_has_quotas():
         return "this kernel has no quotactl_fd(2) or no quotas: Linux 5.14 with CONFIG_QUOTA is needed"
     if error.errno in (errno.ENOSYS, errno.ESRCH, errno.ENOTTY, errno.EOPNOTSUPP, errno.ENODEV, errno.EINVAL):
-        return (
-            "the file system has no project quotas: use ext4 (mkfs -O project,quota) or XFS, mounted with 'prjquota'"
-        )
+        return "the file system has no project quotas: use ext4 (mkfs -O project,quota) or XFS, mounted with 'prjquota'"
     if error.errno in (errno.EPERM, errno.EACCES):
         return "only root may read and set project quotas"
     return error.strerror or str(error)

@@ -360,6 +360,19 @@ class Weigh(Step, frozen=True):
     role: str = "*"
 
 
+class FormTeam(Step, frozen=True):
+    """An operator gives a role to some users. From then on, a user outside all teams can run nothing.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        role: The team's name and role.
+        members: The users in the team.
+    """
+
+    role: str
+    members: tuple[str, ...]
+
+
 class SetQuota(Step, frozen=True):
     """An operator sets a role's guarantee and limit of cpus; 0: none.
 
@@ -437,7 +450,7 @@ OfHosts = (
     | FallSick
     | OfPools
 )
-OfOperators = KillTask | Weigh | SetQuota | SetTimeLimit | Transfer | AskStatus
+OfOperators = KillTask | Weigh | FormTeam | SetQuota | SetTimeLimit | Transfer | AskStatus
 OfPrograms = DoChores | Reserve | RunCommands | UseActors | UseRegistry | Intrude
 AnyStep = OfUsers | OfHosts | OfOperators | OfPrograms
 

@@ -305,10 +305,11 @@ def daemon(dice: Dice, name: str, role: str) -> File:
     return file | {"every_host": True, "kill_grace": 2}
 
 
-def resources(cpus: int, gpus: int = 0, licences: int = 0) -> str:
+def resources(cpus: int, gpus: int = 0, licences: int = 0, disk_mib: int = 1_024) -> str:
     """The text of `--resources` for a host."""
     rare = {"gpus": gpus, LICENCE: licences}
-    return ";".join([f"cpus:{cpus};mem:4096;disk:1024;ports:[1000-1099]", *(f"{n}:{a}" for n, a in rare.items() if a)])
+    usual = f"cpus:{cpus};mem:4096;disk:{disk_mib};ports:[1000-1099]"
+    return ";".join([usual, *(f"{name}:{amount}" for name, amount in rare.items() if amount)])
 
 
 def pool(dice: Dice, name: str) -> File:

@@ -7,10 +7,12 @@ import random
 from ..runs.trial import Trial
 from ..world.plan import Plan
 from .days import draw_day
+from .drills import draw_drill
 from .storms import draw_storm
 
+SEEDS_PER_DRILL = 6
 STORM_SHARE = 0.3
-"""The share of the seeds that are storms. The others are busy days."""
+"""The share of the other seeds that are storms. The rest are busy days."""
 
 
 def draw_trial(seed: int) -> tuple[Trial, Plan]:
@@ -22,7 +24,10 @@ def draw_trial(seed: int) -> tuple[Trial, Plan]:
     Args:
         seed: Determines every random choice.
     """
-    if random.Random(f"kind {seed}").random() < STORM_SHARE:
+    if seed % SEEDS_PER_DRILL == 0:
+        trial = draw_drill(seed, turn=seed // SEEDS_PER_DRILL)
+    elif random.Random(f"kind {seed}").random() < STORM_SHARE:
         return draw_storm(seed)
-    trial = draw_day(seed)
+    else:
+        trial = draw_day(seed)
     return trial, Plan.of(trial.faults)

@@ -133,7 +133,7 @@ def _job_sentences(job: ExplainedJob, is_content: bool, quota: str) -> Iterator[
         yield f"The job has {queue_text(job['queue'], time.time())}."
     yield from _progress(job, is_content)
     if hosts := job.get("kept_on"):
-        yield f"Room is kept for the service's copies that are down or being updated, on {_name_hosts(hosts)}."
+        yield f"Room is kept for the service's copies that are down, being updated or moving, on {_name_hosts(hosts)}."
     if unexplained := job.get("unexplained_hosts"):
         yield f"The hosts below are a sample; --all also looks at the other {unexplained:,}."
     if quota:

@@ -61,10 +61,11 @@ ORDERS: dict[str, type[AnyStep] | None] = {
     "ChangeMaintenance": workload.PlanMaintenance,
     "ChangeResources": workload.ReserveResources,
     "MoveVolume": workload.MoveVolume,
+    "ChangeAccess": workload.FormTeam,
     "ApplyPool": workload.ApplyPool,
     "RemovePool": workload.RemovePool,
     # These decide who may do what. The invariants of access check them.
-    **dict.fromkeys(("TakeOverJob", "ChangeAccess", "PutSecret", "RemoveSecret", "Invite", "RevokeKeys")),
+    **dict.fromkeys(("TakeOverJob", "PutSecret", "RemoveSecret", "Invite", "RevokeKeys")),
     **dict.fromkeys(("SetHttpSecret", "SignIn")),
 }
 """Each order that an operator can give -> the step that sends it, or None if it has no effect on scheduling."""

@@ -1,4 +1,4 @@
-"""Outages that drawn days seldom have, each under the name of the planted bug that it exposes."""
+"""Small outages, each under the name of the planted bug that it exposes."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Draws a drill: a few jobs, and one mishap or order that is aimed at them.
 
-A busy day draws its jobs and its mishaps apart, so a mishap seldom meets the work that it could harm. A drill draws both
-together, with random sizes and times. It is also several times cheaper than a day.
+A busy day draws its jobs and its mishaps apart, so a mishap seldom meets the work that it could harm. A drill draws
+both together, with random sizes and times. It is also several times cheaper than a day.
 """
 
 from __future__ import annotations

@@ -463,7 +463,7 @@ class Launches(TermPart):
     ) -> _Outcome:
         """Like `_launch`, but drop the tasks beyond their owner's limits. A group is dropped whole, and so is a launch
         that would outlast its host, or pass its cordon."""
-        if not grant.agent.ready and not _borrow_volumes(tasks):
+        if grant.agent.cordon is not None and not grant.agent.ready and not _borrow_volumes(tasks):
             refusal = f"{grant.agent.info.hostname} is cordoned, and takes only tasks that mount one of its volumes"
             self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.INVALID_OFFERS, refusal), tasks)
             return _Outcome(len(tasks), refusal)

@@ -41,7 +41,7 @@ _CURSOR = "cursor"
 _RUN = "run/"
 
 
-class CronCursor(msgspec.Struct):
+class Cursor(msgspec.Struct):
     """The progress of a cron job. All scheduled times up to `handled_s` have been handled."""
 
     handled_s: int
@@ -49,7 +49,7 @@ class CronCursor(msgspec.Struct):
     suspended: bool = False
 
 
-class CronRun(msgspec.Struct):
+class Run(msgspec.Struct):
     """One run. `framework_id` is empty until its batch exists, and `outcome` until the run has ended."""
 
     number: int
@@ -74,11 +74,11 @@ class Cron(Framework):
         self.roles = (spec.role,)  # it takes no offers, but the role decides who may create and see it
         self._make_schedule = make_schedule
         self._set_spec(spec)
-        self.cursor = CronCursor(0)
+        self.cursor = Cursor(0)
         #: number -> run, oldest first
-        self.runs: dict[int, CronRun] = {}
+        self.runs: dict[int, Run] = {}
         #: operation id -> the run that the unanswered submission or teardown belongs to
-        self._orders: dict[str, CronRun] = {}
+        self._orders: dict[str, Run] = {}
         #: run number -> when the master last reported its batch as not ended
         self._seen_s: dict[int, float] = {}
         #: run number -> since when the master has reported its batch as not started
@@ -96,11 +96,11 @@ class Cron(Framework):
         if _SPEC in self.kept:
             self._set_spec(cron_spec(json.loads(self.kept[_SPEC])))
 
-        runs = [msgspec.json.decode(data, type=CronRun) for key, data in self.kept.items() if key.startswith(_RUN)]
+        runs = [msgspec.json.decode(data, type=Run) for key, data in self.kept.items() if key.startswith(_RUN)]
         self.runs = {run.number: run for run in sorted(runs, key=lambda run: run.number)}
 
         if _CURSOR in self.kept:
-            self.cursor = msgspec.json.decode(self.kept[_CURSOR], type=CronCursor)
+            self.cursor = msgspec.json.decode(self.kept[_CURSOR], type=Cursor)
         else:
             self._advance_cursor()
 
@@ -111,7 +111,7 @@ class Cron(Framework):
         if self.connected:
             self._poll()
 
-    def active(self) -> list[CronRun]:
+    def active(self) -> list[Run]:
         """Return the runs that have not ended, oldest first."""
         return [run for run in self.runs.values() if not run.outcome]
 
@@ -172,7 +172,7 @@ class Cron(Framework):
 
     # -- the batches --------------------------------------------------------------------------------------------------
 
-    def _submit(self, run: CronRun) -> None:
+    def _submit(self, run: Run) -> None:
         operation_id = f"run-{self.framework_id}-{run.number}"
         if operation_id not in self._orders:
             self._orders[operation_id] = run
@@ -182,7 +182,7 @@ class Cron(Framework):
             submission = Submission("batch", data, {CRON_LABEL: self.framework_id})
             self.send_order(submission.message(operation_id, Batch(batch_spec(data))))
 
-    def _tear_down(self, run: CronRun) -> None:
+    def _tear_down(self, run: Run) -> None:
         operation_id = OperationId(f"replace-{run.number}")
         if operation_id not in self._orders:
             self._orders[operation_id] = run
@@ -225,7 +225,7 @@ class Cron(Framework):
         if self.active() != before:
             self.set_timer("poll", 0)
 
-    def _replace_if_unstarted(self, run: CronRun, row: JobRow) -> None:
+    def _replace_if_unstarted(self, run: Run, row: JobRow) -> None:
         """Let a new run take the place of an outdated one that has started no task: it may never fit on a host."""
         progress = row.get("progress")
         if progress is None or row.get("tasks") or any(progress[name] for name in ("running", "done", "failed")):
@@ -249,18 +249,18 @@ class Cron(Framework):
     def _store_cursor(self) -> None:
         self.persist(_CURSOR, msgspec.json.encode(self.cursor))
 
-    def _store(self, run: CronRun) -> None:
+    def _store(self, run: Run) -> None:
         self.persist(f"{_RUN}{run.number}", msgspec.json.encode(run))
 
-    def _new_run(self, scheduled_s: int, manual: bool = False) -> CronRun:
-        run = CronRun(self.cursor.next_run, scheduled_s, manual)
+    def _new_run(self, scheduled_s: int, manual: bool = False) -> Run:
+        run = Run(self.cursor.next_run, scheduled_s, manual)
         self.runs[run.number] = run
         self.cursor.next_run += 1
         self._store_cursor()
         self._store(run)
         return run
 
-    def _end_run(self, run: CronRun, outcome: str, ended_s: int = 0) -> None:
+    def _end_run(self, run: Run, outcome: str, ended_s: int = 0) -> None:
         run.outcome = outcome
         run.ended_s = ended_s or int(self.now_s)
         self._seen_s.pop(run.number, None)

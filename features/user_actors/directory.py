@@ -52,7 +52,7 @@ _COMMIT = "n/"
 _TOKENS = "tokens"
 
 
-class StoredActor(msgspec.Struct, omit_defaults=True, kw_only=True):
+class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
     """The stored part of an actor."""
 
     name: str
@@ -95,9 +95,7 @@ class Directory:
         self._records = dict(kept)
         self._persist = persist
         self._size_bytes = sum(record_bytes(key, value) for key, value in kept.items())
-        stored = (
-            msgspec.msgpack.decode(data, type=StoredActor) for key, data in kept.items() if key.startswith(_ENTRY)
-        )
+        stored = (msgspec.msgpack.decode(data, type=Entry) for key, data in kept.items() if key.startswith(_ENTRY))
         self.entries = {entry.name: entry for entry in sorted(stored, key=lambda entry: entry.order)}
         self.launched = {entry.task_id: entry for entry in self.entries.values() if entry.agent_id}
         """Task id -> entry, for the current incarnations."""
@@ -197,9 +195,7 @@ class Directory:
             self._ended.pop(name, None)
             old = self.entries.pop(name, None)
             self._order += 1
-            new = StoredActor(
-                name=name, life=order.token[:8], order=self._order, spec=spec, code=code, modules=order.modules
-            )
+            new = Entry(name=name, life=order.token[:8], order=self._order, spec=spec, code=code, modules=order.modules)
             new.program = self.launched[spec.owner].program if spec.owner in self.launched else spec.owner
             new.requirements = requirements
             if old is not None:
@@ -228,7 +224,7 @@ class Directory:
             raise Unavailable(f"the actor {name} is still stopping")
         return old is None or not old.is_wanted
 
-    def _is_orphaned(self, entry: StoredActor) -> bool:
+    def _is_orphaned(self, entry: Entry) -> bool:
         """Whether an ancestor is ending, so that the actor is about to be stopped."""
         parent = self.launched.get(entry.spec.owner)
         while parent is not None and not parent.fate:
@@ -252,7 +248,7 @@ class Directory:
 
     # -- incarnations -------------------------------------------------------------------------------------------------
 
-    def startable(self, now_s: float) -> list[StoredActor]:
+    def startable(self, now_s: float) -> list[Entry]:
         """Return the actors that need an incarnation now, in the order of their spawning."""
         restarting = {entry.spec.group for entry in self.launched.values() if entry.fate == "restart"}
         return [
@@ -262,7 +258,7 @@ class Directory:
             if self._not_before_s.get(entry.name, 0) <= now_s
         ]
 
-    def replaceable(self, now_s: float) -> list[StoredActor]:
+    def replaceable(self, now_s: float) -> list[Entry]:
         """Return the actors that are away, and whose next incarnation may start where there is room."""
         entries = (self.launched[task_id] for task_id in self.away)
         restarting = (entry for entry in entries if entry.spec.restart != "temporary")
@@ -274,7 +270,7 @@ class Directory:
         delayed = (self._not_before_s.get(entry.name, 0) for entry in idle)
         return min((at_s for at_s in delayed if at_s > now_s), default=None)
 
-    def launch(self, entry: StoredActor, agent_id: str, hostname: str, executor_id: str, resources: Resources) -> None:
+    def launch(self, entry: Entry, agent_id: str, hostname: str, executor_id: str, resources: Resources) -> None:
         """Record where the actor's next incarnation runs. `resources` are those of the executor itself."""
         entry.executor_resources = resources
         entry.agent_id = agent_id
@@ -285,7 +281,7 @@ class Directory:
         self.waits_for.pop(entry.name, None)
         self._save(entry)
 
-    def environment_of(self, entry: StoredActor) -> Environment:
+    def environment_of(self, entry: Entry) -> Environment:
         """Return the environment of an actor that is wanted or running."""
         return Environment(entry.spec.environment, entry.spec.image, self._records.get(_CODE + entry.requirements, b""))
 
@@ -326,7 +322,7 @@ class Directory:
         )
         return frames.Grant(message.task_id, message.sent_s, commit, start)
 
-    def _execute_for(self, parent: StoredActor, order: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
+    def _execute_for(self, parent: Entry, order: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
         if isinstance(order, frames.Spawn):
             spec = msgspec.structs.replace(order.spec, owner=order.spec.owner and parent.task_id)
             description, image, requirements = self.environment_of(parent)
@@ -338,7 +334,7 @@ class Directory:
             return frames.Done(parent.task_id, order.token, str(error), isinstance(error, Unavailable))
         return frames.Done(parent.task_id, order.token)
 
-    def _commit(self, entry: StoredActor, report: frames.Report) -> str:
+    def _commit(self, entry: Entry, report: frames.Report) -> str:
         """Store a commit, or return why there is no room for it."""
         sizes = self._state[entry.name]
         prefix = f"{_STATE}{entry.name}/"
@@ -374,7 +370,7 @@ class Directory:
         self._settle(entry)
         self._stop(frames.Stop("", owner=task_id), f"its parent {entry.name} has ended")
 
-    def _supervise(self, entry: StoredActor, state: TaskState, now_s: float) -> None:
+    def _supervise(self, entry: Entry, state: TaskState, now_s: float) -> None:
         spec = entry.spec
         members = self._members(entry.spec.group) or [entry]
         if state is TaskState.DROPPED:
@@ -414,12 +410,12 @@ class Directory:
         """Whether nothing would be lost, and no lease forgotten, if the supervisor ended."""
         return not any(entry.is_wanted or entry.agent_id or self._state[entry.name] for entry in self.entries.values())
 
-    def _members(self, group: str | None) -> list[StoredActor]:
+    def _members(self, group: str | None) -> list[Entry]:
         return (
             [entry for entry in self.entries.values() if entry.spec.group == group and entry.is_wanted] if group else []
         )
 
-    def _settle(self, entry: StoredActor) -> None:
+    def _settle(self, entry: Entry) -> None:
         """Save an entry, and delete the state of an actor that has ended for good."""
         if not entry.is_wanted and not entry.agent_id:
             entry.spec = msgspec.structs.replace(entry.spec, arguments=b"", env={})
@@ -450,7 +446,7 @@ class Directory:
             self._put(key, None)
         self._codes &= used
 
-    def _location(self, entry: StoredActor) -> Location:
+    def _location(self, entry: Entry) -> Location:
         name = entry.name
         address = self._addresses.get(entry.name)
         latest_task_id = ""
@@ -480,7 +476,7 @@ class Directory:
             f"most {MAX_NAMESPACE_BYTES} are allowed; stop other actors, or persist less"
         )
 
-    def _save(self, entry: StoredActor) -> None:
+    def _save(self, entry: Entry) -> None:
         self._put(_ENTRY + entry.name, encode(entry))
 
     def _put(self, key: str, value: bytes | None) -> None:
@@ -512,9 +508,7 @@ def _rules(spec: Spec) -> tuple[str, int, float]:
     return spec.strategy, spec.max_restarts, spec.period_s
 
 
-def _state_of(
-    entry: StoredActor, is_up: bool
-) -> Literal["pending", "starting", "running", "stopping", "stopped", "failed"]:
+def _state_of(entry: Entry, is_up: bool) -> Literal["pending", "starting", "running", "stopping", "stopped", "failed"]:
     if entry.agent_id:
         if entry.fate:
             return "stopping"

@@ -23,7 +23,7 @@ from ..calls.environment import BUILDING, Environment
 from ..calls.waits import host_sizes, size_error
 from ..jobs.service.copies import is_over
 from . import frames
-from .directory import Directory, StoredActor
+from .directory import Directory, Entry
 from .frames import Assignment, Name, encode
 
 WORKER_MODULE = "mesos_actor.actor_worker"
@@ -139,7 +139,7 @@ class ActorSupervisor(Framework):
             self.directory.waits_for.pop(entry.name, None)
             self.set_timer("act", 0)
 
-    def _note_absence(self, entry: StoredActor, reason: str, patience_ms: int) -> None:
+    def _note_absence(self, entry: Entry, reason: str, patience_ms: int) -> None:
         """Seek room for the actor's next incarnation. An actor that gets none waits for its host for a while."""
         self.directory.away[entry.task_id] = reason
         self.set_timer("act", 0)
@@ -150,7 +150,7 @@ class ActorSupervisor(Framework):
         """End an incarnation that is away."""
         self._on_ended(task_id, TaskState.UNREACHABLE, self.directory.away[task_id], is_confirmed=False)
 
-    def _waiting(self) -> list[StoredActor]:
+    def _waiting(self) -> list[Entry]:
         """The actors for which room is sought."""
         return [*self.directory.replaceable(self.now_s), *self.directory.startable(self.now_s)]
 
@@ -276,7 +276,7 @@ class ActorSupervisor(Framework):
         )
 
 
-def _shapes(entries: list[StoredActor]) -> list[tuple[tuple[Resources, tuple[str, ...], bool], int]]:
+def _shapes(entries: list[Entry]) -> list[tuple[tuple[Resources, tuple[str, ...], bool], int]]:
     """Count the actors by their resources, their constraints, and whether they are spread."""
     shapes = (
         (entry.spec.resources + WORKER_RESOURCES, entry.spec.constraints, bool(entry.spec.group)) for entry in entries
@@ -284,7 +284,7 @@ def _shapes(entries: list[StoredActor]) -> list[tuple[tuple[Resources, tuple[str
     return Counter(shapes).most_common(MAX_SHAPES)
 
 
-def _process_key(entry: StoredActor) -> object:
+def _process_key(entry: Entry) -> object:
     spec = entry.spec
     return entry.modules, spec.environment, spec.image, spec.lane_ports, frozenset(spec.env.items())
 
@@ -299,9 +299,9 @@ class _Site:
         self._carried_bytes = 0
         self._members: Counter[str | None] = Counter()
         #: What actors must have in common to share a worker -> an actor in such a worker.
-        self._shared: dict[object, StoredActor] = {}
+        self._shared: dict[object, Entry] = {}
 
-    def note(self, entry: StoredActor, has_worker: bool) -> None:
+    def note(self, entry: Entry, has_worker: bool) -> None:
         """Count an actor on this agent."""
         self._members[entry.spec.group] += entry.spec.group is not None
         if entry.spec.shared and has_worker:
@@ -311,7 +311,7 @@ class _Site:
         """Lower is better: members of a group avoid each other, and then the most free cpus win."""
         return self._members[group], -self._free.scalar("cpus")
 
-    def has_room_for(self, entry: StoredActor) -> bool:
+    def has_room_for(self, entry: Entry) -> bool:
         """Whether the actor would fit here."""
         if first_unmet(map(parse_constraint, entry.spec.constraints), self.offer):
             return False
@@ -319,7 +319,7 @@ class _Site:
         needed = entry.spec.resources if has_worker else entry.spec.resources + WORKER_RESOURCES
         return self._free.take(needed) is not None
 
-    def place(self, entry: StoredActor, directory: Directory) -> str:
+    def place(self, entry: Entry, directory: Directory) -> str:
         """Add the task of the actor's next incarnation, or return why it does not fit."""
         spec = entry.spec
         offer = self.offer

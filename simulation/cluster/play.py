@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from ...actors.sharing.teams import teams_of
 from ...protocol.errors import ConfigError
-from ...protocol.ids import FrameworkId, OperationId, Role, TaskId, node_of
+from ...protocol.ids import FrameworkId, OperationId, Principal, Role, TaskId, node_of
 from ...protocol.messages.access import AccessRule, ApplyTeams, ChangeAccess, Teams
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import KillByOperator, Query, SetRoleWeight
@@ -138,7 +138,8 @@ class Play:
             case workload.Weigh():
                 ask(lambda operation_id: SetRoleWeight(operation_id, Role(step.role), step.weight_milli))
             case workload.FormTeam():
-                team = AccessRule(f"@{step.role}", members=step.members, users=(":own",), roles=(step.role,))
+                members = tuple(map(Principal, step.members))
+                team = AccessRule(f"@{step.role}", members=members, users=(":own",), roles=(Role(step.role),))
                 ask(lambda operation_id: ChangeAccess(operation_id, (team,)))
             case workload.SetQuota(by_file=True) if leader := self._sim.leading():
                 ask(partial(_order_file_with, teams_of(leader.cluster), step.quota()))

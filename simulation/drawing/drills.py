@@ -156,6 +156,7 @@ def draw_drill(seed: int, turn: int) -> Trial:
     drill = _Drill(random.Random(f"drill {seed}"))
     DRILLS[turn % len(DRILLS)](drill)
     drill.work.append(workload.AskStatus((LENGTH_S - 10) * SECOND_US))
+    drill.faults.sort(key=lambda fault: fault.at_us)
 
     machine = Machine(resources=resources(drill.cpus, disk_mib=drill.disk_mib), invited=drill.rng.random() < 0.5)
     return Trial(
@@ -163,6 +164,6 @@ def draw_drill(seed: int, turn: int) -> Trial:
         shape=Shape(masters=1, agents=0, machines=(machine,) * drill.hosts, boot_s=10),
         bad_us=LENGTH_S * SECOND_US,
         work=tuple(sorted(drill.work, key=lambda step: step.at_us)),
-        faults=tuple(sorted(drill.faults, key=lambda fault: fault.at_us)),
+        faults=tuple(drill.faults),
         cancels_jobs=True,
     )

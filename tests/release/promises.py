@@ -27,13 +27,13 @@ from mesos_actor.apps.daemon import config
 from mesos_actor.features.calls import lane
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
-from mesos_actor.features.jobs.cron import CronCursor, CronRun
+from mesos_actor.features.jobs.cron import Cursor, Run
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.service.copies import Copy, Desired, Former, Trial
 from mesos_actor.features.jobs.service.desired import Revision
 from mesos_actor.features.slurm.request import Request as SlurmRequest
 from mesos_actor.features.user_actors import frames
-from mesos_actor.features.user_actors.directory import StoredActor
+from mesos_actor.features.user_actors.directory import Entry
 from mesos_actor.isolation.disk.isolator import DiskRecord
 from mesos_actor.isolation.network.plan import Endpoint
 from mesos_actor.isolation.output.files import Layout
@@ -58,15 +58,15 @@ REGISTRY = (Identity, Header, EntryRecord, VoteRecord, Snapshot, Image, Proposal
 JOBS = (
     Submission,
     InstanceRecord,
-    CronCursor,
-    CronRun,
+    Cursor,
+    Run,
     Copy,
     Desired,
     Former,
     Trial,
     Revision,
     SlurmRequest,
-    StoredActor,
+    Entry,
 )
 CONTAINERS = (ExecContext, Assigned, DiskRecord, Endpoint, Layout)
 

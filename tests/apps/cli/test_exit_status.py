@@ -31,6 +31,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "volume create": ("name", "--host", "host", "--role", "eng", "--size", "1"),
     "volume resize": ("name", "--size", "1"),
     "volume destroy": ("name",),
+    "volume move": ("name", "--to", "host"),
     **dict.fromkeys(("attach", "forward", "cancel", "show", "hold", "release", "requeue"), ("task",)),
     "update": ("job", "--priority", "1"),
     "signal": ("task", "HUP"),

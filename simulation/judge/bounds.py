@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from .facts import IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, PATIENCE_S, Facts, is_within
 from .files import Group, ServiceFile, Shape, seconds
 from .outages import RECOVERY_S
-from .promises import Breach, Promise
-from .record import NEVER, Host, Job, Process
+from .promises import Breach, Exemption, Promise
+from .record import NEVER, Host, Job, JobOrder, Process
 
 SLOW_CLOCK = 1.1
 """How much longer than asked a timer may take in true time, since a host's clock may run slow."""
@@ -213,7 +213,8 @@ def _default_limit_s(facts: Facts, job: Job) -> float:
 def _check_leftovers(facts: Facts, job: Job) -> Iterator[Breach]:
     """A job's processes end with the job, with its parent, and when somebody has been told that they are killed."""
     parent = facts.job_with_id.get(job.file.parent)
-    orders = [order for order in job.orders if order.verb in ("cancel", "remove")]
+    orders = [order for order in job.orders if order.verb == "cancel"]
+    orders += (order for order in job.orders if order.verb == "remove" and not _withdrawal_of(job, order))
     over_s = min(job.ended_s, parent.ended_s if parent else NEVER, *(order.done_s for order in orders))
     kills = {order.task_id: order.done_s for order in job.orders if order.verb == "kill"}
     for process in facts.of_job[job] if over_s < NEVER or kills else ():
@@ -227,3 +228,9 @@ def _check_leftovers(facts: Facts, job: Job) -> Iterator[Breach]:
             text = f"{facts.instance_of[process]} runs on at {process.host}, although it was ended at {since_s:.0f} s"
             yield Breach(Promise.ALL_COMES_BACK, due_s, text)
             return
+
+
+def _withdrawal_of(job: Job, removal: JobOrder) -> Exemption | None:
+    """Whether the service has accepted a file after this order."""
+    is_applied = any(version.sent_s > removal.sent_s and version.done_s < NEVER for version in job.versions)
+    return Exemption.APPLIED_AGAIN if is_applied else None

@@ -101,6 +101,8 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
         is_due = cordon.deadline_s < NEVER and (cordon.deadline_s - warning_s <= time_s or facts.has_wrong_clock())
         if is_due and (is_replaced or not _must_be_replaced_first(facts, process)):
             return Exemption.DRAIN
+        if is_due and process.ordered_s < process.start_s + IN_FLIGHT_S:
+            return Exemption.NOT_READY_YET
 
     is_shrinking = "pool" in host.attributes and facts.is_pool_shrinking(host.attributes["pool"], time_s)
     is_daemon = facts.is_daemon(process)  # it does not keep an idle host

@@ -77,6 +77,7 @@ class Exemption(enum.Enum):
     HELPERS_FATE = "work/services.md", "the main task is stopped and has FAILED"
     PARENT_HAS_ENDED = "work/elastic.md", "Any job can also be cancelled at another's end"
     DRAIN = "operate/maintenance.md", "A **drain** also moves the running ones away."
+    NOT_READY_YET = "operate/maintenance.md", "A copy that is not ready yet serves nobody"
     VOLUME_MOVES = "work/volumes.md", "The tasks that use the volume are stopped"
     HOST_IS_STOPPED = "operate/maintenance.md", "Each task gets its own `stop_signal` and `kill_grace`"
     GPU_HAS_GONE = "operate/health.md", "a task whose own card has been missing for a minute is stopped"
@@ -111,6 +112,7 @@ class Exemption(enum.Enum):
 
     # Why finished work may run again.
     END_WAS_NOT_HEARD = "work/batches.md", "A host that is only cut off may still be running the first attempt"
+    APPLIED_AGAIN = "work/services.md", "the old service goes on instead"
     GANG_RUNS_AGAIN = "work/gangs.md", "All ranks run again, whatever the others exited with."
 
     def __init__(self, page: str, sentence: str) -> None:

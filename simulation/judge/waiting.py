@@ -92,13 +92,22 @@ def _possible_plans(room: Room, from_s: float) -> Iterator[_Plan]:
     # Room may be kept on any host, also one that is about to open, and in a quota.
     hosts = [host for host in facts.record.hosts if host.since_s <= room.time_s < host.gone_s]
     later = room.without(passing).with_hosts(hosts)
+    plans = []
+    fitting = []
     for job in facts.record.jobs:
         for request in possible_requests(facts, job, from_s, room.time_s):
             is_foreseeable = request.shape.is_foreseeable and not request.workers
-            if is_foreseeable and (room.fits(request) or not later.has_space(request)):
-                continue
-            is_on_hosts = is_foreseeable and not facts.record.quotas
-            yield _Plan(job, request.shape.name, set(later.hosts_for(request) if is_on_hosts else hosts))
+            if is_foreseeable and room.fits(request):
+                fitting.append(request)
+            elif not is_foreseeable or later.has_space(request):
+                is_on_hosts = is_foreseeable and not facts.record.quotas
+                plans.append(_Plan(job, request.shape.name, set(later.hosts_for(request) if is_on_hosts else hosts)))
+    yield from plans
+
+    # A job that fits only into room that is kept for another job waits too, and so may have a planned start elsewhere.
+    for request in fitting:
+        if _excuse_by_plans(room, request, plans):
+            yield _Plan(request.job, request.shape.name, set(later.hosts_for(request)))
 
 
 def _excuse_by_plans(room: Room, request: Request, plans: list[_Plan]) -> Exemption | None:

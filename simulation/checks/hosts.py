@@ -164,7 +164,7 @@ class CordonsAreRespected(ClusterInvariant):
         if isinstance(message, RunTasks):
             borrows = any(mount.borrowed for launched in message.tasks for mount in launched.mounts)
             is_forced = agent.drain is not None and agent.drain.force
-            if is_forced or (agent.cordon is not None and not borrows):
+            if agent.down or is_forced or (agent.cordon is not None and not borrows):
                 self.fail_later(f"{host} launches {task.task_id} on {agent.agent_id}, which is cordoned")
         elif message.killed_by == DRAIN and (task.framework_id, task.task_id) not in self._evicted:
             self._evicted.add((task.framework_id, task.task_id))

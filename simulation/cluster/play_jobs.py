@@ -54,6 +54,10 @@ class Jobs:
         answer = self._sim.clients.answer(job.submission) if job.submission else None
         return FrameworkId(answer.data.decode() if answer is not None and answer.ok else "")
 
+    def _is_refused(self, job: PlayedJob) -> bool:
+        answer = self._sim.clients.answer(job.submission) if job.submission else None
+        return answer is not None and not answer.ok
+
     def unconfirmed(self) -> Iterator[str]:
         """Yield the names of the jobs whose submission has no answer yet."""
         submitted = (job for job in self.all if job.submission is not None)
@@ -100,6 +104,8 @@ class Jobs:
         self, step: workload.RunJob, others: dict[str, PlayedJob], operation_id: OperationId
     ) -> Message | None:
         """Put ids in place of the names of other jobs, as `submit` does. Returns None while one is unknown."""
+        # A refused job never gets an id, so the user submits without naming that job.
+        others = {name: other for name, other in others.items() if not self._is_refused(other)}
         file = dict(step.file)
         references = [text.partition(":") for text in file.pop("after", ())] if step.kind == "batch" else []
         parent = others.get(file.pop("parent", ""))

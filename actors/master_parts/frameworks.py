@@ -369,6 +369,9 @@ class Frameworks(TermPart):
         if was_dormant:
             for kept in mail:  # first, since an instruction may be to start nothing
                 ctx.send(sender, kept)
+            # An offer may be the room of a task that has ended. Under `rack:UNIQUE`, a scheduler that has not heard of
+            # that end would decline the offer, and lose its turn.
+            self.reconciling.answer_now(ctx, framework)
             self.offers.send_outstanding(ctx, framework)
             return
 

@@ -217,11 +217,11 @@ class Backlog:
             if framework is None or not framework.connected:
                 self.forget(framework_id)
             elif len(answers) < at_most:
-                statuses = self._portion(cluster, framework, max(1, at_most // len(waiting)), now_us)
+                statuses = self.next_portion(cluster, framework, max(1, at_most // len(waiting)), now_us)
                 answers += [(framework, status) for status in statuses]
         return answers
 
-    def _portion(self, cluster: ClusterState, framework: FrameworkEntry, share: int, now_us: int) -> list[Status]:
+    def next_portion(self, cluster: ClusterState, framework: FrameworkEntry, share: int, now_us: int) -> list[Status]:
         """Process at most `share` tasks; some produce no status."""
         statuses: list[Status] = []
         for part in (self._replays, self._implicit):
@@ -273,14 +273,22 @@ class Reconciling(TermPart):
     @timer("answers")
     def answer(self, ctx: Context, _rest: str) -> None:
         for framework, status in self.backlog.answers(self.cluster, ANSWERS_PER_TURN, ctx.now_us):
-            if status.update_id:
-                task = framework.tasks.get(status.task_id)
-                if task is not None and task.forwarded not in TERMINAL:
-                    task.forwarded = status.state
-            agent = self.cluster.agents.get(status.agent_id)
-            where = agent.info.address if agent is not None else Address("")
-            ctx.send(framework.address, Update(framework.framework_id, status, agent_address=where))
+            self._send(ctx, framework, status)
         self.schedule_answers(ctx)
+
+    def answer_now(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """Send one framework the first portion of its pending replays and replies, without waiting for its turn."""
+        for status in self.backlog.next_portion(self.cluster, framework, ANSWERS_PER_TURN, ctx.now_us):
+            self._send(ctx, framework, status)
+
+    def _send(self, ctx: Context, framework: FrameworkEntry, status: Status) -> None:
+        if status.update_id:
+            task = framework.tasks.get(status.task_id)
+            if task is not None and task.forwarded not in TERMINAL:
+                task.forwarded = status.state
+        agent = self.cluster.agents.get(status.agent_id)
+        where = agent.info.address if agent is not None else Address("")
+        ctx.send(framework.address, Update(framework.framework_id, status, agent_address=where))
 
     @handles(Reconcile, sender=Sender.FRAMEWORK)
     def on_reconcile(self, ctx: Context, framework: FrameworkEntry, message: Reconcile) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 import pytest
@@ -17,6 +18,7 @@ from mesos_actor.protocol.messages.jobs import ReadJob
 from mesos_actor.simulation.world.containers import run_of
 from mesos_actor.testing import InvariantViolation, Run, cluster
 from tests.features.jobs.job_cluster import ask, instruct, outcome, rows, submit
+from tests.simulation.judge.scenes import batch, hosts
 
 TASK_S = 100
 QUIET_S = 15
@@ -205,3 +207,15 @@ def test_planted_bug_a_new_leader_does_not_miss_a_task(monkeypatch: pytest.Monke
 
     with pytest.raises(InvariantViolation, match="dormant-jobs-miss-nothing"):
         host_dies_with_the_leader(Running())
+
+
+@pytest.mark.parametrize("constraint", ["rack:UNIQUE", "hostname:UNIQUE", "rack:MAX_PER:1"])
+def test_the_next_task_starts_at_once_in_the_place_that_an_end_has_freed(constraint: str) -> None:
+    sim = hosts("cpus:2")
+    sim.play([batch(0, "apart", 45, instances=3, constraints=[constraint])])
+
+    sim.run(200)
+
+    pauses_s = [later.start_s - earlier.end_s for earlier, later in pairwise(sim.ledger())]
+    assert len(pauses_s) == 2
+    assert max(pauses_s) < 1

@@ -28,9 +28,13 @@ class ElasticTasks:
         self._unyielding: dict[QueueEntry, Collection[Hashable]] = {}
 
     def includes(self, holding: VictimCandidate) -> bool:
-        """Whether this is a task of a preemptible job, and not of its minimum."""
+        """Whether this is a task of a preemptible job, and neither of its minimum nor making room for a replacement."""
         job = holding.job
         if not job.is_elastic or holding.occupant.kind != "task":
+            return False
+
+        # A service that fills the cluster stops a copy to make room for its update.
+        if holding.occupant.is_ending and job in self._state.replacing:
             return False
 
         if job not in self._unyielding:

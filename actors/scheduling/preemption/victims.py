@@ -6,7 +6,7 @@ A task may be preempted for one of two reasons, and neither can apply in both di
   guarantee that it does not share with the waiting task. A role gets offers without asking, so a task is a victim only
   if its role is above the guarantee without its offers and claims.
 - Priority: the victim is in the same priority group, and has a lower priority. It has the same owner, unless the
-  waiting task's owner has the right `kill`.
+  waiting task's owner has the right `kill`. Elastic work takes nothing from a service in this way.
 
 Elastic tasks have further reasons, and go before all others (elastic_victims.py).
 
@@ -458,6 +458,12 @@ class VictimPlanner:
         """Anybody can choose a priority, so a priority ends only what the job's owner could also end by hand."""
         if not self._state.outranks(self._job, holder):
             return False
+
+        # The copy's replacement would take elastic room whatever the shares. Those victims would take this job's room
+        # for their fair share, this job would stop the copy again, and none of the three would ever finish.
+        if holder.preferences.is_service and self._job.is_elastic and self._job not in self._state.replacing:
+            return False
+
         owner = self._job.preferences.principal
         return owner == holder.preferences.principal or self._state.facts.may_kill_for_team(owner)
 

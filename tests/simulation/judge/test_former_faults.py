@@ -108,6 +108,26 @@ def preempts_past_a_plan() -> SimCluster:
     return sim
 
 
+def preemptions_in_a_circle() -> SimCluster:
+    """An urgent preemptible task could stop a copy of its user's service. The copy would stop another team's sweep, and
+    the sweep would stop the urgent task for its fair share."""
+    sim = hosts("cpus:3")
+    sweep = batch(1, "sweep", 45, "bo", role="b", instances=20, preemptible=True)
+    urgent = batch(20, "urgent", 45, role="a", priority=1, preemptible=True)
+    sim.play([service(0, "db", role="a", cpus=2), sweep, urgent])
+    return sim
+
+
+def update_loses_the_room_it_made() -> SimCluster:
+    """A scaled service fills the host, and stops a copy for its update. Meanwhile another team submits a batch."""
+    sim = hosts("cpus:3")
+    web = service(0, "web", ports=1, shutdown_delay=60, scale={"min": 2, "max": 9, "http": "/", "combine": "max"})
+    update = {"do": "apply", "spec": web.file | {"command": ["sleep", "9999"]}}
+    sweep = batch(125, "sweep", 200, "bo", role="b")
+    sim.play([workload.SetLoad(0, 9), web, workload.OrderJob(100 * SECOND_US, "web", update), sweep])
+    return sim
+
+
 SCENARIOS: dict[str, Callable[[], SimCluster]] = {
     scenario.__name__.replace("_", "-"): scenario
     for scenario in (
@@ -122,6 +142,8 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
         needless_victim,
         no_plan_for_a_port,
         preempts_past_a_plan,
+        preemptions_in_a_circle,
+        update_loses_the_room_it_made,
     )
 }
 

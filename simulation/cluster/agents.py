@@ -250,8 +250,9 @@ class SimAgent:
         self.host.stop()
 
     def reboot(self, down_s: float) -> None:
-        """Reboot the machine as systemd does: the agent stops its tasks in order, and then the power goes. Does nothing
-        while the agent is down.
+        """Reboot the machine as systemd does: the agent stops its tasks in order, and then the power goes. If the agent
+        is killed meanwhile, the tasks that are left get their signals as from `mesos-actor stop`. Does nothing while
+        the agent is down.
 
         Args:
             down_s: For how many seconds the machine is off.
@@ -263,19 +264,33 @@ class SimAgent:
         process = self.host.process
         stop = HostStop(schedule.now_us, schedule.now_us + MAX_STOP_US)
         self.stops.append(stop)
+        grace_ms = {run.container_id: run.task.kill_grace_ms for run in self.actor.workload.runs()}
+        tasks_end_us = 0
+        when_down = self.host.when_down
+
+        def end_tasks_of_killed_agent(kind: str) -> None:
+            nonlocal tasks_end_us
+            self.host.when_down = when_down
+            is_killed = kind != "exit" or self.host.told_to_stop
+            if is_killed and self._containerizer is not None:
+                tasks_end_us = self._containerizer.kill_running(grace_ms)
+            if when_down is not None:
+                when_down(kind)
 
         def power_on() -> None:
             if not self.host.gone:
                 self.start()
 
         def power_off_when_stopped() -> None:
-            if self.host.process is process and schedule.now_us < stop.power_off_us:
+            is_stopping = self.host.process is process or schedule.now_us <= tasks_end_us
+            if is_stopping and schedule.now_us < stop.power_off_us:
                 schedule.after(STOP_POLL_US, power_off_when_stopped)
                 return
             stop.power_off_us = schedule.now_us
             self.crash(machine=True)
             schedule.after(round(down_s * 1_000_000), power_on)
 
+        self.host.when_down = end_tasks_of_killed_agent
         self.host.post("agent", StopHost())
         power_off_when_stopped()
 

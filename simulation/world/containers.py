@@ -6,7 +6,7 @@ ports of the restarted agent, and they recover the containers, whether still run
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from typing import Any, Protocol
 
@@ -457,6 +457,15 @@ class FakeContainerizer:
             if message.limitation:
                 end = ContainerExited(container_id, signal=_SIGKILL, text=message.text, limitation=message.limitation)
                 container.exited = end
+
+    def kill_running(self, grace_ms: Mapping[ContainerId, int]) -> int:
+        """Signal all running containers without the agent. Returns the true time at which the last one ends, or 0."""
+        ends_us = 0
+        for container_id, container in self._survivors.containers.items():
+            if not container.ended:
+                self._kill(container_id, container, max(0, grace_ms.get(container_id, 0)) * 1_000)
+                ends_us = max(ends_us, container.ends_us)
+        return ends_us
 
     def _kill(self, container_id: ContainerId, container: FakeContainer, grace_us: int) -> None:
         number = _SIGKILL if container.run.ignores_term or not grace_us else _SIGTERM

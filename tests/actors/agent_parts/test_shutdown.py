@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from mesos_actor.protocol.messages.hosts import StopHost
+from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.judge.record import EndedBy, Process
 from mesos_actor.testing import SimCluster
 from tests.features.jobs.job_cluster import rows
@@ -64,6 +66,22 @@ def test_the_leader_is_told_so_other_hosts_take_over_at_once() -> None:
 
     assert running(sim) == ["t.0.1", "web.0.2"]
     assert any("being stopped in order" in row["cause"] for row in rows(sim, "events"))
+
+
+@pytest.mark.parametrize("end_agent", [SimAgent.crash, SimAgent.stop])
+def test_tasks_get_their_signals_although_the_agent_ends_during_the_stop(end_agent: Callable[[SimAgent], None]) -> None:
+    sim = hosts("cpus:2")
+    sim.play([service(0, "web", shutdown_delay=10, backoff="5m", backoff_max="5m")])
+    sim.run(5)
+
+    sim.agents[0].reboot(down_s=10)
+    sim.run(1)
+    end_agent(sim.agents[0])
+    sim.run(30)
+
+    assert [process.ended_by for process in ledger(sim)] == [EndedBy.SHUTDOWN, EndedBy.NOBODY]
+    assert harm(sim) == []
+    sim.check()
 
 
 def test_tasks_that_lose_their_power_during_the_stop_are_not_blamed() -> None:

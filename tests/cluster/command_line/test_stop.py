@@ -65,6 +65,24 @@ def test_a_task_gets_its_own_signal_and_grace_and_the_leader_is_told(cluster: Cl
     assert not cluster.framework(job).get("outcome")
 
 
+def test_a_task_gets_its_signal_although_the_agent_is_killed_during_the_stop(bare: Cluster) -> None:
+    work = str(bare.directory / "work")
+    both = bare.start("both", "--port", "0", "--work-dir", work, "--resources", "cpus:2;mem:512")
+    bare.masters = bare.ready("both")["address"]
+    notes = bare.directory / "notes"
+    script = f"trap 'echo saved >>{notes}; exit 0' TERM; echo started >>{notes}; sleep 86413 & wait"
+    program = f"exec sh {bare.write_file('serve.sh', script)}"
+    bare.ok("apply", str(bare.write_file("web.toml", f'name = "web"\nshell = "{program}"\nshutdown_delay = "60s"\n')))
+    until(lambda: notes.exists() and bare.rows("tasks", state="RUNNING"), "the copy runs")
+
+    stop = bare.spawn_cli("stop", "--work-dir", work)
+    until(lambda: bare.rows("tasks", state="KILLING"), "the copy waits for its shutdown delay")
+    both.kill()
+
+    assert stop.ended().status == 0
+    assert notes.read_text().split() == ["started", "saved"]
+
+
 def test_stop_on_one_host_leaves_the_others(cluster: Cluster) -> None:
     said = cluster.ok("stop", "--work-dir", str(cluster.directory / "h1"))
     assert said.startswith(f"stopped an agent (process {cluster.agent.pid})\nother hosts keep running")

@@ -10,6 +10,7 @@ from .files import BatchFile, Group, ServiceFile, seconds
 from .promises import Breach, Exemption, Promise
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
 from .room import LEAVING_S, Request, Room
+from .waiting import may_be_planned_on
 
 GPU_PATIENCE_S = 60
 MAX_CHECKED = 200
@@ -123,7 +124,21 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
 
     if is_replaced and facts.may_be_given_up(process, time_s):
         return Exemption.REPLACED
+    if process.ended_by is EndedBy.AGENT and _may_be_removed(facts, process):
+        return Exemption.HOST_WAS_REMOVED
     return None
+
+
+def _may_be_removed(facts: Facts, process: Process) -> bool:
+    """Whether the process is on an ephemeral host that has just returned, too late to be taken back."""
+    host = facts.hosts[process.host]
+    time_s = process.signalled_s
+    if not host.is_ephemeral or "pool" in host.attributes or not facts.may_be_given_up(process, time_s):
+        return False
+
+    has_just_returned = bool(facts.troubles(host.name, facts.decided_after_s(time_s), time_s))
+    limit_s = facts.record.short_outage_s + facts.record.ephemeral_timeout_s
+    return has_just_returned and facts.away_s(host.name, process.start_s, time_s) >= limit_s * CLOCK_TOLERANCE
 
 
 def _must_be_replaced_first(facts: Facts, process: Process) -> bool:
@@ -298,7 +313,10 @@ def _right_of(room: Room, claimant: Job, victim: Process, from_s: float) -> Exem
     assert owner is not None
     role = claimant.file.role
     yields_to_colleague = claimant.user in facts.record.may_kill or facts.is_elastic(victim, room.time_s)
-    if role == owner.file.role and (claimant.user == owner.user or (facts.record.has_teams and yields_to_colleague)):
+    is_own = claimant.user == owner.user or (facts.record.has_teams and yields_to_colleague)
+    is_firm_copy = isinstance(owner.file, ServiceFile) and not facts.is_elastic(victim, room.time_s)
+    is_preemptible = isinstance(claimant.file, BatchFile) and claimant.file.preemptible
+    if role == owner.file.role and is_own and not (is_firm_copy and is_preemptible):
         highest = max(file.priority for file in facts.files(claimant, from_s, room.time_s))
         if highest > min(file.priority for file in facts.files(owner, from_s, room.time_s)):
             return Exemption.FOR_PRIORITY
@@ -401,16 +419,43 @@ def _check_need(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
     claimants = {request.job for request, _ in _claimants(facts, job, victim)}
     others = (process for process in facts.on_host[victim.host] if facts.job_of(process) in claimants)
     newcomers = [process for process in others if from_s <= process.start_s <= to_s]
-    if is_alone and newcomers:
+    if is_alone and newcomers and _why_room_came_back(facts, victim, again, claimants, newcomers) is None:
         text = f"{facts.instance_of[victim]} was preempted, and fits on {victim.host} beside what it made room for"
         yield Breach(Promise.PREEMPTION_PAYS, from_s, text)
+
+
+def _why_room_came_back(
+    facts: Facts, victim: Process, again: Process, claimants: set[Job], newcomers: list[Process]
+) -> Exemption | None:
+    """Why room that was needed when the victim was chosen may be spare when the victim starts `again`."""
+    from_s = min(victim.ordered_s, victim.signalled_s)
+    arrived = set(filter(None, map(facts.job_of, newcomers)))
+    for job in claimants - arrived:
+        has_started_elsewhere = any(from_s <= process.start_s <= victim.end_s for process in facts.of_job[job])
+        if has_started_elsewhere and not possible_requests(facts, job, victim.end_s, victim.end_s):
+            return Exemption.FOUND_OTHER_ROOM
+
+    # A plan moves only if something happens, such as the end of a task on another host.
+    ends_s = (process.end_s for process in facts.record.processes if process.host != victim.host)
+    submissions_s = (job.submitted_s for job in facts.record.jobs)
+    has_changed = any(from_s < time_s <= again.start_s for time_s in (*ends_s, *submissions_s))
+    if has_changed and may_be_planned_on(facts, victim.host, from_s, {*arrived, facts.instance_of[victim].job}):
+        return Exemption.PLAN_HAS_MOVED
+    return None
 
 
 def _has_gone_on(facts: Facts, request: Request, from_s: float, to_s: float) -> bool:
     """Whether the job has started a task, or has stopped wanting one."""
     if any(from_s <= process.start_s <= to_s for process in facts.of_job[request.job]):
         return True
-    return not facts.is_wanted(request.job, to_s)
+    return not facts.is_wanted(request.job, to_s) or _excuse_for_no_start(facts, request, from_s) is not None
+
+
+def _excuse_for_no_start(facts: Facts, request: Request, time_s: float) -> Exemption | None:
+    """A task that has its room, and waits there for the address of a service that is down, is not in the ledger."""
+    others = (job for job, _ in facts.services if job is not request.job and facts.is_wanted(job, time_s))
+    is_any_down = any(not any(copy.works_at(time_s) for copy in facts.of_job[job]) for job in others)
+    return Exemption.AWAITS_ADDRESS if request.shape.names_services and is_any_down else None
 
 
 def _has_orders(facts: Facts, from_s: float, to_s: float) -> bool:

@@ -84,6 +84,10 @@ class Exemption(enum.Enum):
     HOST_LEAVES = "operate/ephemeral.md", "tasks get their warning signals and are stopped"
     LAUNCH_HAS_FAILED = "operate/pools.md", "A host that fails to launch or does not join is terminated."
     HOST_STAYED_AWAY = "operate/pools.md", "is terminated, with its tasks, after it has been away for `boot_timeout`"
+    HOST_WAS_REMOVED = (
+        "operate/ephemeral.md",
+        "If the host was only cut off, the agent ends the tasks and exits when the network is back.",
+    )
     UNHEALTHY = "work/services.md", "When the **health check** fails, the copy is killed and replaced."
     UPDATE = "work/services.md", "An old copy stops only when its replacement"
     STOP_FIRST = "work/services.md", 'if two copies cannot run side by side, set `order = "stop-first"`'
@@ -109,6 +113,11 @@ class Exemption(enum.Enum):
     )
     REVOKED = "operate/quotas.md", "When the regular tasks need their share back, the agent kills revocable ones"
     SCHEDULER_GAVE_UP = "reference/job-files.md", "How long the tasks keep running if its scheduler keeps failing."
+
+    # Why a preemption may turn out to be of no use.
+    FOUND_OTHER_ROOM = "operate/quotas.md", "The waiting job may find other room while the victims stop."
+    PLAN_HAS_MOVED = "operate/quotas.md", "the planned start may move to other hosts"
+    AWAITS_ADDRESS = "work/configuration.md", "A task waits 30 s for the services that the variables name"
 
     # Why finished work may run again.
     END_WAS_NOT_HEARD = "work/batches.md", "A host that is only cut off may still be running the first attempt"

@@ -332,6 +332,8 @@ class Record(msgspec.Struct, kw_only=True):
     """How long the leader gives up no host when most have fallen silent at once."""
     reregister_window_s: float = 600
     """How long a new leader does so."""
+    ephemeral_timeout_s: float = 60
+    """How long an ephemeral host is unreachable before it is removed."""
     preemption_min_age_s: float = 60
     overdue_after_s: float = 86_400
 

@@ -36,6 +36,8 @@ class Request(NamedTuple):
     """The services whose minimum starts together with it."""
     host: str = ""
     """The only host that will do, for a service with `every_host`."""
+    avoids_failing_hosts: bool = True
+    """Whether a host on which the job has failed repeatedly is ruled out. The cluster may avoid it, but need not."""
 
     @property
     def is_exclusive(self) -> bool:
@@ -296,7 +298,7 @@ def obstacle_on(facts: Facts, request: Request, host: Host, time_s: float) -> Ex
     failures = (
         process for process in facts.of_job[request.job] if process.host == host.name and process.end_s <= time_s
     )
-    if sum(map(facts.has_failed, failures)) > 1:
+    if request.avoids_failing_hosts and sum(map(facts.has_failed, failures)) > 1:
         return Exemption.FAILING_HOST
 
     shape = request.shape

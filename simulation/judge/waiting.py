@@ -97,17 +97,25 @@ def _possible_plans(room: Room, from_s: float) -> Iterator[_Plan]:
     for job in facts.record.jobs:
         for request in possible_requests(facts, job, from_s, room.time_s):
             is_foreseeable = request.shape.is_foreseeable and not request.workers
+            anywhere = request._replace(avoids_failing_hosts=False)
             if is_foreseeable and room.fits(request):
                 fitting.append(request)
-            elif not is_foreseeable or later.has_space(request):
+            elif not is_foreseeable or later.has_space(anywhere):
                 is_on_hosts = is_foreseeable and not facts.record.quotas
-                plans.append(_Plan(job, request.shape.name, set(later.hosts_for(request) if is_on_hosts else hosts)))
+                plans.append(_Plan(job, request.shape.name, set(later.hosts_for(anywhere) if is_on_hosts else hosts)))
     yield from plans
 
     # A job that fits only into room that is kept for another job waits too, and so may have a planned start elsewhere.
     for request in fitting:
         if _excuse_by_plans(room, request, plans):
             yield _Plan(request.job, request.shape.name, set(later.hosts_for(request)))
+
+
+def may_be_planned_on(facts: Facts, host: str, time_s: float, besides: set[Job]) -> bool:
+    """Whether room on this host may have been kept for the planned start of another job than these."""
+    from_s = facts.decided_after_s(time_s)
+    plans = _possible_plans(Room.during(facts, from_s, time_s), from_s)
+    return any(plan.job not in besides and facts.hosts[host] in plan.hosts for plan in plans)
 
 
 def _excuse_by_plans(room: Room, request: Request, plans: list[_Plan]) -> Exemption | None:

@@ -81,6 +81,8 @@ class Orders:
         self._record = record
         self._requests: dict[str, _Request] = {}
         self._refused: set[Order] = set()
+        #: The operations that a master has answered with one of `UNCERTAIN`.
+        self._uncertain: set[str] = set()
         self._jobs: dict[str, Job] = {}
         self._open_jobs: list[Job] = []
         self._attached: dict[SimFramework, Job] = {}
@@ -172,9 +174,15 @@ class Orders:
     def _on_result(self, host: str, message: Message) -> None:
         assert isinstance(message, OperationResult)
         request = self._requests.get(message.operation_id)
-        if request is None or not self._sim.is_master(host) or message.reason in UNCERTAIN:
+        if request is None or not self._sim.is_master(host):
             return
-        if not message.ok or message.reason == "exists":
+        if message.reason in UNCERTAIN:
+            self._uncertain.add(message.operation_id)
+            return
+
+        # The master goes on with a kill that it could not confirm, so the repeated order may find its task ended.
+        has_worked = message.reason == "unknown-task" and message.operation_id in self._uncertain
+        if not (message.ok or has_worked) or message.reason == "exists":
             self._refused.update(order for order in request.orders if order.done_s == NEVER)
             return
 

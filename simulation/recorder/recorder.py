@@ -30,6 +30,7 @@ class Recorder:
         record = Record(
             end_s=0,
             epoch_s=START_US / SECOND_US,
+            ephemeral_timeout_s=settings.ephemeral_timeout_ms / 1_000,
             short_outage_s=min(silence_ms, settings.reregister_window_ms / 2) / 1_000,
             outage_window_s=settings.outage_window_ms / 1_000,
             reregister_window_s=settings.reregister_window_ms / 1_000,

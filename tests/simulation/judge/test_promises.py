@@ -273,6 +273,17 @@ def test_a_slow_disk_is_a_trouble() -> None:
     assert sim.breaches() == []
 
 
+@pytest.mark.parametrize(("away_s", "is_excused"), [(35, False), (130, True)])
+def test_only_a_long_outage_excuses_kills_on_an_ephemeral_host(away_s: float, is_excused: bool) -> None:
+    record = changed(good_day(), "db", 0, signalled_s=51 + away_s, end_s=51 + away_s, ended_by=EndedBy.AGENT)
+    outage = Trouble(TroubleKind.AWAY, of(record, "db")[0].host, 50, 50 + away_s)
+    ephemeral = [replace(host, is_ephemeral=True) for host in record.hosts]
+
+    breaches = judge(replace(record, hosts=ephemeral, troubles=[outage]))
+
+    assert (Promise.KILLS_HAVE_CAUSES not in {breach.promise for breach in breaches}) == is_excused
+
+
 def test_the_ledger_says_who_ended_each_process() -> None:
     sim = hosts("cpus:1")
     sim.play([batch(0, "job", 30, retries=1), workload.CrashTask(40 * SECOND_US, "job")])

@@ -133,7 +133,7 @@ class AgentFailures(TermPart):
         self.portions = portions
         self.sessions = sessions
         self.offers = offers
-        #: agents not heard from in this term, to be contacted in this round of `call_rounds`
+        #: agents not heard from in this term, to be contacted in this round of `call`
         self._calls: deque[AgentId] = deque()
         self._call_rounds = 0
         #: the agents of earlier terms that have neither registered in this one nor been given up

@@ -298,13 +298,13 @@ def import_(
         Option(metavar="HOST:PORT[,…]", help="All masters, as in start. Default: a cluster of this host."),
     ] = None,
     role_as: Annotated[
-        str | None, Option("--as", metavar="master|both", help="The --config that this master is started with.")
+        str | None, Option("--as", metavar="master|both", help="The --as that this master is started with.")
     ] = None,
     port: Annotated[
         int | None, Option(help="The --port that this master is started with; identifies it among --masters.")
     ] = None,
     advertise: Annotated[
-        str | None, Option(metavar="HOST", help="The --config that this master is started with.")
+        str | None, Option(metavar="HOST", help="The --advertise that this master is started with.")
     ] = None,
     config: Annotated[
         str | None, Option(metavar="FILE.toml", help="The --config that this master is started with.")

@@ -40,7 +40,6 @@ def unenforced(
 NOT_APART = "tasks are not kept apart: no limits or filters without cgroup v2; see: mesos-actor start --check"
 
 Isolation = Literal["cgroups", "process"]
-NAMES: tuple[Isolation, ...] = ("cgroups", "process")
 
 
 class Choice(msgspec.Struct, frozen=True):

@@ -66,7 +66,7 @@ def run_in_helper(
         try:
             if not is_file:
                 _pass_on(source, process, cancelled)
-            out, err = _end_of(process, cancelled, MAX_SECONDS)
+            out, err = _end_of(process, cancelled)
         except BaseException:
             process.kill()
             raise
@@ -103,7 +103,7 @@ def _write_all(pipe: int, data: bytes, cancelled: threading.Event) -> None:
             raise FetchError(f"it takes more than {MAX_SECONDS} s")
 
 
-def _end_of(process: subprocess.Popen[bytes], cancelled: threading.Event, limit_s: float) -> tuple[bytes, bytes]:
+def _end_of(process: subprocess.Popen[bytes], cancelled: threading.Event) -> tuple[bytes, bytes]:
     began_s = time.monotonic()
     while True:
         if cancelled.is_set():
@@ -111,8 +111,8 @@ def _end_of(process: subprocess.Popen[bytes], cancelled: threading.Event, limit_
         try:
             return process.communicate(timeout=_POLL_S)
         except subprocess.TimeoutExpired:
-            if time.monotonic() - began_s > limit_s:
-                raise FetchError(f"it takes more than {limit_s} s") from None
+            if time.monotonic() - began_s > MAX_SECONDS:
+                raise FetchError(f"it takes more than {MAX_SECONDS} s") from None
 
 
 def _why(status: int, err: bytes) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
 from typing import ClassVar
 
 from ...actors.agent_parts.workload import TaskRun
@@ -26,12 +25,12 @@ from ..world.trace import Event
 from .base import AGENT, MANY, ClusterInvariant, tasks_of
 
 
-def role_consumption(master: Master, roles: Collection[str] = ()) -> dict[str, Counter[str]]:
-    """What `roles`, or else the roles with a quota, consume, including offers, from the master's tables."""
+def role_consumption(master: Master) -> dict[str, Counter[str]]:
+    """What the roles with a quota consume, including offers, from the master's tables."""
     agents = master.cluster.agents.values()
     held = [(role, used) for agent in agents for (_, role), used in agent.used.items()]
     held += [(outstanding.offer.role, outstanding.offer.resources) for outstanding in master.offers.all()]
-    return consumption(roles or master.cluster.quotas, held, (agent.total for agent in agents if agent.registered))
+    return consumption(master.cluster.quotas, held, (agent.total for agent in agents if agent.registered))
 
 
 def _elastic_minimums(master: Master) -> dict[FrameworkId, dict[str, int]]:

@@ -121,9 +121,9 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """Persistent volumes of the job's role, including volumes that a service is using, as `VOLUME:NAME` in the sandbox
     or, with an image, `VOLUME:PATH[:ro]`. The tasks run on the volumes' host."""
 
-    def volume_mounts(self, role: str, where: str = "task") -> tuple[VolumeMount, ...]:
+    def volume_mounts(self, role: str) -> tuple[VolumeMount, ...]:
         """Its `mounts`, in a job of `role`. Raises InvalidInput."""
-        return parse_mounts(self.mounts, role, where)
+        return parse_mounts(self.mounts, role, "task")
 
     def check(self, where: str) -> None:
         # Explicit base class: msgspec rebuilds Struct classes, so super() without arguments would not work.

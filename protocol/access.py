@@ -236,7 +236,12 @@ class Access:
         if role != DEFAULT_ROLE:
             return role.partition("/")[0]
         home = self._teams.get(principal, "").removeprefix(GROUP_PREFIX)
-        return home or f"principal {principal}"  # no role has a space
+        return home or _team_of_one(principal)
+
+    def possible_teams(self, principal: str) -> set[str]:
+        """What `team_in_role` may have been for the role `*` before the principal was given further roles or rights."""
+        top_roles = (role.partition("/")[0] for role in self.grant(principal).roles)
+        return {_team_of_one(principal), *top_roles}
 
     def _covers(self, principal: str, role: str) -> bool:
         return any(role == own or role.startswith(f"{own}/") for own in self.grant(principal).roles)
@@ -334,3 +339,7 @@ def _refusal(principal: str, what: str, field: str, allowed: tuple[str, ...]) ->
         f"set the {field} to one of: {', '.join(allowed)}" if allowed else f"ask an operator to give the user a {field}"
     )
     return f"User '{principal}' may not {what}; {fix}"
+
+
+def _team_of_one(principal: str) -> str:
+    return f"principal {principal}"  # no role has a space

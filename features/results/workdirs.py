@@ -90,12 +90,20 @@ class Workdirs:
             return
 
         name = WorkdirName.parse(message.workdir)
-        teams = {"", *(self._team_of(job.info.principal, role) for role in job.info.roles)}
-        if name is None or name.team not in teams:
+        if name is None or not self._may_read(job, name):
             text = "the folder was not sent for this job's team; send it again"
             ctx.send(agent.address, WorkdirPiece(message.operation_id, error=text))
             return
         ctx.send(RESULTS, AskArchive(agent.address, ctx.principal, WORKDIRS, message))
+
+    def _may_read(self, job: FrameworkEntry, name: WorkdirName) -> bool:
+        owner = job.info.principal
+        if name.team in ("", *(self._team_of(owner, role) for role in job.info.roles)):
+            return True
+
+        # In the role `*`, a job's team changes when its owner joins one. The job must still find what it was sent with.
+        is_named = str(name) in job.info.labels.get(WORKDIRS_LABEL, "").split("\n")
+        return is_named and "*" in job.info.roles and name.team in self._access.possible_teams(owner)
 
     @on_event("term_began")
     def begin(self, ctx: Context, _records: object) -> None:

@@ -183,6 +183,36 @@ def test_another_team_can_neither_read_nor_spoil_a_workdir() -> None:
     assert answer_to(sim, as_result, "bob") == FileData(ID, 0, 0, error=NOT_SAVED)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("before", "after", "rights", "is_kept"),
+    [
+        ("*", "* lab", (), True),
+        ("* ads", "* lab ads", (), True),
+        ("* ads/eu", "* lab ads/eu", (), True),
+        ("*", "*", ("all",), True),
+        ("* ads", "* lab", (), False),
+    ],
+)
+def test_a_job_keeps_its_workdir_unless_its_owner_leaves_the_team(
+    before: str, after: str, rights: tuple[str, ...], is_kept: bool
+) -> None:
+    sim = cluster(1)
+    downloader = Downloader(sim)
+
+    def give_ann(roles: str, rights: tuple[str, ...]) -> None:
+        rule = AccessRule("ann", (), (":agent",), tuple(map(Role, roles.split())), rights=rights)
+        data_of(ask(sim, ChangeAccess(OperationId(f"{roles} {rights}"), (rule,)), "cluster"))
+
+    give_ann(before, ())
+    name = data_of(ask(sim, upload()))
+    job = submit(sim, "service", spec_of("service", name))
+
+    give_ann(after, rights)
+
+    assert (downloader.read(job, name) == CONTENT) == is_kept
+
+
 @pytest.mark.parametrize("offset_bytes", [-PIECE_BYTES, 1, PIECE_BYTES, 1 << 62])
 def test_a_piece_that_does_not_fit_its_archive_is_refused(offset_bytes: int) -> None:
     piece = SendWorkdir(ID, "*", upload().workdir, offset_bytes, (bytes(PIECE_BYTES),))

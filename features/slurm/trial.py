@@ -24,7 +24,7 @@ from .listing import TRIAL_QUERY, Place
 
 _NEWEST_JOB = FrameworkId(f"trial-{10**15}")
 _KEPT_US = 5_000_000
-"""How long a finished forecast waits for its asker."""
+"""A forecast that has finished is kept for its asker until this long after its beginning."""
 
 
 class _Trial(NamedTuple):

@@ -243,6 +243,15 @@ class Facts:
         troubles = (*self.troubles(host, from_s, to_s), *self.troubles("", from_s, to_s, TroubleKind.LEADER))
         return sum(min(trouble.end_s + RECONNECT_S, to_s) - trouble.start_s for trouble in troubles)
 
+    def absent_since_s(self, host: str, time_s: float) -> float:
+        """Since when the leader may have heard nothing of the host without a break; `time_s` if the host was there."""
+        troubles = (*self.troubles(host, 0, time_s), *self.troubles("", 0, time_s, TroubleKind.LEADER))
+        since_s = time_s
+        for trouble in sorted(troubles, key=lambda trouble: -trouble.end_s):
+            if trouble.end_s + RECONNECT_S >= since_s:
+                since_s = min(since_s, trouble.start_s)
+        return since_s
+
     def has_launch_failed(self, host: Host, time_s: float) -> bool:
         """Whether the host has only just joined, and its provider may have reported its launch as failed."""
         is_new = "pool" in host.attributes and time_s < host.since_s + PATIENCE_S

@@ -20,6 +20,7 @@ from ...protocol.resources.text import SIZED_NAMES, milli_of
 Quantity = int | float | str
 _COMPARISON = re.compile(r"([\w.-]+)(==|!=)(.*)")
 _SERVICE = re.compile(r"\{\{\s*service\b")
+_SERVICE_NAME = re.compile(r"\{\{\s*service\.([\w-]+)")
 _DISTANCE = re.compile(r"([\w.-]+):(?:UNIQUE|MAX_PER:([0-9]+))")
 
 
@@ -111,6 +112,11 @@ class Shape(msgspec.Struct, kw_only=True, dict=True, eq=False):
         """Whether it is given the address of another service, or may be."""
         texts = (self.shell, *self.command, *self.env.values())
         return bool(self.template) or any(_SERVICE.search(text) for text in texts)
+
+    @property
+    def awaited_services(self) -> set[str]:
+        """The services that its variables name."""
+        return {name for text in self.env.values() for name in _SERVICE_NAME.findall(text)}
 
     @property
     def has_doubtful_check(self) -> bool:

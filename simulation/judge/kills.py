@@ -13,6 +13,7 @@ from .room import LEAVING_S, Request, Room
 from .waiting import may_be_planned_on
 
 GPU_PATIENCE_S = 60
+ADDRESS_PATIENCE_S = 30
 MAX_CHECKED = 200
 """Kills of one job whose cause is looked for. The search for one cause may read the whole ledger."""
 UPDATING = ("restart", "rollback", "retry", "promote", "resume")
@@ -136,9 +137,8 @@ def _may_be_removed(facts: Facts, process: Process) -> bool:
     if not host.is_ephemeral or "pool" in host.attributes or not facts.may_be_given_up(process, time_s):
         return False
 
-    has_just_returned = bool(facts.troubles(host.name, facts.decided_after_s(time_s), time_s))
     limit_s = facts.record.short_outage_s + facts.record.ephemeral_timeout_s
-    return has_just_returned and facts.away_s(host.name, process.start_s, time_s) >= limit_s * CLOCK_TOLERANCE
+    return time_s - facts.absent_since_s(host.name, time_s) >= limit_s * CLOCK_TOLERANCE
 
 
 def _must_be_replaced_first(facts: Facts, process: Process) -> bool:
@@ -453,9 +453,11 @@ def _has_gone_on(facts: Facts, request: Request, from_s: float, to_s: float) -> 
 
 def _excuse_for_no_start(facts: Facts, request: Request, time_s: float) -> Exemption | None:
     """A task that has its room, and waits there for the address of a service that is down, is not in the ledger."""
-    others = (job for job, _ in facts.services if job is not request.job and facts.is_wanted(job, time_s))
-    is_any_down = any(not any(copy.works_at(time_s) for copy in facts.of_job[job]) for job in others)
-    return Exemption.AWAITS_ADDRESS if request.shape.names_services and is_any_down else None
+    for name in request.shape.awaited_services:
+        copies = (copy for job, _ in facts.services if job.name == name for copy in facts.of_job[job])
+        if not any(copy.start_s <= time_s + ADDRESS_PATIENCE_S and copy.works_until_s > time_s for copy in copies):
+            return Exemption.AWAITS_ADDRESS
+    return None
 
 
 def _has_orders(facts: Facts, from_s: float, to_s: float) -> bool:

@@ -273,15 +273,32 @@ def test_a_slow_disk_is_a_trouble() -> None:
     assert sim.breaches() == []
 
 
-@pytest.mark.parametrize(("away_s", "is_excused"), [(35, False), (130, True)])
-def test_only_a_long_outage_excuses_kills_on_an_ephemeral_host(away_s: float, is_excused: bool) -> None:
-    record = changed(good_day(), "db", 0, signalled_s=51 + away_s, end_s=51 + away_s, ended_by=EndedBy.AGENT)
-    outage = Trouble(TroubleKind.AWAY, of(record, "db")[0].host, 50, 50 + away_s)
+@pytest.mark.parametrize(
+    ("outages_s", "is_excused"),
+    [([(70, 200)], True), ([(165, 200)], False), ([(70, 110), (160, 200)], False), ([(20, 150)], False)],
+)
+def test_only_the_return_from_one_long_outage_excuses_a_kill_on_an_ephemeral_host(
+    outages_s: list[tuple[float, float]], is_excused: bool
+) -> None:
+    record = changed(good_day(), "db", 0, signalled_s=201, end_s=201, ended_by=EndedBy.AGENT)
+    troubles = [Trouble(TroubleKind.AWAY, of(record, "db")[0].host, *outage_s) for outage_s in outages_s]
     ephemeral = [replace(host, is_ephemeral=True) for host in record.hosts]
 
-    breaches = judge(replace(record, hosts=ephemeral, troubles=[outage]))
+    breaches = judge(replace(record, hosts=ephemeral, troubles=troubles))
 
     assert (Promise.KILLS_HAVE_CAUSES not in {breach.promise for breach in breaches}) == is_excused
+
+
+@pytest.mark.parametrize(("name", "is_excused"), [("db", False), ("down", True)])
+def test_only_a_service_that_is_down_excuses_the_preemptor_that_names_it(name: str, is_excused: bool) -> None:
+    sim = hosts("cpus:2")
+    urgent = batch(10, "urgent", 5, priority=1, env={"PEER": f"{{{{ service.{name}.address }}}}"})
+    sim.play([service(0, "db", priority=1, ports=1), batch(0, "low", 30), service(0, "down", cpus=9, ports=1), urgent])
+    sim.run(100)
+
+    breaches = judge(replace(never_started(sim.read_record(), "urgent"), end_s=100))
+
+    assert (Promise.PREEMPTION_PAYS not in {breach.promise for breach in breaches}) == is_excused
 
 
 def test_the_ledger_says_who_ended_each_process() -> None:

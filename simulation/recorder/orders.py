@@ -180,9 +180,9 @@ class Orders:
             self._uncertain.add(message.operation_id)
             return
 
-        # The master goes on with a kill that it could not confirm, so the repeated order may find its task ended.
-        has_worked = message.reason == "unknown-task" and message.operation_id in self._uncertain
-        if not (message.ok or has_worked) or message.reason == "exists":
+        if message.reason == "unknown-task" and message.operation_id in self._uncertain:
+            return  # the unconfirmed kill may have worked meanwhile, or the task's host may have been given up
+        if not message.ok or message.reason == "exists":
             self._refused.update(order for order in request.orders if order.done_s == NEVER)
             return
 

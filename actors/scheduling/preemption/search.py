@@ -102,12 +102,15 @@ class PreemptionSearch:
         return self._snapshot.work < self._max_work
 
     def applicants(self, busy: Container[QueueEntry]) -> list[QueueEntry]:
-        """Return the waiting jobs that are not `busy`, in order; of one user's equal jobs, only the first."""
+        """Return the waiting jobs that are not `busy`, in order; of one user's equal jobs, only the first.
+
+        An elastic job is not equal to one that is not, because the two may have different victims.
+        """
         state = self._state
-        firsts: dict[Waiting, QueueEntry] = {}
+        firsts: dict[tuple[Waiting, bool], QueueEntry] = {}
         for job in (*state.replacing, *state.tree.walk()):
             if job in state.waiting and job not in busy:
-                firsts.setdefault(state.waiting[job], job)
+                firsts.setdefault((state.waiting[job], job.is_elastic), job)
         return list(firsts.values())
 
     @cached_property

@@ -274,7 +274,7 @@ def batch_from_options(
     retries: Annotated[int, number_option("Retry a failed instance up to this many times.", 0, 1_000)] = 0,
     role: Annotated[str, Option(help="The role whose share and quota the job uses. *: your default.")] = "*",
     priority: Annotated[
-        int, Option(metavar="N", help="From -1000 to 1000; the job preempts your own tasks of lower priority.")
+        int, Option(metavar="N", help="From -1000 to 1000; the job may preempt your own tasks of lower priority.")
     ] = 0,
     preemptible: Annotated[
         bool,

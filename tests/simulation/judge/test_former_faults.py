@@ -157,6 +157,17 @@ def test_every_promise_is_kept(name: str) -> None:
     sim.check()
 
 
+@pytest.mark.slow
+def test_a_preemptible_job_that_waits_keeps_no_equal_job_from_using_its_priority() -> None:
+    sim = preemptions_in_a_circle()
+    sim.play([batch(30, "firm", 5, role="a", priority=1)])
+
+    sim.run(60)
+
+    assert [job.name for job in sim.read_record().jobs if job.outcome.startswith("finished")][-1:] == ["firm"]
+    sim.check()
+
+
 def test_the_story_in_the_documents_is_a_true_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SchedulerCore, "keep_rooms", lambda *_: None)
     monkeypatch.setattr(SchedulerCore, "keep_further_room", lambda *_: None)

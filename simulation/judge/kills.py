@@ -415,13 +415,20 @@ def _check_need(facts: Facts, job: Job, victim: Process) -> Iterator[Breach]:
     if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or _has_orders(facts, from_s - IN_FLIGHT_S, to_s):
         return
     left = (process for process in facts.on_host[victim.host] if from_s - IN_FLIGHT_S <= process.end_s <= to_s)
-    is_alone = all(process.ended_by is EndedBy.PREEMPTION and abs(process.ordered_s - from_s) < 1 for process in left)
+    is_alone = all(_is_fellow_victim(process, victim) for process in left)
     claimants = {request.job for request, _ in _claimants(facts, job, victim)}
     others = (process for process in facts.on_host[victim.host] if facts.job_of(process) in claimants)
     newcomers = [process for process in others if from_s <= process.start_s <= to_s]
     if is_alone and newcomers and _why_room_came_back(facts, victim, again, claimants, newcomers) is None:
         text = f"{facts.instance_of[victim]} was preempted, and fits on {victim.host} beside what it made room for"
         yield Breach(Promise.PREEMPTION_PAYS, from_s, text)
+
+
+def _is_fellow_victim(process: Process, victim: Process) -> bool:
+    """Whether one preemption has ended both. A kill after the victim's end may be for the victim's replacement."""
+    from_s = min(victim.ordered_s, victim.signalled_s)
+    is_together = abs(process.ordered_s - from_s) < 1 and process.ordered_s <= victim.end_s
+    return process.ended_by is EndedBy.PREEMPTION and is_together
 
 
 def _why_room_came_back(

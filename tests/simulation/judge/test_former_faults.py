@@ -118,6 +118,14 @@ def preemptions_in_a_circle() -> SimCluster:
     return sim
 
 
+def preempted_copy_takes_other_room() -> SimCluster:
+    """An urgent batch stops its user's service, whose replacement stops another team's sweep on the same host."""
+    sim = hosts("cpus:3")
+    sweep = batch(1, "sweep", 20, "bo", role="b", instances=20, preemptible=True)
+    sim.play([service(0, "db", role="a", cpus=2), sweep, batch(50, "urgent", 30, role="a", priority=1)])
+    return sim
+
+
 def update_loses_the_room_it_made() -> SimCluster:
     """A scaled service fills the host, and stops a copy for its update. Meanwhile another team submits a batch."""
     sim = hosts("cpus:3")
@@ -143,6 +151,7 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
         no_plan_for_a_port,
         preempts_past_a_plan,
         preemptions_in_a_circle,
+        preempted_copy_takes_other_room,
         update_loses_the_room_it_made,
     )
 }

@@ -118,6 +118,15 @@ class ExecSession(msgspec.Struct):
     """Called once with `end`, whether or not a request is waiting."""
     is_step: bool = False
     """It counts against its task, and not against `account`."""
+    run: TaskRun | None = None
+    """Its task, until the session ends. None for an executor's container."""
+
+    @property
+    def notice(self) -> str:
+        """`ExecResult.notice`. A client that asks only after the end must also learn why the task was ended."""
+        if self.end is not None:
+            return self.end.notice
+        return "" if self.run is None else idle_notice(self.run)
 
     @property
     def is_forward(self) -> bool:
@@ -168,11 +177,12 @@ class ExecSessions:
         """Serve a ZeroMQ client. Each request renews the session's lease."""
         operation_id = request.operation_id
         source = ctx.origin_of(node_of(sender)) or node_of(sender)
-        session = None if isinstance(request, SignalContainer) else self._running.get(request.session)
-        entry = None if session is None else self._workload.containers.get(session.container_id)
+        session = None
+        if not isinstance(request, SignalContainer):
+            session = self._running.get(request.session) or self._ended.get(request.session)
 
         def reply(ctx: Context, result: ExecResult) -> None:
-            notice = idle_notice(entry) if isinstance(entry, TaskRun) else ""
+            notice = "" if session is None else session.notice
             ctx.send(sender, replace(result, operation_id=operation_id, notice=notice))
 
         try:
@@ -221,6 +231,7 @@ class ExecSessions:
         launch = replace(launch, principal=owner, team_name=self._workload.access.team_in_role(owner, entry.role))
         order = _order_for(request, entry, launch, nested_id)
         session = ExecSession(principal, account, entry.container_id, type(order))
+        session.run = entry if isinstance(entry, TaskRun) else None
         if isinstance(request, StartExec) and request.is_step and self._has_room_for_step(entry):
             session.is_step = True
         else:
@@ -451,7 +462,8 @@ class ExecSessions:
             return
         ctx.send(EXEC, CloseExec(result.session))
         ctx.cancel_timer(LEASE_TIMER + result.session)
-        session.end = result
+        session.end = replace(result, notice=session.notice)
+        session.run = None
         self._ended[result.session] = session
         if len(self._ended) > MAX_ENDED:
             (at,) = evicted([self._workload.access.team_of(session.account) for session in self._ended.values()], 1)

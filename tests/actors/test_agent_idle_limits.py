@@ -8,7 +8,7 @@ import pytest
 
 from mesos_actor.actors import agent_idle_limits as idle_limits
 from mesos_actor.protocol.ids import ContainerId, OperationId
-from mesos_actor.protocol.messages.exec_sessions import ReadExec, StartExec, WriteExec
+from mesos_actor.protocol.messages.exec_sessions import ControlExec, ExecResult, ReadExec, StartExec, WriteExec
 from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.testing import SimCluster
@@ -80,6 +80,23 @@ def test_only_a_session_with_traffic_keeps_a_task(has_traffic: bool) -> None:
         agent.host.post("agent", WriteExec(name, "s", offset, b"x") if has_traffic else ReadExec(name, "s", 0))
         sim.run(20)
     assert bool(agent.running()) == has_traffic
+
+
+@pytest.mark.parametrize("question", [ReadExec(OperationId("q"), "s", 0), ControlExec(OperationId("q"), "s")])
+def test_a_client_that_asks_after_its_sessions_end_learns_of_the_idle_limit(question: ReadExec | ControlExec) -> None:
+    sim = notebook(hosts("cpus:1"), command=[*IDLE, "ignores-term"], idle_limit="10s", kill_grace=20)
+    sim.run(3)
+    (agent,) = sim.agents
+    name = OperationId("o")
+    agent.host.post("agent", StartExec(name, "s", ContainerId(agent.running()[0]), Command(("cat",), input=True)))
+    sim.run(60)  # the task is ended first, and then the silent client's session
+    results: list[Any] = []
+    sim.world.listen(ExecResult, lambda _host, result: results.append(result))
+
+    agent.host.post("agent", question)
+    sim.run(1)
+
+    assert "Ended at its idle limit" in results[-1].notice
 
 
 def test_a_restarted_agent_counts_anew_but_remembers_why_it_kills() -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.isolation.disk import image
 from mesos_actor.isolation.disk.image import mount_image
 from mesos_actor.isolation.disk.quota import why_no_quotas
 from mesos_actor.isolation.selection import unenforced
@@ -14,6 +15,15 @@ from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.resources.bundle import Resources
 
 
+@pytest.fixture
+def has_mkfs(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A minimal Debian has no e2fsprogs. The program is only looked for, since these tests make no image."""
+    programs = tmp_path_factory.mktemp("programs")
+    (programs / "mkfs.ext4").touch(0o755)
+    monkeypatch.setattr(image, "_PATH", str(programs))
+
+
+@pytest.mark.usefixtures("has_mkfs")
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts an image")
 @pytest.mark.parametrize(("files", "text"), [(["state.sqlite3"], "would hide its files"), ([], "give a smaller size")])
 def test_an_image_needs_an_empty_directory_and_free_space(tmp_path: Path, files: list[str], text: str) -> None:

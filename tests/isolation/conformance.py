@@ -31,12 +31,13 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.container_ids import own_id
 
 if TYPE_CHECKING:
     Bench = Any
 
 TRUE, FALSE, SLEEP = Command(("true",)), Command(("false",)), Command(("sleep", "100"))
-A, B = ContainerId("a.000000000001"), ContainerId("b.000000000002")
+A, B = own_id("a"), own_id("b")
 Launch = Callable[..., LaunchContainer]
 
 

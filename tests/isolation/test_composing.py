@@ -18,7 +18,7 @@ from mesos_actor.isolation.docker import engine as docker_engine
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.ids import ContainerId, OperationId, Principal
+from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
@@ -35,9 +35,10 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command, ContainerSpec
 from mesos_actor.simulation.world.containers import FakeContainerizer, Survivors
 from tests.isolation.benches import AGENT, FakeBench, launch
+from tests.isolation.container_ids import own_id
 from tests.isolation.docker.pretended_engine import PretendedEngine
 
-A, B, C = ContainerId("a.000000000001"), ContainerId("b.000000000002"), ContainerId("c.000000000003")
+A, B, C = own_id("a"), own_id("b"), own_id("c")
 SLEEP = Command(("sleep", "100"))
 
 

@@ -20,10 +20,11 @@ from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.descriptors import open_descriptors, same_descriptors
+from tests.isolation.container_ids import own_id
 from tests.isolation.disk.pretended_schedule import PretendedSchedule
 
 MIB = 1 << 20
-A, B = ContainerId("a.000000000001"), ContainerId("b.000000000002")
+A, B = own_id("a"), own_id("b")
 FRAMEWORK = FrameworkId("f")
 
 

@@ -12,7 +12,6 @@ import pytest
 from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.disk.quota import QuotaError
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
@@ -20,12 +19,13 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
 )
 from tests.isolation.benches import DEADLINE_S
+from tests.isolation.container_ids import own_id
 from tests.isolation.disk.disk_bench import DiskBench
 
 pytestmark = pytest.mark.cluster
 
 MIB = 1 << 20
-HOG, NEIGHBOUR = ContainerId("hog.1"), ContainerId("neighbour.2")
+HOG, NEIGHBOUR = own_id("hog"), own_id("neighbour")
 
 
 @pytest.fixture

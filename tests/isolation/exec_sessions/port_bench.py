@@ -9,13 +9,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from mesos_actor.isolation.exec_sessions.port import ExecPort
-from mesos_actor.protocol.ids import ContainerId, OperationId, Principal
+from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerStarted, LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import CloseExec, ExecResult, ReadExec, SendSignal, SpawnExec
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import AGENT, FRAMEWORK, RealBench
+from tests.isolation.container_ids import own_id
 
 ID = OperationId("o")
 DESCRIBE = (
@@ -31,7 +32,7 @@ class RunningTask:
     def __init__(
         self, bench: RealBench, command: Command, ready: str, has_cgroups: bool = False, **fields: Any
     ) -> None:
-        self._bench, self.name = bench, ContainerId("task")
+        self._bench, self.name = bench, own_id("task")
         self.launch = LaunchContainer(self.name, FRAMEWORK, command, Resources.of(cpus=1, mem=64), **fields)
         bench.send(self.launch)
         self.pid = bench.expect(ContainerStarted, self.name).pid

@@ -23,7 +23,7 @@ from mesos_actor.isolation.exec_sessions.session import SessionProcess, Streams
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.pipeline.command import CommandError
 from mesos_actor.isolation.pipeline.usage import measure
-from mesos_actor.protocol.ids import ContainerId, FrameworkId, OperationId
+from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import (
     BATCH_BYTES,
@@ -39,6 +39,7 @@ from mesos_actor.protocol.messages.values import Command, RLimit
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.transport import descriptors
 from tests.cluster.real_cluster import LIMIT_S, is_alive, until
+from tests.isolation.container_ids import own_id
 from tests.patience import PATIENCE_S
 
 # A session whose task keeps its streams locked.
@@ -89,7 +90,7 @@ class Bench:
     def start(
         self, command: Command, terminal: Window | None = None, has_cgroups: bool = False, keeps_detached: bool = False
     ) -> ExecResult:
-        launch = LaunchContainer(ContainerId("c"), FrameworkId("f"), replace(command, cwd="/"), Resources())
+        launch = LaunchContainer(own_id("c"), FrameworkId("f"), replace(command, cwd="/"), Resources())
 
         async def start() -> None:
             spawn = SpawnExec(ID, "s", launch, self.task.pid, terminal, keeps_detached=keeps_detached)
@@ -229,7 +230,7 @@ def test_a_detached_process_is_measured_although_its_environment_is_gone() -> No
         bench.rest()
         bench.session.close()
 
-        pids = {ContainerId("c"): bench.task.pid}
+        pids = {own_id("c"): bench.task.pid}
         until(lambda: measure(pids, 0)[0].cpu_time_ms >= 100, "its work is seen")
         assert measure(pids, 0)[0].processes == 2
 

@@ -18,7 +18,6 @@ from mesos_actor.isolation.launcher.container import ENDED_WITH_LAUNCHER
 from mesos_actor.isolation.launcher.exit_log import HEAD_BYTES, ExitLog
 from mesos_actor.isolation.launcher.wire import LOG_NAME
 from mesos_actor.protocol.environment import NO_MPI_BINDING
-from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import (
     STDIN,
     ContainerExited,
@@ -36,13 +35,14 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.validation.network import port_taken_text
 from tests.isolation.benches import orphans_end_is_told
+from tests.isolation.container_ids import own_id
 
 if TYPE_CHECKING:
     RealBench = Any
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
-A, B = ContainerId("a.000000000001"), ContainerId("b.000000000002")
+A, B = own_id("a"), own_id("b")
 SLEEP = Command(("sleep", "100"))
 UNKNOWN = "the launcher that watched it died; exit status cannot be known"
 Launch = Callable[..., LaunchContainer]
@@ -326,7 +326,7 @@ def test_burst_is_answered_whole_and_nothing_runs_twice_though_the_launcher_is_k
     real: RealBench, make_launch: Launch
 ) -> None:
     launcher = real.launcher_pid()
-    ids = [ContainerId(f"t{n}.000000000000") for n in range(100)]
+    ids = [own_id(f"t{n}") for n in range(100)]
     note = Command(("echo $$ >> ran; exit 3",), shell=True)
     real.send(*(make_launch(container_id, note) for container_id in ids))
     real.expect(ContainerStarted)
@@ -352,7 +352,7 @@ def test_container_of_before_a_restart_of_the_host_has_ended(
 
 
 def test_hundreds_at_once_all_end(real: RealBench, make_launch: Launch) -> None:
-    ids = [ContainerId(f"t{n}.000000000000") for n in range(150)]
+    ids = [own_id(f"t{n}") for n in range(150)]
     real.send(*(make_launch(container_id, Command(("true",))) for container_id in ids))
 
     for container_id in ids:
@@ -360,7 +360,7 @@ def test_hundreds_at_once_all_end(real: RealBench, make_launch: Launch) -> None:
 
 
 def test_kill_of_a_launch_still_waiting_for_its_turn(real: RealBench, make_launch: Launch) -> None:
-    ids = [ContainerId(f"t{n}.000000000000") for n in range(60)]
+    ids = [own_id(f"t{n}") for n in range(60)]
     real.launcher_pid()
     real.send(*(make_launch(container_id, SLEEP) for container_id in ids))
     real.send(*(KillContainer(container_id, grace_ms=0) for container_id in ids))

@@ -17,15 +17,16 @@ from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError
 from mesos_actor.isolation.pipeline.preparation import Preparation, Sandbox
 from mesos_actor.protocol.container_settings import ContainerSettings
-from mesos_actor.protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from mesos_actor.protocol.messages.values import UNLIMITED, Command, RLimit
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.container_ids import own_id
 
 if TYPE_CHECKING:
     RealBench = Any
 
-A = ContainerId("a.000000000001")
+A = own_id("a")
 
 
 def own(number: int) -> tuple[int, int]:

@@ -35,11 +35,12 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command, Statistics, TaskLimits, Uri
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import RealBench, launch
+from tests.isolation.container_ids import own_id
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-A, B = ContainerId("a.000000000001"), ContainerId("b.000000000002")
+A, B = own_id("a"), own_id("b")
 SLEEP = Command(("sleep", "100"))
 
 

@@ -27,6 +27,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
 )
 from mesos_actor.protocol.messages.values import Command, Uri
+from tests.isolation.container_ids import own_id
 from tests.patience import PATIENCE_S
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-A = ContainerId("a.000000000001")
+A = own_id("a")
 Launch = Callable[..., LaunchContainer]
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from subprocess import PIPE, Popen
 
@@ -10,11 +9,11 @@ import pytest
 
 from mesos_actor.isolation.pipeline.usage import measure
 from mesos_actor.protocol.environment import CONTAINER_ID
-from mesos_actor.protocol.ids import ContainerId
+from tests.isolation.container_ids import own_id
 
 
 def test_a_process_outside_the_tree_counts_by_its_marker() -> None:
-    name = ContainerId(f"usage-{os.getpid()}")
+    name = own_id("task")
     waiting = ["/bin/sh", "-c", "echo; read line"]
     with (
         Popen(waiting, stdin=PIPE, stdout=PIPE, start_new_session=True) as main,
@@ -33,6 +32,6 @@ def test_a_daemon_without_a_sign_of_its_task_may_be_any_earlier_tasks(env: dict[
         Popen([sys.executable, "-c", computing], stdin=PIPE, stdout=PIPE, start_new_session=True, env=env) as daemon,
     ):
         assert daemon.stdout is not None and daemon.stdout.readline()
-        (usage,) = measure({ContainerId("task"): main.pid}, 0)
+        (usage,) = measure({own_id("task"): main.pid}, 0)
 
     assert (usage.processes, usage.orphans_cpu_time_ms >= 50) == (1, is_counted)

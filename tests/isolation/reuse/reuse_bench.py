@@ -31,6 +31,7 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command, ContainerSpec
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import wait_for_end
+from tests.isolation.container_ids import own_id
 from tests.isolation.images.image_files import archive, link, member, write_layout
 from tests.isolation.privacy.privacy_bench import Bench
 
@@ -93,12 +94,13 @@ class Job(Bench):
 
     def next_launch(self, *argv: str, **changes: Any) -> LaunchContainer:
         self.serial += 1
+        name = own_id(f"task{self.serial}")
         self.last = LaunchContainer(
-            ContainerId(f"task{self.serial}"),
+            name,
             FrameworkId(self.framework),
             replace(self.command, argv=argv, **changes),
             self.resources,
-            secrets=(SecretValue("db", b"secret of task%d" % self.serial),),
+            secrets=(SecretValue("db", f"secret of {name}".encode()),),
             **self.rights,
         )
         return self.last

@@ -27,7 +27,7 @@ _ENVIRON_BYTES = 2 << 20
 class Stat:
     """A line of /proc/<pid>/stat. `start_ticks` counts from the boot, in clock ticks."""
 
-    __slots__ = ("group", "has_executed", "parent", "session", "start_ticks", "state")
+    __slots__ = ("group", "has_executed", "parent", "session", "start_ticks", "state", "threads")
 
     def __init__(self, line: bytes) -> None:
         fields = line[line.rindex(b")") + 2 :].split()
@@ -36,12 +36,17 @@ class Stat:
         self.group = int(fields[2])
         self.session = int(fields[3])
         self.has_executed = not int(fields[6]) & 0x40  # PF_FORKNOEXEC
+        self.threads = int(fields[17])
         self.start_ticks = int(fields[19])
 
     @property
     def alive(self) -> bool:
-        """False for a zombie: it holds a pid and nothing else."""
-        return self.state not in (b"Z", b"X", b"x")
+        """False for a zombie, which holds a pid and nothing else.
+
+        `state` is only the main thread's. That thread can end before the others, which then still run and hold the
+        process's files and locks.
+        """
+        return self.threads > 1 or self.state not in (b"Z", b"X", b"x")
 
 
 def read(path: str, limit: int = 65536) -> bytes:

@@ -96,10 +96,10 @@ def measure(pids: Mapping[ContainerId, int], now_us: int, reads_markers: bool = 
             with process.oneshot():
                 cpu_time_ms = _cpu_time_ms(process)
                 rss = process.memory_info().rss
-                ended = process.status() == psutil.STATUS_ZOMBIE
         except psutil.Error:
             continue  # the process exited, or access was denied
-        if ended:
+        stat = stat_of(pid)
+        if stat is None or not stat.alive:
             continue
         total = sums.setdefault(container, [0, 0, 0])
         total[0] += 1

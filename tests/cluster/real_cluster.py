@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from mesos_actor.apps.resident.front import OFF_VARIABLE, SERVED
+from mesos_actor.isolation.launcher.process_tree import stat_of
 from mesos_actor.isolation.selection import possible_here
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.clients import Instruct
@@ -274,4 +275,5 @@ class Cluster(LocalCluster):
 
 def is_alive(pid: int) -> bool:
     """Whether a process runs, whoever its parent is."""
-    return read_process(pid, "stat").rpartition(b")")[2].split()[:1] not in ([], [b"Z"])
+    stat = stat_of(pid)
+    return stat is not None and stat.alive

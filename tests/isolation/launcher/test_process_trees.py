@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 import socket
 import sys
@@ -34,8 +35,9 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.validation.network import port_taken_text
-from tests.isolation.benches import orphans_end_is_told
+from tests.isolation.benches import orphans_end_is_told, wait_for_end
 from tests.isolation.container_ids import own_id
+from tests.isolation.last_thread import WITHOUT_MAIN_THREAD
 
 if TYPE_CHECKING:
     RealBench = Any
@@ -194,6 +196,34 @@ def test_running_container_is_adopted_when_its_launcher_was_killed(real: RealBen
     told = orphans_end_is_told()
     assert (exited.exit_status, exited.signal, exited.killed) == (None, signal.SIGTERM if told else None, True)
     assert exited.text == ("" if told else UNKNOWN)
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
+@pytest.mark.parametrize("stop_signal", [None, "USR1"])
+def test_a_command_whose_main_thread_has_ended_runs_until_it_is_stopped(
+    real: RealBench, make_launch: Launch, is_adopted: bool, stop_signal: str | None
+) -> None:
+    real.send(make_launch(A, Command(WITHOUT_MAIN_THREAD, stop_signal=stop_signal)))
+    pid = real.expect(ContainerStarted, A).pid
+    real.wait_for_file(real.sandbox(A) / "stdout", "ready")
+    if is_adopted:
+        kill_launcher(real)
+
+    real.send(RecoverContainers((A,)))
+    assert [container.running for container in real.expect(ContainersRecovered).containers] == [True]
+    real.send(KillContainer(A, grace_ms=600_000))
+
+    assert real.expect(ContainerExited, A).killed
+    wait_for_end(pid)
+
+
+def test_a_leftover_whose_main_thread_has_ended_is_killed(real: RealBench, make_launch: Launch) -> None:
+    script = f"{shlex.join(WITHOUT_MAIN_THREAD)} > said & echo $! > pids; until test -s said; do sleep 0.01; done"
+    real.send(make_launch(A, shell(script)))
+    (leftover,) = pids_in(real, "pids")
+
+    assert real.expect(ContainerExited, A).exit_status == 0
+    assert tree.stat_of(leftover) is None
 
 
 @pytest.mark.parametrize(("script", "status", "ended_by"), [("exit 5", 5, None), ("kill -9 $$", None, signal.SIGKILL)])

@@ -10,6 +10,7 @@ import pytest
 from mesos_actor.isolation.pipeline.usage import measure
 from mesos_actor.protocol.environment import CONTAINER_ID
 from tests.isolation.container_ids import own_id
+from tests.isolation.last_thread import WITHOUT_MAIN_THREAD
 
 
 def test_a_process_outside_the_tree_counts_by_its_marker() -> None:
@@ -35,3 +36,14 @@ def test_a_daemon_without_a_sign_of_its_task_may_be_any_earlier_tasks(env: dict[
         (usage,) = measure({own_id("task"): main.pid}, 0)
 
     assert (usage.processes, usage.orphans_cpu_time_ms >= 50) == (1, is_counted)
+
+
+def test_a_process_whose_main_thread_has_ended_is_measured() -> None:
+    with Popen(WITHOUT_MAIN_THREAD, stdout=PIPE, start_new_session=True) as main:
+        try:
+            assert main.stdout is not None and main.stdout.readline()
+            usages = measure({own_id("task"): main.pid}, 0)
+        finally:
+            main.kill()
+
+    assert [usage.processes for usage in usages] == [1]

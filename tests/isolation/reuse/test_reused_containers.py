@@ -213,6 +213,8 @@ def test_a_new_agent_finds_a_task_that_is_still_starting(job: Job) -> None:
     job.stop_idle_runner()
     name = job.begin("sleep 100")
     job.until((job.sandbox(name) / "stdout").exists)
+    # Once the launcher has run another task, it has set the first task's deadline, which the clock must jump over.
+    job.run("true", fresh_container=True)
     launcher = job.launcher_pid()
     job.port = job.inner
     job.restart_agent()

@@ -71,6 +71,20 @@ def stat_of(pid: int) -> Stat | None:
         return None
 
 
+def live_thread_of(pid: int) -> int:
+    """Return the id under which /proc shows the process's memory, environment and files: `pid`, or the id of another
+    thread if the main thread has ended."""
+    stat = stat_of(pid)
+    if stat is None or stat.state != b"Z":
+        return pid
+
+    try:
+        threads = map(int, os.listdir(f"/proc/{pid}/task"))
+    except OSError:
+        return pid
+    return next((thread for thread in threads if thread != pid), pid)
+
+
 def all_pids() -> list[int]:
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
 
@@ -132,22 +146,30 @@ class OwnChildren:
 
 def marker_of(pid: int, prefix: bytes = MARKER_PREFIX) -> str | None:
     """The container id in the process's initial environment, if any."""
-    try:
-        environment = read(f"/proc/{pid}/environ", _ENVIRON_BYTES)
-    except OSError:
-        return None
+    environment = _environment_of(pid)
+    if not environment and (thread := live_thread_of(pid)) != pid:
+        environment = _environment_of(thread)
+
     for entry in environment.split(b"\0"):
         if entry.startswith(prefix):
             return os.fsdecode(entry[len(prefix) :])
     return None
 
 
+def _environment_of(thread: int) -> bytes:
+    try:
+        return read(f"/proc/{thread}/environ", _ENVIRON_BYTES)
+    except OSError:
+        return b""
+
+
 def places_of(pid: int) -> list[str]:
     """The paths of the process's working directory and standard streams, where readable."""
+    thread = live_thread_of(pid)
     places = []
     for link in ("cwd", "fd/1", "fd/2", "fd/0"):
         with contextlib.suppress(OSError):
-            places.append(os.readlink(f"/proc/{pid}/{link}"))
+            places.append(os.readlink(f"/proc/{thread}/{link}"))
     return places
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import ContainerUsage, MeasureContainers, Usage
-from ..launcher.process_tree import descendants_of, marker_of, stat_of
+from ..launcher.process_tree import descendants_of, live_thread_of, marker_of, stat_of
 from .threads import Threads
 
 if TYPE_CHECKING:
@@ -96,6 +96,8 @@ def measure(pids: Mapping[ContainerId, int], now_us: int, reads_markers: bool = 
             with process.oneshot():
                 cpu_time_ms = _cpu_time_ms(process)
                 rss = process.memory_info().rss
+            if not rss:  # the main thread may have ended before the others
+                rss = psutil.Process(live_thread_of(pid)).memory_info().rss
         except psutil.Error:
             continue  # the process exited, or access was denied
         stat = stat_of(pid)

@@ -217,8 +217,11 @@ def test_a_command_whose_main_thread_has_ended_runs_until_it_is_stopped(
     wait_for_end(pid)
 
 
-def test_a_leftover_whose_main_thread_has_ended_is_killed(real: RealBench, make_launch: Launch) -> None:
-    script = f"{shlex.join(WITHOUT_MAIN_THREAD)} > said & echo $! > pids; until test -s said; do sleep 0.01; done"
+@pytest.mark.parametrize("prefix", ["", "setsid", "setsid env -u MESOS_CONTAINER_ID"], ids=["session", "mark", "place"])
+def test_a_leftover_whose_main_thread_has_ended_is_killed(real: RealBench, make_launch: Launch, prefix: str) -> None:
+    program = f"{prefix} {shlex.join(WITHOUT_MAIN_THREAD)}"
+    script = f"{program} > said & echo $! > pids; until test -s said; do sleep 0.01; done"
+    real.send(make_launch(B, SLEEP))  # a launcher without tasks would kill any process
     real.send(make_launch(A, shell(script)))
     (leftover,) = pids_in(real, "pids")
 

@@ -38,12 +38,19 @@ def test_a_daemon_without_a_sign_of_its_task_may_be_any_earlier_tasks(env: dict[
     assert (usage.processes, usage.orphans_cpu_time_ms >= 50) == (1, is_counted)
 
 
-def test_a_process_whose_main_thread_has_ended_is_measured() -> None:
-    with Popen(WITHOUT_MAIN_THREAD, stdout=PIPE, start_new_session=True) as main:
+def test_processes_whose_main_threads_have_ended_are_measured() -> None:
+    name = own_id("task")
+    with (
+        Popen(WITHOUT_MAIN_THREAD, stdout=PIPE, start_new_session=True) as main,
+        Popen(WITHOUT_MAIN_THREAD, stdout=PIPE, start_new_session=True, env={CONTAINER_ID: name}) as detached,
+    ):
         try:
             assert main.stdout is not None and main.stdout.readline()
-            usages = measure({own_id("task"): main.pid}, 0)
+            assert detached.stdout is not None and detached.stdout.readline()
+            (usage,) = measure({name: main.pid}, 0)
         finally:
             main.kill()
+            detached.kill()
 
-    assert [usage.processes for usage in usages] == [1]
+    assert usage.processes == 2
+    assert usage.rss_bytes > 0

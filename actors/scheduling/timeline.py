@@ -311,8 +311,8 @@ class Timeline:
         counts = _Counts(search, self.peers_at(search, start_us))
         failures = 0
         while events and self._snapshot.work < max_work:
-            first_us, _ = events[0]
-            last_us = first_us if first_us == start_us else first_us + SIMULTANEOUS_US
+            time_us, _ = events[0]
+            last_us = time_us if time_us == start_us else time_us + SIMULTANEOUS_US
             changed: dict[int, None] = {}
             while events and events[0][0] <= last_us:
                 time_us, index = heappop(events)

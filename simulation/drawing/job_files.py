@@ -195,7 +195,8 @@ def _size(dice: Dice) -> _Size:
 def _group(dice: Dice, name: str) -> File:
     seconds, instances, cpus = _size(dice)
     status = dice.one_of(1, 1, 75) if dice.has("failures", 0.35) else 0
-    group = _shape(dice, name, seconds, status) | {"cpus": cpus, "instances": instances}
+    group = _shape(dice, name, seconds, status)
+    group |= {"cpus": cpus, "instances": instances}
     group |= dice.some("failures", 0.4, retries=[1, 2], requeues=[1])
     group |= dice.some("exclusive", 0.25, exclusive=[True])
     group |= dice.some("drains", 0.15, output_files=[[f"result={name}-%j-%a"]])

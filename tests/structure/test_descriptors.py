@@ -27,6 +27,7 @@ def fill_the_collectors_threshold() -> None:
 
 def test_a_leak_fails_although_another_descriptor_was_closed(tmp_path: Path) -> None:
     earlier = os.open(os.devnull, os.O_RDONLY)
+    leaked = -1
 
     with pytest.raises(AssertionError, match=tmp_path.name), same_descriptors():
         os.close(earlier)

@@ -85,17 +85,18 @@ def fill(world: CountingWorld, host_count: int) -> FrameworkId:
 def test_no_turn_of_the_leader_grows_with_tasks_or_jobs(host_count: int, job_count: int) -> None:
     world = CountingWorld()
     filler = fill(world, host_count)
+    waiting = []
     for number in range(job_count - 2):
         shape = Resources.of(cpus=2 + number % 7, mem=32 + number % 50)
         demand = Demand(Role("*"), shape, 1 + number % 3, gang=number % 5 == 0, pack=True, time_limit_ms=600_000)
-        last = world.add_waiting_job(f"j{number}", f"user{number % USERS}", demand)
+        waiting.append(world.add_waiting_job(f"j{number}", f"user{number % USERS}", demand))
     assert len(world.master.cluster.frameworks[filler].tasks) == host_count * TASKS_PER_HOST
 
     turns = world.turns = []
     first, *_ = world.await_rows("queue")
     for what in ("status", "problems", "frameworks", "timeline", "shares", "demand"):
         world.await_rows(what)
-    world.await_rows("why", framework_id=last)
+    world.await_rows("why", framework_id=waiting[-1])
 
     # Room comes free, for which the leader plans; and an urgent job makes it look for victims.
     for number in range(3):

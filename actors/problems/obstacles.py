@@ -26,8 +26,9 @@ from ..tables.entries import AgentEntry
 from .problem import command, quoted
 
 MAX_WORK = 200_000
-WORK_PER_HOST = 10
 """The work of one query, in units of about 1 us. Beyond it, no obstacle is found."""
+WORK_PER_SEARCH = 30
+WORK_PER_HOST = 10
 AWAY_GRACE_US = 5 * SECOND_US
 """An agent that restarts, or looks for a new leader, is back within this time."""
 AnyAgent = AgentEntry | AgentRecord
@@ -75,14 +76,19 @@ class ObstacleFinder:
         for possible in view.possible_hosts():
             self._hosts += _imagine(possible)
         self._work_left = MAX_WORK
+        self._found: dict[tuple[Needs, bool], Obstacle | None] = {}
         self._has_unlisted_ports = not cluster.access.enforced or cluster.access.has(view.viewer.principal, "all")
 
     def obstacle(self, needs: Needs, of_volume: bool = False) -> Obstacle | None:
         """Return why no host can take the task; None if one can, or there is none. With `of_volume`, the constraints
         name the host of the task's volume. Raises InvalidInput for a malformed constraint."""
-        if self._work_left <= 0:
-            return None
+        question = (needs, of_volume)
+        if question not in self._found and self._work_left > 0:
+            self._found[question] = self._search(needs, of_volume)
+        return self._found.get(question)
 
+    def _search(self, needs: Needs, of_volume: bool) -> Obstacle | None:
+        self._work_left -= WORK_PER_SEARCH
         request = Request.of(needs.demand(), may_use_unlisted_ports=self._has_unlisted_ports)
         work = WORK_PER_HOST + constraint_work(needs.constraints)
         peers = Peers(request)

@@ -16,7 +16,7 @@ from ...protocol.ids import FrameworkId, address, host_of, is_sidecar
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
 from ...protocol.messages.jobs import PARENT_LABEL, WORKERS_LABEL
-from ...protocol.messages.scheduler import AcceptGang
+from ...protocol.messages.scheduler import Accept, AcceptGang
 from ...protocol.priorities import REVOCABLE_LABEL, min_tasks_of
 from ...protocol.resources.bundle import MIB, MILLI, total
 from ...protocol.validation.quotas import lineage
@@ -132,7 +132,7 @@ class GangsAreWhole(OffersInvariant):
     The master launches all of its tasks or none."""
 
     name = "gangs-are-whole"
-    looks_at = (*OffersInvariant.looks_at, AcceptGang)
+    looks_at = (*OffersInvariant.looks_at, Accept, AcceptGang)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
@@ -140,13 +140,14 @@ class GangsAreWhole(OffersInvariant):
 
     def look(self, event: Event) -> None:
         message = event.message
-        if not isinstance(message, AcceptGang):
+        if not isinstance(message, Accept | AcceptGang):
             super().look(event)
         elif (master := self.leader_on(event.host)) is not None:
             framework = master.cluster.frameworks.get(message.framework_id)
             asked = [task.task_id for task in tasks_of(message)]
             known = {framework.tasks[name] for name in asked if name in framework.tasks} if framework else set()
-            if 0 < len(known - self._launched) < len(asked):
+            # A refused gang may name a task that an earlier accept has launched.
+            if isinstance(message, AcceptGang) and 0 < len(known - self._launched) < len(asked):
                 self.fail(f"of the gang {asked}, only {sorted(task.task_id for task in known)} were launched")
             self._launched |= known
 

@@ -126,6 +126,10 @@ RECONCILE_TIMER = "reconcile-executor:"
 RECONCILE_US = 10_000_000
 """If a launched task has no update or a killed task has not ended after this time, the executor is reconciled."""
 
+DUPLICATE_TIMER = "duplicate:"
+"""Timer prefix, followed by the container id: the deadline for ending the tasks whose ids are in use elsewhere."""
+DUPLICATE_GRACE_US = 5_000_000
+"""The executor does not choose this time, because the resources of such tasks are on offer to others already."""
 
 MAX_RESENT_UPDATES = 1_000
 """Limit on updates accepted from one registration. The rest stay unacknowledged, so the executor retries them."""
@@ -138,6 +142,11 @@ NOT_REREGISTERED = TaskOutcome(
 )
 IMPOSTOR = TaskOutcome(
     TaskState.FAILED, Reason.EXECUTOR_TERMINATED, "The executor was killed because it claimed to be another executor"
+)
+KEPT_DUPLICATE = TaskOutcome(
+    TaskState.FAILED,
+    Reason.EXECUTOR_TERMINATED,
+    "The executor was killed because it did not end a task whose id is in use on another host; use each task id once",
 )
 
 
@@ -424,6 +433,18 @@ class Executors:
         if executor.address:
             executor.send(ctx, KillExecutorTask(run.task.task_id, grace_ms))
             self._reconcile_later(ctx, executor)
+
+    def await_end_of_duplicate(self, ctx: Context, executor: Executor, run: TaskRun) -> None:
+        """Kill the executor unless `run` ends within DUPLICATE_GRACE_US. A repeat does not extend that time."""
+        if not run.is_duplicate:
+            run.is_duplicate = True
+            ctx.set_timer(DUPLICATE_TIMER + executor.container_id, DUPLICATE_GRACE_US)
+
+    @timer(DUPLICATE_TIMER)
+    def on_duplicate_timer(self, ctx: Context, name: str) -> None:
+        executor = self._workload.containers.get(ContainerId(name))
+        if isinstance(executor, Executor) and any(run.is_duplicate for run in executor.runs.values()):
+            self._destroy(ctx, executor, executor.ending or KEPT_DUPLICATE)
 
     def shut_down_reliably(self, ctx: Context, executor: Executor) -> None:
         """Like `shut_down`, but a restarted agent repeats it."""

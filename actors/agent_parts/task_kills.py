@@ -113,6 +113,8 @@ class TaskKills:
         run.owes_delay &= message.grace_ms != 0
         grace_ms = message.grace_ms if message.grace_ms >= 0 else max(0, run.task.kill_grace_ms)
         if run.executor is not None:
+            if message.is_duplicate:
+                self._executors.await_end_of_duplicate(ctx, run.executor, run)
             self._executors.kill(ctx, run.executor, run, grace_ms)
         else:
             self.kill(ctx, run, grace_ms)

@@ -244,6 +244,8 @@ class TaskRun(msgspec.Struct, eq=False):
     """The grace period of the latest kill request; None if there was none."""
     killed_by: Principal = Principal("")
     """The principal that requested the kill, unless the framework did."""
+    is_duplicate: bool = False
+    """As in KillTask."""
     has_queue: bool = False
     """It belongs to a queue, so its updates may wait for those of the others."""
     array: Array | None = None

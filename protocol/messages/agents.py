@@ -286,6 +286,9 @@ class KillTask(Message, frozen=True):
     grace_ms: int = -1
     killed_by: Id[Principal] = Principal("")
     """The principal that requested the kill, unless the framework did. The agent records it with the task's end."""
+    is_duplicate: bool = False
+    """The task's id is in use on another agent, so the master counts no resources for this task. If its executor does
+    not end it soon, the agent kills the executor."""
 
 
 class AcknowledgeUpdate(Message, frozen=True):

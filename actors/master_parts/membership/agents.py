@@ -540,7 +540,7 @@ class Agents(TermPart):
                 self.cluster.stopping.setdefault(entry.agent_id, set()).add(framework_id)
         self._correct_owners(ctx, entry, message)
         for double in joined.doubles:
-            ctx.send(sender, KillTask(self.term.number, double.framework_id, double.task_id, 0))
+            ctx.send(sender, KillTask(self.term.number, double.framework_id, double.task_id, 0, is_duplicate=True))
         self._repeat_kills(ctx, sender, entry)
         for framework_id, executor_id in joined.lost:
             self.sessions.send_to_framework(

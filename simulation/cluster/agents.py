@@ -35,7 +35,7 @@ from ..world.agent_ports import (
     Probes,
     passes_by_default,
 )
-from ..world.containers import FakeContainerizer, FakeSandbox, Fate, Run, Survivors
+from ..world.containers import FakeContainerizer, FakeSandbox, Fate, Run, Survivors, run_of
 from ..world.faults import ISOLATION
 from ..world.health import FakeHealth, MachineHealth
 from ..world.host import Host
@@ -50,6 +50,8 @@ DISK_INODES = DISK_BYTES >> 14
 MAX_STOP_US = 90_000_000
 """A machine that reboots waits this long for its agent."""
 STOP_POLL_US = 100_000
+FAULT_VARIABLE = "SIMULATED_FAULT"
+"""In the environment of a task that a fault has submitted. A test's `runs` is asked only about the test's own tasks."""
 Runs = Callable[[LaunchContainer], Run]
 
 
@@ -326,8 +328,11 @@ class SimAgent:
             self._containerizer.stop() if stuck else self._containerizer.resume()
 
     def _power_on(self) -> FakeContainerizer:
-        self._containerizer = FakeContainerizer(self.survivors, self.runs, self._next_fate, self)
+        self._containerizer = FakeContainerizer(self.survivors, self._run_of, self._next_fate, self)
         return self._containerizer
+
+    def _run_of(self, launch: LaunchContainer) -> Run:
+        return run_of(launch) if FAULT_VARIABLE in launch.command.env else self.runs(launch)
 
     def _next_fate(self, _number: int) -> Fate | None:
         """The fate that the plan has for the machine's next launch."""

@@ -6,7 +6,7 @@ from ...actors.actor import SECOND_US
 from ...protocol.messages.clients import KillByOperator
 from ..world import faults
 from . import workload
-from .agents import SimAgent
+from .agents import FAULT_VARIABLE, SimAgent
 from .cluster import SimCluster
 
 RIVAL = "rival"
@@ -42,6 +42,7 @@ def _claim(agent: SimAgent, end_us: int) -> list[workload.AnyStep]:
     task = {
         "name": "all",
         "command": ["sleep", str(end_us // SECOND_US + 1)],
+        "env": {FAULT_VARIABLE: "preempt"},
         "cpus": cpus,
         "mem": 0,
         "constraints": [f"hostname=={agent.settings.hostname}"],

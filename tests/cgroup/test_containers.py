@@ -34,6 +34,8 @@ from mesos_actor.protocol.messages.values import Command, ContainerSpec, HugePag
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import RealBench, launch
 from tests.isolation.conformance import (  # noqa: F401 - the tests themselves
+    A,
+    B,
     test_container_that_nobody_asks_for_is_killed,
     test_exit_status_is_reported,
     test_kill_ends_it_by_term,
@@ -53,7 +55,6 @@ pytestmark = pytest.mark.cgroup
 
 TOP = Path("/sys/fs/cgroup")
 MIB = 1 << 20
-A, B = ContainerId("a.000000000001"), ContainerId("b.000000000002")
 SMALL = Resources.of(cpus=0.1, mem=64)
 GROW = "head -c 400M /dev/zero | tail >/dev/null"
 

@@ -284,6 +284,7 @@ class Executors:
         for run in runs:
             if run.kill_grace_ms is not None:
                 executor.send(ctx, KillExecutorTask(run.task.task_id, run.kill_grace_ms))
+                self._start_duplicate_deadline(ctx, executor, run)
         if executor.must_stop:
             self.shut_down(ctx, executor)
 
@@ -435,15 +436,24 @@ class Executors:
             self._reconcile_later(ctx, executor)
 
     def await_end_of_duplicate(self, ctx: Context, executor: Executor, run: TaskRun) -> None:
-        """Kill the executor unless `run` ends within DUPLICATE_GRACE_US. A repeat does not extend that time."""
-        if not run.is_duplicate:
-            run.is_duplicate = True
+        """Kill the executor unless `run` ends within DUPLICATE_GRACE_US.
+
+        For an executor that may still reconnect, that time begins when the executor does so and hears of the kill.
+        """
+        run.is_duplicate = True
+        if executor.address or executor.stopping:
+            self._start_duplicate_deadline(ctx, executor, run)
+
+    def _start_duplicate_deadline(self, ctx: Context, executor: Executor, run: TaskRun) -> None:
+        """Only once for a task, so that reconnecting gains the executor no time."""
+        if run.is_duplicate and not run.has_duplicate_deadline:
+            run.has_duplicate_deadline = True
             ctx.set_timer(DUPLICATE_TIMER + executor.container_id, DUPLICATE_GRACE_US)
 
     @timer(DUPLICATE_TIMER)
     def on_duplicate_timer(self, ctx: Context, name: str) -> None:
         executor = self._workload.containers.get(ContainerId(name))
-        if isinstance(executor, Executor) and any(run.is_duplicate for run in executor.runs.values()):
+        if isinstance(executor, Executor) and any(run.has_duplicate_deadline for run in executor.runs.values()):
             self._destroy(ctx, executor, executor.ending or KEPT_DUPLICATE)
 
     def shut_down_reliably(self, ctx: Context, executor: Executor) -> None:
@@ -501,7 +511,7 @@ class Executors:
         framework = self._workload.frameworks[executor.framework_id]
         for run in list(executor.runs.values()):
             self._reports.end(ctx, run, executor.ending or outcome)
-        for name in (REGISTRATION_TIMER, SHUTDOWN_TIMER, RECONCILE_TIMER, RESIZE_TIMER):
+        for name in (REGISTRATION_TIMER, SHUTDOWN_TIMER, RECONCILE_TIMER, RESIZE_TIMER, DUPLICATE_TIMER):
             ctx.cancel_timer(name + executor.container_id)
         self._workload.shrinking.pop(executor.container_id, None)
         ctx.persist(executor.record_key, None)

@@ -246,6 +246,8 @@ class TaskRun(msgspec.Struct, eq=False):
     """The principal that requested the kill, unless the framework did."""
     is_duplicate: bool = False
     """As in KillTask."""
+    has_duplicate_deadline: bool = False
+    """Its executor's time to end this duplicate has begun."""
     has_queue: bool = False
     """It belongs to a queue, so its updates may wait for those of the others."""
     array: Array | None = None

@@ -8,7 +8,7 @@ import pytest
 
 from mesos_actor.actors.agent import END_POLLS
 from mesos_actor.actors.master_parts.membership.agent_failures import STAGING_DOUBT_US
-from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, OperationId, TaskId, Term
+from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, OperationId, TaskId, Term, node_of
 from mesos_actor.protocol.messages.agents import (
     AcknowledgeUpdate,
     KillTask,
@@ -215,3 +215,21 @@ def test_an_executor_is_asked_until_a_killed_task_has_ended(bench: Bench) -> Non
     assert bench.fire(f"reconcile-executor:{container}") == [ReconcileExecutor()]
     answered: list[Any] = bench.tell(EXECUTOR, register(container, "t"), f"executor:{container}")
     assert KillExecutorTask(TaskId("t"), 100) in answered
+
+
+def test_an_executors_time_to_end_a_duplicate_begins_when_it_first_hears_of_the_kill(bench: Bench) -> None:
+    container = launch(bench, custom("t"))
+    deadline = f"duplicate:{container}"
+    bench.tell(EXECUTOR, register(container), f"executor:{container}")
+    bench.lose(node_of(EXECUTOR))
+
+    bench.tell(M1, KillTask(Term(3), F, TaskId("t"), 0, is_duplicate=True))
+    assert deadline not in bench.timers
+
+    told_us = bench.now_us
+    for _ in range(2):
+        assert KillExecutorTask(TaskId("t"), 0) in bench.tell(EXECUTOR, register(container), f"executor:{container}")
+        bench.now_us += 1_000_000
+
+    assert bench.fire(deadline) == [KillContainer(container, 0)]
+    assert bench.now_us == told_us + 5_000_000

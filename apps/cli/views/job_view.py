@@ -116,6 +116,10 @@ async def with_history(client: Client, jobs: Sequence[JobRow]) -> list[ListedJob
     listed: list[ListedJob] = []
     for job in jobs:
         accounting: JobAccounting = past.get(job["framework_id"]) or {}
+        if has_ended(job) and not accounting.get("ended_us"):
+            # The history learns of an end a moment after the leader, and so after `wait` has returned.
+            accounting["ended_us"] = job.get("since_us", 0)
+
         # pyright fears undeclared keys in the two rows.
         listed.append({**accounting, **job, "job_state": state_of(job)})  # pyright: ignore[reportArgumentType]
 

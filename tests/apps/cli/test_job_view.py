@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli.views.job_view import JOBS
+from mesos_actor.apps.cli.views.job_view import JOBS, with_history
 
 
 @pytest.mark.parametrize(("failed", "more"), [(0, ""), (1, ", 1 failed attempt"), (2, ", 2 failed attempts")])
@@ -15,3 +16,27 @@ def test_a_finished_job_with_retries_does_not_seem_to_have_failed_instances(fail
     job: Any = {"state": "removed", "finished": 3, "failed": failed}
 
     assert progress.cell(job) == f"3 finished{more}"
+
+
+class HistoryClient:
+    """Answers every question to the history with the same rows."""
+
+    def __init__(self, rows: list[Any]) -> None:
+        self.rows = rows
+
+    async def page(self, _query: object) -> tuple[list[Any], str]:
+        return self.rows, ""
+
+
+@pytest.mark.parametrize(
+    "history",
+    [[], [{"framework_id": "j", "ended_us": 0}], [{"framework_id": "j", "ended_us": 7}]],
+    ids=["knows nothing", "knows the submission", "knows the end"],
+)
+def test_an_ended_job_has_the_time_of_its_end_however_far_the_history_is(history: list[Any]) -> None:
+    client: Any = HistoryClient(history)
+    job: Any = {"framework_id": "j", "state": "removed", "outcome": "finished", "since_us": 7}
+
+    (listed,) = asyncio.run(with_history(client, [job]))
+
+    assert listed.get("ended_us") == 7

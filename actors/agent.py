@@ -408,7 +408,7 @@ class Agent(Actor):
     @handles(ReportCondition, sender=Sender.PORT)
     def on_report_condition(self, ctx: Context, _sender: Address, message: ReportCondition) -> None:
         """A port reports or clears a problem with this host."""
-        self.conditions.take(ctx, message)
+        self.conditions.apply_report(ctx, message)
 
     @handles(ReportSlowStarts, sender=Sender.PORT)
     def on_report_slow_starts(self, ctx: Context, _sender: Address, message: ReportSlowStarts) -> None:

@@ -103,7 +103,7 @@ class Health:
                 self._note_count(ctx, finding)
                 self._resources.declare(ctx, with_gpus(self._settings.resources, self._present_gpus))
             else:
-                self._conditions.take(ctx, finding)
+                self._conditions.apply_report(ctx, finding)
 
         lost = lost_resources(self._registration.identity.resources, self._settings.resources)
         if not lost:

@@ -60,7 +60,7 @@ class Conditions:
         """The first condition that blocks launches."""
         return next((condition for condition in self._known.values() if condition.blocks_launches), None)
 
-    def take(self, ctx: Context, message: ReportCondition) -> None:
+    def apply_report(self, ctx: Context, message: ReportCondition) -> None:
         """Apply a port's report."""
         if message.text:
             self.report(ctx, message.kind, message.text, message.blocks_launches)

@@ -264,7 +264,7 @@ class Master(Actor):
     @handles(OrderServed, sender=Sender.KEY_HOLDER)
     def on_order_served(self, ctx: Context, _sender: Address, message: OrderServed) -> None:
         auditor = None if self.leadership is None else self.leadership.auditor
-        self._audit_relay.take(ctx, message, auditor, self.replies.leader)
+        self._audit_relay.route(ctx, message, auditor, self.replies.leader)
 
     # -- all else is for the leader
 

@@ -201,7 +201,7 @@ class MemberChanges:
         if text := self._obstacle(change, [*replica.members.names, name], replica.members.names):
             return text
         if replica.name == ALONE:
-            replica.members.take_name(own_name)
+            replica.members.set_name(own_name)
             self._replication.progress[name] = progress
         if replica.members.unsaved:
             return "storing the leader's address"

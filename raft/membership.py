@@ -125,7 +125,7 @@ class Membership:
         """Whether entries and records may call this master ALONE."""
         return self.identity.members == (ALONE,)
 
-    def take_name(self, name: str) -> None:
+    def set_name(self, name: str) -> None:
         """Give a master that was founded alone its `host:port` as name. The owner then persists its identity."""
         self.identity = msgspec.structs.replace(self.identity, member=name)
         self.unsaved = True

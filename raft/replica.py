@@ -433,7 +433,7 @@ class Replica:
         if rest is not None and not message.entries and rest.last_entry == (message.prev_index, message.prev_term):
             matched: int | None = message.prev_index
         else:
-            matched = self._take_entries(peer, message)
+            matched = self._accept_entries(peer, message)
         if matched is not None:
             time_us = self.now_us if message.time_us else 0
             self.send(
@@ -441,7 +441,7 @@ class Replica:
                 Appended(self.origin, message.round, matched + 1, ok=True, time_us=time_us, asked_us=message.time_us),
             )
 
-    def _take_entries(self, peer: str, message: AppendEntries) -> int | None:
+    def _accept_entries(self, peer: str, message: AppendEntries) -> int | None:
         """Write and commit as the leader says. Returns the last index that matches its log; None if they do not fit."""
         journal = self.journal
         previous = message.prev_index

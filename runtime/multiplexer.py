@@ -59,8 +59,9 @@ class _Connection:
 
 
 class Multiplexer:
-    """One end. `on_output` is called on the loop when `take` may have a batch, and `on_reset` with the peer's reasons.
-    With `connect`, the peer may open connections; it returns a non-blocking socket, or raises MesosActorError."""
+    """One end. `on_output` is called on the loop when `pop_batch` may have a batch, and `on_reset` with the peer's
+    reasons. With `connect`, the peer may open connections; `connect` returns a non-blocking socket, or raises
+    MesosActorError."""
 
     def __init__(
         self,
@@ -135,7 +136,7 @@ class Multiplexer:
 
     # -- to the peer --------------------------------------------------------------------------------------------------
 
-    def take(self) -> bytes:
+    def pop_batch(self) -> bytes:
         """Return the next batch; empty if there is nothing to send."""
         parts = []
         room_bytes = BATCH_BYTES

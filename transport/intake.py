@@ -71,7 +71,7 @@ class Parcel:
         self.cost_bytes = size_bytes + MESSAGE_COST_BYTES * self.left
         self._rest: Iterator[Envelope | msgspec.Raw] = iter(envelopes)
 
-    def take(self, count: int) -> list[Envelope | msgspec.Raw]:
+    def pop(self, count: int) -> list[Envelope | msgspec.Raw]:
         """The next `count` envelopes, or what is left."""
         taken = list(islice(self._rest, count))
         self.left -= len(taken)
@@ -145,7 +145,7 @@ class Intake:
             self.clients_bytes += parcel.cost_bytes
         return account
 
-    def take(self, portion: int = PORTION) -> tuple[Parcel, list[Envelope | msgspec.Raw]]:
+    def pop(self, portion: int = PORTION) -> tuple[Parcel, list[Envelope | msgspec.Raw]]:
         """Take messages from the next account: at most `portion` for a client. The intake must not be empty."""
         account = self.turns.popleft()
         node = next(iter(account.nodes))
@@ -154,7 +154,7 @@ class Intake:
         if parcel.principal.startswith(SCHEDULERS_PRINCIPAL):
             portion *= SCHEDULERS_PORTIONS
         portion = 1 if parcel.cost_bytes > LONG_PARCEL_BYTES else portion
-        envelopes = parcel.take(TRUSTED_PORTION if is_trusted(parcel.principal) else portion)
+        envelopes = parcel.pop(TRUSTED_PORTION if is_trusted(parcel.principal) else portion)
         account.messages -= len(envelopes)
         if not parcel.left:
             parcels.popleft()

@@ -230,7 +230,7 @@ class ZmqTransport:
             self._state.count("new_key_not_used", error=str(error))
             self._loop.call_later(_REKEY_RETRY_S, self._review_keys)
             return
-        ended = self._connections.take_all()
+        ended = self._connections.pop_all()
         self._unprobed = []
         self._guard.handshakes.clear()
         self._authenticator.revoke_unseeded()
@@ -582,7 +582,7 @@ class ZmqTransport:
         if not self._receiver.drain_router(self._settings.turn_messages) and not late:
             self._finish_closing_soon()
             return
-        for connection in self._connections.take_closed():
+        for connection in self._connections.pop_closed():
             self._detach(connection, "disconnected")
 
     def _detach(self, connection: Connection, reason: str) -> None:

@@ -135,12 +135,12 @@ class Connections:
             self.closing_since_us = now_us
         self._closing.append(connection)
 
-    def take_all(self) -> list[Connection]:
+    def pop_all(self) -> list[Connection]:
         """Remove and return all connections."""
         self._closing = self.all()
-        return self.take_closed()
+        return self.pop_closed()
 
-    def take_closed(self) -> list[Connection]:
+    def pop_closed(self) -> list[Connection]:
         """Remove and return the connections that have ended."""
         closed, self._closing = self._closing, []
         for connection in closed:

@@ -360,7 +360,7 @@ class Receiver:
         for _ in range(min(len(intake.turns), self._state.settings.turn_messages)):
             if self._closed or not intake.turns or self._waiting() >= REFILL_BELOW:
                 return
-            parcel, envelopes = intake.take(self._portion)
+            parcel, envelopes = intake.pop(self._portion)
             if parcel.is_link_loss:
                 self.unreported.pop(parcel.node, None)
                 self._on_link_lost(parcel.node)

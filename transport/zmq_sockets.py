@@ -229,7 +229,9 @@ class Listener:
             self.socket.zap_domain = b"mesos-actor"  # makes ZeroMQ require a ZAP reply: default deny
         # Start the monitor before binding, so that it misses no connection.
         events = _EVENTS | zmq.EVENT_ACCEPTED | zmq.EVENT_LISTENING
-        self.monitor = Monitor(context, loop, self.socket, f"listener-{os.urandom(8).hex()}", self._take_event, events)
+        self.monitor = Monitor(
+            context, loop, self.socket, f"listener-{os.urandom(8).hex()}", self._handle_event, events
+        )
         self.socket.use_fd = inherited
         try:
             self.socket.bind(listen)
@@ -244,7 +246,7 @@ class Listener:
         self._loop.add_reader(self._descriptor, on_readable)
         self._loop.call_soon(on_readable)
 
-    def _take_event(self, event: int, descriptor: int) -> None:
+    def _handle_event(self, event: int, descriptor: int) -> None:
         if event == zmq.EVENT_LISTENING:
             self._listening = descriptor
             if self.port:

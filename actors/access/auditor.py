@@ -185,7 +185,7 @@ class AuditRelay:
     def __init__(self) -> None:
         self._held: deque[OrderServed] = deque(maxlen=MAX_HELD)
 
-    def take(self, ctx: Context, order: OrderServed, auditor: Auditor | None, leader: Address) -> None:
+    def route(self, ctx: Context, order: OrderServed, auditor: Auditor | None, leader: Address) -> None:
         """Record, forward or hold `order`. One from another master waits for the next leader, so it cannot circle."""
         is_own = ctx.principal == LOCAL
         if is_own:

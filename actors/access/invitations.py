@@ -97,16 +97,16 @@ class Invitations(TermPart):
 
     @after_commit(AddInvitation)
     def invited(self, ctx: Context, operation: Operation, committed: Committed) -> None:
-        self._take(committed)
+        self._apply(committed)
         self.registry.answer_done(ctx, operation)
 
     @after_commit(AddJobKey)
     def job_key_added(self, ctx: Context, _operation: Operation, committed: Committed) -> None:
-        self._take(committed)
+        self._apply(committed)
         self.logins.publish(ctx)
         self.job_keys.watch(ctx)
 
-    def _take(self, committed: Committed) -> None:
+    def _apply(self, committed: Committed) -> None:
         for record in committed.records:
             if isinstance(record, KeyRecord | InvitationRecord):
                 self.table.put(record)
@@ -136,7 +136,7 @@ class Invitations(TermPart):
 
     @after_commit(RedeemInvitation)
     def joined(self, ctx: Context, operation: Operation, committed: Committed) -> None:
-        self._take(committed)
+        self._apply(committed)
         key = next((record for record in committed.records if isinstance(record, KeyRecord)), None)
         if key is None:  # a repeated request, whose key has been revoked since
             self.registry.answer_refused(ctx, operation, "invalid", UNKNOWN_INVITATION)
@@ -171,7 +171,7 @@ class Invitations(TermPart):
 
     @after_commit(RemoveKeys)
     def revoked(self, ctx: Context, operation: Operation, committed: Committed) -> None:
-        self._take(committed)
+        self._apply(committed)
         self.logins.publish(ctx)
         caveat = b"" if self.table.has_taken_files else FILES_STILL_COUNT.encode()
         for request in operation.requests:

@@ -129,7 +129,7 @@ def _extra_items(info: FrameworkInfo) -> int:
     return max(0, levels + len(info.labels) + len(info.capabilities or ()) - FREE_ITEMS)
 
 
-def take_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: Sequence[Demand]) -> str | None:
+def reserve_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: Sequence[Demand]) -> str | None:
     """Count `demands` instead of the framework's earlier ones. If they do not fit, counts none and returns why."""
     framework.extra_demand_bytes = 0
     owner = framework.info.principal

@@ -156,7 +156,7 @@ class TaskQueues:
         """Returns False, and deletes the task's record, if the agent refuses it."""
         framework_id = queue.order.framework_id
         task_id = next(iter(queue.tasks))
-        waiting = self._take(queue, task_id)
+        waiting = self._pop_task(queue, task_id)
         record = queue.record_of(waiting)
         info = self._workload.frameworks[framework_id].info  # a later order may have changed it
         launch(ctx, replace(queue.order, framework=info, tasks=(record.task,), queued_indexes=()), record.container_id)
@@ -171,7 +171,7 @@ class TaskQueues:
         self.behind[framework_id, task_id] = queue
         return True
 
-    def _take(self, queue: Queue, task_id: TaskId) -> TaskRecord | int:
+    def _pop_task(self, queue: Queue, task_id: TaskId) -> TaskRecord | int:
         del self.waiting[queue.order.framework_id, task_id]
         self._workload.uncount_task(queue.order.framework_id, task_id)
         return queue.tasks.pop(task_id)
@@ -206,7 +206,7 @@ class TaskQueues:
         if order.killed_by in EVICTORS:
             self._drop(ctx, queue, "its resources are needed")
         else:
-            queue.delete(ctx, {order.task_id: self._take(queue, order.task_id)})
+            queue.delete(ctx, {order.task_id: self._pop_task(queue, order.task_id)})
             text = "Killed while it was queued"
             self._reports.drop(ctx, key, Reason.TASK_KILLED_DURING_LAUNCH, text, TaskState.KILLED)
         return True
@@ -240,7 +240,7 @@ class TaskQueues:
         del self._named[queue.name]
         for task_id in queue.running:
             del self.behind[queue.order.framework_id, task_id]
-        left = {task_id: self._take(queue, task_id) for task_id in list(queue.tasks)}
+        left = {task_id: self._pop_task(queue, task_id) for task_id in list(queue.tasks)}
         queue.delete(ctx, left)
         ctx.cancel_timer(TIMER + queue.name)
         return left

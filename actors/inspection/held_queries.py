@@ -50,7 +50,7 @@ class HeldQueries(TermPart):
         if framework_id in self._numbers:
             self.due[framework_id] = None
 
-    def take(self, ctx: Context, sender: Address, query: Query) -> None:
+    def handle(self, ctx: Context, sender: Address, query: Query) -> None:
         """Answer, refuse or hold a query."""
         result = _error(query) or self._answer(ctx, ctx.principal, query)
         if isinstance(result, str):

@@ -297,7 +297,7 @@ class Frameworks(TermPart):
         self.cluster.set_info(framework, record.info)
         framework.recorded_deadline_us = record.deadline_us
         self.cluster.changes.note(("framework", framework.framework_id))
-        self._take_teardowns(ctx, operation)
+        self._propose_waiting_teardowns(ctx, operation)
         for request in operation.requests:
             if isinstance(request.message, Subscribe):
                 self._subscribe_again(ctx, request, replace(request.message, framework_id=record.framework_id))
@@ -308,10 +308,10 @@ class Frameworks(TermPart):
     @after_refusal(AdmitFramework, UpdateFramework)
     def framework_denied(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
         if refused.reason in ("full", "invalid"):
-            self._take_teardowns(ctx, operation)
+            self._propose_waiting_teardowns(ctx, operation)
         return self._refuse_if_unknown(ctx, operation, refused)
 
-    def _take_teardowns(self, ctx: Context, operation: Operation) -> None:
+    def _propose_waiting_teardowns(self, ctx: Context, operation: Operation) -> None:
         """Propose the teardowns that have waited for an update, before the framework can begin another."""
         waiting, operation.requests = operation.requests, []
         for request in waiting:

@@ -83,7 +83,7 @@ class KillOrders:
         """Remove an order that was answered."""
         self._waiting.pop((order.asker, order.message.operation_id), None)
 
-    def take(self, framework_id: FrameworkId, task_id: TaskId) -> list[KillOrder]:
+    def pop(self, framework_id: FrameworkId, task_id: TaskId) -> list[KillOrder]:
         """Remove and return the orders for this task."""
         if not self._waiting:
             return []
@@ -224,7 +224,7 @@ class Kills(TermPart):
     @handles(KillTaken, sender=Sender.AGENT)
     def on_kill_taken(self, ctx: Context, _agent: AgentEntry, message: KillTaken) -> None:
         """The agent has confirmed the order, which now survives a master failover."""
-        for order in self.orders.take(message.framework_id, message.task_id):
+        for order in self.orders.pop(message.framework_id, message.task_id):
             self._answer_order(ctx, order)
 
     @timer("kill-orders")

@@ -130,7 +130,9 @@ class LaunchPlan:
                 return problem
             self._queue_length += 1
         else:
-            is_counted = self._remainder is not None and task.executor is None and self._remainder.take(task.resources)
+            is_counted = (
+                self._remainder is not None and task.executor is None and self._remainder.try_subtract(task.resources)
+            )
             if not is_counted:
                 problem = self._subtract(task)
                 if problem:
@@ -207,7 +209,7 @@ class Launches(TermPart):
 
     def launch_on_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept, budget: int) -> None:
         """Launch tasks on validated offers, and return the unused resources."""
-        grant = self._take_offers(ctx, framework, message)
+        grant = self._consume_offers(ctx, framework, message)
         agent_id = grant.agent.agent_id
         role = grant.role
         postponed = self._apply_operations(ctx, framework, message.operations, budget, grant)
@@ -270,9 +272,9 @@ class Launches(TermPart):
             self.offers.answered(ctx, framework, used=False, refuse_us=0)
         self._apply_operations(ctx, framework, message.operations, MAX_GANG_TASKS, rejection)
 
-    def _take_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> _Grant:
+    def _consume_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> _Grant:
         """Remove the accepted offers. Returns their sum."""
-        taken = [entry for entry in map(self.outstanding.take, message.offer_ids) if entry is not None]
+        taken = [entry for entry in map(self.outstanding.pop, message.offer_ids) if entry is not None]
         offers = [outstanding.offer for outstanding in taken]
         first = offers[0]
         resources = first.resources if len(offers) == 1 else total(offer.resources for offer in offers)

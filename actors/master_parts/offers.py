@@ -24,7 +24,7 @@ from ...protocol.resources.bundle import Resources, total
 from ...protocol.resources.ranges import Ranges, subtract
 from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
-from ..access.principal_limits import PrincipalLimits, take_demand_room
+from ..access.principal_limits import PrincipalLimits, reserve_demand_room
 from ..actor import Context, handles
 from ..composition import timer
 from ..constraints import parse_constraint
@@ -579,7 +579,7 @@ class Offers(TermPart):
             outstanding = self.outstanding.get(offer_id)
             if outstanding is not None and outstanding.framework_id == framework.framework_id:
                 offer = outstanding.offer
-                self.outstanding.take(offer.offer_id)
+                self.outstanding.pop(offer.offer_id)
                 framework.declined(offer.agent_id, why)
                 self.scheduling.declined(framework.framework_id, offer.agent_id, with_filter=bool(refuse_us))
 
@@ -648,7 +648,7 @@ class Offers(TermPart):
 
     def set_demand(self, ctx: Context, framework: FrameworkEntry, demands: tuple[Demand, ...]) -> str | None:
         """Replace the framework's demands with valid ones. If its team has no room, it has none; returns why."""
-        problem = take_demand_room(self.cluster, framework, demands)
+        problem = reserve_demand_room(self.cluster, framework, demands)
         framework.demands = () if problem else demands  # outdated demands could keep all offers from it
         if framework.job is None:
             self.cluster.changes.note(("framework", framework.framework_id))

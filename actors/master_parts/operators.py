@@ -194,7 +194,7 @@ class Operators(TermPart):
 
     @handles(Query, sender=Sender.ANYBODY)
     def on_query(self, ctx: Context, sender: Address, message: Query) -> None:
-        self.held.take(ctx, sender, message)
+        self.held.handle(ctx, sender, message)
 
     def _answer(self, ctx: Context, principal: str, query: Query) -> QueryResult | str:
         return queries.answer(self.view(ctx, principal), query, self.sources)
@@ -202,5 +202,5 @@ class Operators(TermPart):
     @handles(ReportCondition, sender=Sender.PORT)
     def on_report_condition(self, ctx: Context, _sender: Address, message: ReportCondition) -> None:
         """Set or clear a condition of a master."""
-        self.conditions.take(ctx, message)
+        self.conditions.apply_report(ctx, message)
         self.cluster.changes.note(("master",))

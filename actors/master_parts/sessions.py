@@ -131,7 +131,7 @@ class Postponed:
         self._queues[framework] = queue
         return True
 
-    def take(self) -> tuple[FrameworkId, Message] | None:
+    def pop(self) -> tuple[FrameworkId, Message] | None:
         """Pop the next message, in round-robin order of the frameworks."""
         framework = next(iter(self._queues), None)
         if framework is None:
@@ -241,7 +241,7 @@ class Sessions(TermPart):
     def handle_postponed(self, ctx: Context, _rest: str) -> None:
         """Handle the next postponed messages, up to the first large one."""
         for _ in range(MESSAGES_PER_TURN):
-            found = self.postponed.take()
+            found = self.postponed.pop()
             if found is None:
                 return
             self.catching_up, message = found

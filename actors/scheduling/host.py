@@ -172,13 +172,13 @@ class Host:
         vector = self._kinds.vector(resources)
         return role, (Resources(tuple(unreserved)), tuple(map(sub, self.free_vector, vector))), (resources, vector)
 
-    def take_part(self, job: QueueEntry, part: Bundle, rest: Bundle) -> None:
+    def allocate_part(self, job: QueueEntry, part: Bundle, rest: Bundle) -> None:
         """Allocate `part` to `job`. `part` and `rest` must add up to the free resources."""
         self.free, self.free_vector = rest
         self.version += 1
         self._hold(job, *part)
 
-    def take_all(self, job: QueueEntry) -> Bundle:
+    def allocate_all(self, job: QueueEntry) -> Bundle:
         """Allocate all free resources to `job`, and return them."""
         bundle = (self.free, self.free_vector)
         self.free = NOTHING
@@ -191,13 +191,13 @@ class Host:
             job.holds += 1
         return bundle
 
-    def take(self, job: QueueEntry, resources: Resources, vector: Vector) -> None:
+    def allocate(self, job: QueueEntry, resources: Resources, vector: Vector) -> None:
         """Allocate `resources`, which must be free, to `job`."""
         if resources is self.free:
-            self.take_all(job)
+            self.allocate_all(job)
         else:
             rest = self.free - resources, tuple(map(sub, self.free_vector, vector))
-            self.take_part(job, (resources, vector), rest)
+            self.allocate_part(job, (resources, vector), rest)
 
     def use(self, job: QueueEntry, resources: Resources) -> Vector:
         """Record that `job` uses `resources`, whether or not they were free. Returns their scalars."""

@@ -169,7 +169,7 @@ class KeptRooms:
         taken, vector = trimmed((scalars, self._kinds.vector(scalars)), lacking, self._kinds)
         taken += only_ports(free, wanted.ranges("ports"))
         if taken:
-            host.take(job, taken, vector)
+            host.allocate(job, taken, vector)
             self._tree.charge(job, vector)
             keeping.held += taken
             self._on_change(host)

@@ -747,7 +747,7 @@ class SchedulingState:
         resources, vector = bundle
         book = self.book
         account = job.account
-        host.take(job, resources, vector)
+        host.allocate(job, resources, vector)
         if book is None or account is None or host.is_plain or (roles := resources.roles()) == {"*"}:
             self.tree.charge(job, vector, 1)
         elif roles == {job.role} and book.hand_over(host.agent_id, account, vector):

@@ -115,8 +115,8 @@ class Profile:
             return self._rooms[first : first + 1]
         return self._rooms[first : bisect_left(self._times_us, end_of(start_us, duration_us))]
 
-    def take(self, start_us: int, end_us: int, load: Load) -> int:
-        """Take `load` for this time. Returns the number of steps that have changed."""
+    def reserve(self, start_us: int, end_us: int, load: Load) -> int:
+        """Reserve `load` for this time. Returns the number of steps that have changed."""
         first = self._split(start_us)
         last = len(self._rooms) if end_us >= NEVER_US else self._split(end_us)
         self._only_grows = self._only_grows and first == 0 and end_us >= NEVER_US
@@ -180,7 +180,7 @@ class Timeline:
         releases.sort(key=_TIME_OF)
         profile = Profile(self._now_us, last_room, releases)
         for booking in self._bookings.get(host, ()):
-            profile.take(booking.start_us, booking.end_us, booking.hosts[host])
+            profile.reserve(booking.start_us, booking.end_us, booking.hosts[host])
         return profile
 
     def _quota_profiles(self, job: QueueEntry) -> list[Profile]:
@@ -238,9 +238,9 @@ class Timeline:
         for host, load in booking.hosts.items():
             self._bookings.setdefault(host, []).append(booking)
             for profile in self._profiles.get(host, {}).values():
-                self._snapshot.work += 1 + profile.take(booking.start_us, booking.end_us, load) // 4
+                self._snapshot.work += 1 + profile.reserve(booking.start_us, booking.end_us, load) // 4
             for profile in quota_profiles:
-                self._snapshot.work += 1 + profile.take(booking.start_us, booking.end_us, Load(load.vector)) // 4
+                self._snapshot.work += 1 + profile.reserve(booking.start_us, booking.end_us, Load(load.vector)) // 4
 
     # -- searches
 

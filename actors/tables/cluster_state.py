@@ -109,7 +109,7 @@ class UnreachableTasks:
             del awaited[oldest_agent_id, oldest_key]
             del self._by_agent[oldest_agent_id][oldest_key]
 
-    def take(self, agent_id: AgentId) -> list[TaskKey]:
+    def pop(self, agent_id: AgentId) -> list[TaskKey]:
         """Remove and return the tasks awaited on this agent, whose outcome is now known."""
         awaited = self._by_agent.pop(agent_id, {})
         for key, principal in awaited.items():
@@ -322,7 +322,7 @@ class ClusterState:
         entry.connected = False
         del self.agents[entry.agent_id]
         self.host_kinds.drop(entry.agent_id)
-        self.take_stopping(entry.agent_id)
+        self.pop_stopping(entry.agent_id)
         self.firewalled.discard(entry.agent_id)
         self.stopped = {agent_id for agent_id in self.stopped if agent_id in self.inactive_agents} - {entry.agent_id}
         if entry.has_condition(HOST_STOPS):
@@ -472,7 +472,7 @@ class ClusterState:
                 self.wake(self.frameworks[framework_id])
         agent.expected_tasks.clear()
 
-    def take_stopping(self, agent_id: AgentId) -> set[FrameworkId]:
+    def pop_stopping(self, agent_id: AgentId) -> set[FrameworkId]:
         """Remove and return an agent's entry in `stopping`."""
         stopping = self.stopping.pop(agent_id, set())
         for framework_id in sorted(stopping):

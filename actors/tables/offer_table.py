@@ -1,6 +1,6 @@
 """Outstanding offers: each is issued once and removed once.
 
-Rule 1: an offer is removed by `take` (accepted, declined, expired) or `void` (rescinded), never twice, and the caller
+Rule 1: an offer is removed by `pop` (accepted, declined, expired) or `void` (rescinded), never twice, and the caller
 becomes responsible for its resources. Rule 2: this module does not use the scheduler core. Source: Mesos docs/offers
 """
 
@@ -112,7 +112,7 @@ class OfferTable:
     def get(self, offer: OfferId) -> Outstanding | None:
         return self._all.get(offer)
 
-    def take(self, offer: OfferId) -> Outstanding | None:
+    def pop(self, offer: OfferId) -> Outstanding | None:
         """Remove and return an offer; None if it is not outstanding."""
         found = self._all.pop(offer, None)
         if found is None:
@@ -127,7 +127,7 @@ class OfferTable:
 
     def void(self, offers: Sequence[OfferId], reason: str) -> list[Outstanding]:
         """Rescind the offers, and remember the reason."""
-        gone = [found for found in map(self.take, offers) if found is not None]
+        gone = [found for found in map(self.pop, offers) if found is not None]
         self._voided.update((found.offer.offer_id, reason) for found in gone)
         while len(self._voided) > MAX_VOIDED:
             del self._voided[next(iter(self._voided))]

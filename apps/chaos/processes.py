@@ -68,7 +68,7 @@ def leads_in(name: str, lines: Iterable[bytes]) -> list[Lead]:
     return found
 
 
-def doubles(leads: Iterable[Lead]) -> list[str]:
+def terms_with_two_leaders(leads: Iterable[Lead]) -> list[str]:
     """The terms in which more than one master led."""
     by_term: dict[int, set[str]] = {}
     for lead in leads:  # a master logs a term twice if its actor repeats the request

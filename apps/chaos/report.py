@@ -11,7 +11,7 @@ import msgspec
 
 from .faults import STOPPED_S, Fault, Faults
 from .judge import RunVerdict
-from .processes import Leads, doubles
+from .processes import Leads, terms_with_two_leaders
 from .registers import Op
 
 SHOWN = 10
@@ -82,7 +82,7 @@ def make_report(seed: int, began_s: float, findings: Findings, faults: Faults, l
         "tasks told otherwise than they went": verdict.untrue,
         "tasks left behind": findings.left,
         "weights lost or out of order": findings.register_errors,
-        "terms with two leaders": doubles(leads.all),
+        "terms with two leaders": terms_with_two_leaders(leads.all),
         "other": findings.troubles,
     }
     return Report(

@@ -112,7 +112,7 @@ class Gateway:
             if context is None and self._tls is not None and self._tls.required:
                 turn_away(connection)
             else:
-                self._server.take(connection, context)
+                self._server.serve_connection(connection, context)
             if context is None or (taken := taken + 1) % ACCEPT_BATCH == 0:
                 await asyncio.sleep(0)  # read requests during a flood of connections, too
 

@@ -24,8 +24,8 @@ def work(link: socket.socket, circumstances: list[object]) -> NoReturn:
     try:
         front_pid = _authenticate(link, circumstances)
         request, descriptors = receive_request(link)
-        link = _take_descriptors(link, request, descriptors)
-        _take_settings(request, peers.Process(front_pid))
+        link = _adopt_descriptors(link, request, descriptors)
+        _adopt_settings(request, peers.Process(front_pid))
         link.send(READY)
         link.settimeout(None)
         if link.recv(len(GO)) != GO:
@@ -49,7 +49,7 @@ def _authenticate(link: socket.socket, circumstances: list[object]) -> int:
         return front.pid
 
 
-def _take_descriptors(link: socket.socket, request: CommandRequest, descriptors: list[int]) -> socket.socket:
+def _adopt_descriptors(link: socket.socket, request: CommandRequest, descriptors: list[int]) -> socket.socket:
     """Take the front's directory, and give its descriptors the numbers that they have there, because an argument may
     name one, as `<(…)` does. Returns the connection, which has made way for them."""
     lowest_free = max(request.inherited) + 1
@@ -75,7 +75,7 @@ def _move(descriptor: int, lowest: int) -> int:
     return moved
 
 
-def _take_settings(request: CommandRequest, front: peers.Process) -> None:
+def _adopt_settings(request: CommandRequest, front: peers.Process) -> None:
     os.setsid()  # away from the terminal and the session at which the resident was started
     os.umask(request.umask)
     os.environb.clear()

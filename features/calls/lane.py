@@ -166,13 +166,13 @@ class Sender(Generic[C]):
     def confirm(self, reply: Reply) -> list[C]:
         """Record which calls have arrived. Removes and returns those that the worker has returned."""
         self._received = max(self._received, reply.received)
-        return [] if reply.returned_from is None else self.take_from(reply.returned_from)
+        return [] if reply.returned_from is None else self.pop_from(reply.returned_from)
 
-    def take_unstarted(self) -> list[C]:
+    def pop_unstarted(self) -> list[C]:
         """Remove and return the calls that never started. Valid only after an ended lease's whole journal was read."""
-        return self.take_from(self.finished + self.journal.started)
+        return self.pop_from(self.finished + self.journal.started)
 
-    def take_from(self, number: int) -> list[C]:
+    def pop_from(self, number: int) -> list[C]:
         """Remove and return the unfinished calls from `number` on. No call may be added afterwards."""
         count = len(self.window) - max(0, number - self.finished)
         return [self._removed(*self.window.pop()) for _ in range(count)][::-1]

@@ -79,7 +79,7 @@ class MasterGateway(FeedActor):
         self.compose(self.orders, self.streams, self.facts, self.page, self.page.polls, self.page.reads, *of_schedulers)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        if not self.page.reads.take(ctx, sender, message):
+        if not self.page.reads.handle_answer(ctx, sender, message):
             super().on_message(ctx, sender, message)
 
     def on_start(self, ctx: Context) -> None:

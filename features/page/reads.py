@@ -61,7 +61,7 @@ class _Question(NamedTuple):
 
 
 class Reads:
-    """The actor passes every message to `take` first. `headers` are added to each response."""
+    """The actor passes every message to `handle_answer` first. `headers` are added to each response."""
 
     def __init__(self, feed: Feed, budget: Budget, headers: Headers) -> None:
         self._feed = feed
@@ -126,7 +126,7 @@ class Reads:
             return _Question(leader, ReadJob(_UNSET, job_id), _submitted)
         return _Question(leader, Instruct(_UNSET, job_id, _SHOW), partial(_shown, kind))
 
-    def take(self, ctx: Context, sender: Address, message: Message) -> bool:
+    def handle_answer(self, ctx: Context, sender: Address, message: Message) -> bool:
         """Respond if `message` is the answer to a read, and return whether it is."""
         if not isinstance(message, QueryResult | OperationResult | FileData | FileList | Refused):
             return False

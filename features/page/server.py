@@ -209,7 +209,7 @@ class Page:
         stream = self.streams.get(int(number)) if number.isascii() and number.isdigit() else None
         if stream is None or stream.output is None:
             return
-        if piece := stream.output.take(sender, message):
+        if piece := stream.output.handle_answer(sender, message):
             ctx.send(HTTP, HttpChunks(int(number), (event("output", msgspec.json.encode(piece)),)))
 
     def refused(self, ctx: Context, sender: Address, message: Refused) -> bool:
@@ -401,7 +401,7 @@ class OutputReader:
             ctx.send(self._agent, ReadFile(*where, OperationId(file.asked), agent_id=task.agent_id))
         return self._tell("The task's agent does not answer; trying again.") if is_late else None
 
-    def take(self, sender: Address, answer: FileData) -> dict[str, Any] | None:
+    def handle_answer(self, sender: Address, answer: FileData) -> dict[str, Any] | None:
         """Return the event for an agent's answer, or None if it has no news."""
         path = next((path for path, file in self._files.items() if file.asked == answer.operation_id), None)
         if path is None or sender != self._agent:

@@ -81,7 +81,7 @@ class PlannedHost(msgspec.Struct, eq=False):
             return False
         return Constraint(POOL_ATTRIBUTE, Operator.EQUALS, self.pool) not in request.conditions
 
-    def take(self, request: Request, count: int) -> None:
+    def add_tasks(self, request: Request, count: int) -> None:
         """Deduct so many tasks."""
         spec = self.spec
         load = request.load_on(spec, self._room(request, spec), count)
@@ -89,7 +89,7 @@ class PlannedHost(msgspec.Struct, eq=False):
         self.free.subtract(dict(zip(request.kinds.index, load.vector, strict=True)))
 
     def take_back(self) -> None:
-        """Undo the last `take`."""
+        """Undo the last `add_tasks`."""
         request, load = self.planned.pop()
         self.free.update(dict(zip(request.kinds.index, load.vector, strict=True)))
 
@@ -236,7 +236,7 @@ class _Packing:
 
         if self._peers is not None:
             self._peers.add(room.spec, count)
-        room.take(self.request, count)
+        room.add_tasks(self.request, count)
         self.parts.append(_Part(room, self.request.demand, count))
         self.left -= count
         return True

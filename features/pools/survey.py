@@ -94,7 +94,7 @@ def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> PlannedHost
     for copy in host_services:
         request = Request.of(copy, is_on_every_host=True)
         if room.count_fitting(request):
-            room.take(request, 1)
+            room.add_tasks(request, 1)
 
     # Only now, because a new host with GPUs refuses work without any. These copies run there all the same.
     room.kind = "new"

@@ -75,7 +75,8 @@ class Start(NamedTuple):
 
 
 class Link:
-    """One end. Call `reconnect` for each new connection, write to it what `take` returns, and `feed` what it yields."""
+    """One end. Call `reconnect` for each new connection, write to it what `pop_output` returns, and `feed` what
+    it yields."""
 
     def __init__(self) -> None:
         self._sent = 0
@@ -117,7 +118,7 @@ class Link:
         if self._is_closed:
             self._unsent.append(Frame(Kind.CLOSE))
 
-    def take(self, max_bytes: int) -> bytes:
+    def pop_output(self, max_bytes: int) -> bytes:
         """Return the next bytes to write, if there are any."""
         if self._owes_acknowledgement:
             self._owes_acknowledgement = False

@@ -121,7 +121,7 @@ class _Channel:
         self.poll_wait_s = FIRST_POLL_S
         self.redial_s = REDIAL_S
 
-    def take(self) -> Call | None:
+    def next_call(self) -> Call | None:
         """Return the first waiting call, or its next piece if one is left. None: that call has ended already."""
         call = self.waiting.popleft()
         if call.on_end is None:
@@ -218,7 +218,7 @@ class Caller:
         if channel.has_gap:
             return  # an earlier frame is missing, and the next poll asks for it
         channel.heard(now_s)
-        self._take_results(channel, reply)
+        self._handle_results(channel, reply)
         if reply.closed_at is not None:
             self._request(channel, leave=True)
             channel.closed_epoch = channel.location.epoch
@@ -355,7 +355,7 @@ class Caller:
             limit_bytes = min(MAX_WINDOW_BYTES, channel.open_bytes + BATCH_BYTES)
             calls: list[Call] = []
             while waiting and len(sent) < MAX_WINDOW_CALLS and channel.open_bytes < limit_bytes:
-                if (call := channel.take()) is not None:
+                if (call := channel.next_call()) is not None:
                     sent[first + len(calls)] = call
                     channel.open_bytes += len(call.tail)
                     calls.append(call)
@@ -409,7 +409,7 @@ class Caller:
         channel.has_gap &= not poll
         self._host.send(address, encode(request))
 
-    def _take_results(self, channel: _Channel, reply: Reply) -> None:
+    def _handle_results(self, channel: _Channel, reply: Reply) -> None:
         for position, outcome, data in reply.results[channel.confirmed - reply.first :]:
             channel.confirmed += 1
             self._owes_confirmation = True

@@ -146,7 +146,7 @@ class Mailbox:
         if request.calls or request.poll or session.has_unsent:
             self._unflushed[session] = None
 
-    def take(self) -> tuple[Session, int, WireCall] | None:
+    def start_next(self) -> tuple[Session, int, WireCall] | None:
         """Return the next call with its session and position, or None. The call then counts as started."""
         while self._ready:
             session = next(iter(self._ready))
@@ -355,7 +355,7 @@ class Turns:
         if self._runnable:
             self._runnable.popleft()()
             return True
-        if not takes_calls or self._starting is not None or (taken := self._mailbox.take()) is None:
+        if not takes_calls or self._starting is not None or (taken := self._mailbox.start_next()) is None:
             return False
         session, position, call = taken
         name, arguments, number, first_epoch = call

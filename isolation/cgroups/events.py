@@ -91,9 +91,9 @@ class KernelLog:
                 return
             if not record:
                 return
-            self.take(record.decode(errors="replace").partition(";")[2].partition("\n")[0])
+            self.add_line(record.decode(errors="replace").partition(";")[2].partition("\n")[0])
 
-    def take(self, line: str) -> None:
+    def add_line(self, line: str) -> None:
         """Parse one log line."""
         if found := _SUMMARY.search(line):
             self._place = {int(found["pid"]): found["place"]}

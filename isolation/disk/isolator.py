@@ -71,7 +71,7 @@ class DiskProjects:
 
     def _empty(self) -> int:
         for _ in range(MAX_TRIES):
-            project = self._ids.take()
+            project = self._ids.allocate()
             if project is None:
                 return 0
             if not self.quotas.used_bytes(project):

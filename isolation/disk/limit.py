@@ -59,7 +59,7 @@ class ProjectIds:
         self._all = range(first, last + 1)
         self._free = dict.fromkeys(sorted(set(self._all).difference(used)))
 
-    def take(self) -> int | None:
+    def allocate(self) -> int | None:
         """Allocate an id; None if all are in use."""
         if (number := next(iter(self._free), None)) is not None:
             del self._free[number]

@@ -88,7 +88,7 @@ class DiskSpacePort:
         self._last = self._space(self._work_dir)
         self._last_s = self._schedule.now_s()
         self._reserve_s = self._last_s
-        self._reserve_whole = self._reserve.take()
+        self._reserve_whole = self._reserve.allocate()
         self._check()
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
@@ -166,7 +166,7 @@ class DiskSpacePort:
         if now_s - self._reserve_s < (RESERVE_AGAIN_S if self._reserve_whole else 1.0):
             return
         self._reserve_s = now_s
-        self._reserve_whole = self._reserve.take()
+        self._reserve_whole = self._reserve.allocate()
 
     # -- sandboxes --------------------------------------------------------------------------------------------------
 

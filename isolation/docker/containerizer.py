@@ -198,9 +198,9 @@ class DockerContainerizer:
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if self._reporter.handler_of(sender, principal, message, self._HANDLERS) is not None:
-            self._take(message)
+            self._dispatch(message)
 
-    def _take(self, message: Message) -> None:
+    def _dispatch(self, message: Message) -> None:
         if self._listed:
             self._HANDLERS[type(message)](self, message)
         elif isinstance(message, LaunchContainer) and (self._away or len(self._waiting) >= MAX_WAITING):
@@ -235,7 +235,7 @@ class DockerContainerizer:
             waiting, self._waiting = self._waiting, []
             self._away = f"{text}; start it, or launch without 'docker'"
             for message in waiting:
-                self._take(message)
+                self._dispatch(message)
 
     def _on_refused(self, what: str, text: str) -> None:
         self._outlet.log("engine_refused", level="warning", what=what, text=text)
@@ -256,7 +256,7 @@ class DockerContainerizer:
         self._away = ""
         waiting, self._waiting = self._waiting, []
         for message in waiting:
-            self._take(message)
+            self._dispatch(message)
 
     # -- launching --------------------------------------------------------------------------------------------------
 

@@ -98,7 +98,7 @@ class Forwarding(Streams):
             then(work())
 
     def _next_output(self) -> tuple[bytes, bool]:
-        return self.multiplexer.take(), False
+        return self.multiplexer.pop_batch(), False
 
     def _watch_output(self, is_wanted: bool) -> None:
         """Do nothing: the multiplexer always reports output."""

@@ -118,7 +118,7 @@ class _IdleHelpers:
         self._helpers: list[Helper] = []
         self._has_reaper = False
 
-    def take(self, reader: Reader | None) -> Helper | None:
+    def pop(self, reader: Reader | None) -> Helper | None:
         ids = None if reader is None else reader.ids
         with self._lock:
             for helper in reversed(self._helpers):
@@ -160,7 +160,7 @@ _IDLE = _IdleHelpers()
 @contextlib.contextmanager
 def helper_of(reader: Reader | None) -> Generator[Helper]:
     """Yield a helper with the ids of `reader`, which serves nobody else meanwhile. Raises OSError."""
-    helper = _IDLE.take(reader) or Helper(reader)
+    helper = _IDLE.pop(reader) or Helper(reader)
     try:
         yield helper
     finally:

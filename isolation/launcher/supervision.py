@@ -67,7 +67,7 @@ class Starts:
         self._containers[report] = container
         self._poll.register(report, select.EPOLLIN)
 
-    def take(self, timeout_s: float = 0) -> list[Container]:
+    def read_reports(self, timeout_s: float = 0) -> list[Container]:
         """Read the reports that have arrived, and return their containers. A failed one has a `failure`."""
         found = [self._containers[report] for report, _ in self._poll.poll(timeout_s)]
         for container in found:
@@ -245,7 +245,7 @@ class Watcher:
 
     def on_reports(self, timeout_s: float = 0) -> None:
         """Report the forked children that have executed their programs. A failed one is reported at its exit."""
-        for container in self.starts.take(timeout_s):
+        for container in self.starts.read_reports(timeout_s):
             self.answer_again(container)
 
     def _fail(self, container_id: str, error: SpawnError) -> None:

@@ -80,7 +80,7 @@ class Side:
             await asyncio.sleep(POLL_S)
 
 
-def _take_newest(inbox: asyncio.Queue[bytes]) -> Callable[[bytes], None]:
+def _keep_newest(inbox: asyncio.Queue[bytes]) -> Callable[[bytes], None]:
     def put(frame: bytes) -> None:
         if inbox.full():
             inbox.get_nowait()
@@ -109,7 +109,7 @@ async def send(side: Side) -> None:
     await side.wait_until(lambda: side.order.peer.key)
 
     requests: asyncio.Queue[bytes] = asyncio.Queue(2 * WINDOW)
-    listener = LaneListener(side.surroundings.host, (0,), side.order.peer.key, NUMBER_BYTES, _take_newest(requests))
+    listener = LaneListener(side.surroundings.host, (0,), side.order.peer.key, NUMBER_BYTES, _keep_newest(requests))
     with closing(listener), closing(_batches(side)) as batches:
         side.update(key=listener.key, endpoint=listener.endpoint, total_bytes=sum(survey.used_bytes))
         frames = {0: bytes(NUMBER_BYTES) + msgpack.encode(survey)}
@@ -166,7 +166,7 @@ class _Download:
         self._early: dict[int, bytes] = {}
         self._unasked = 0
         self._endpoint = side.order.peer.endpoint
-        problem = dialer.dial(_SOURCE, self._endpoint, side.order.peer.key, _take_newest(self._inbox))
+        problem = dialer.dial(_SOURCE, self._endpoint, side.order.peer.key, _keep_newest(self._inbox))
         if problem:
             raise InvalidInput(f"cannot connect to the old host: {problem}")
 

@@ -499,8 +499,8 @@ def _json_entry(value: Any, default_role: str) -> Resource:
 
 
 class Remainder:
-    """What is left of `resources` after each successful `take` of the valid bundle `usual`. A launch of many tasks
-    of one size is subtracted by counting them."""
+    """What is left of `resources` after each successful `try_subtract` of the valid bundle `usual`. A launch of many
+    tasks of one size is subtracted by counting them."""
 
     __slots__ = ("_resources", "_room", "_taken", "_usual")
 
@@ -512,7 +512,7 @@ class Remainder:
         counts = [e.scalar and amounts.get((e.name, e.role, e.details), 0) // e.scalar for e in usual.entries]
         self._room = min(counts, default=0)
 
-    def take(self, wanted: Resources) -> bool:
+    def try_subtract(self, wanted: Resources) -> bool:
         """Subtract `wanted` if it is the usual bundle, has only scalars, and fits. Returns whether it did."""
         if self._taken < self._room and wanted == self._usual:
             self._taken += 1

@@ -31,7 +31,7 @@ PAUSE_S = 0.5
 
 
 class Reserve:
-    """The reserve in `directory`, which is created if missing. No space is allocated before `take`."""
+    """The reserve in `directory`, which is created if missing. No space is allocated before `allocate`."""
 
     def __init__(
         self, directory: Path, size_bytes: int = RESERVE_BYTES, now_s: Callable[[], float] = time.monotonic
@@ -46,7 +46,7 @@ class Reserve:
         """The number of pieces left, out of PIECES."""
         return sum(path.exists() for path in self._paths())
 
-    def take(self) -> bool:
+    def allocate(self) -> bool:
         """Allocate the missing pieces if enough space is free. Returns whether the reserve is complete."""
         missing = [path for path in self._paths() if not path.exists()]
         try:

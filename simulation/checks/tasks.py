@@ -208,7 +208,7 @@ class NoTaskLost(ClusterInvariant):
                 entry = framework.tasks.get(task.task_id) if framework is not None else None
                 if master is not None and entry is not None:
                     self._accepted[message.framework_id, task.task_id] = None
-                    self._take(master, entry)
+                    self._track(master, entry)
         elif isinstance(message, RegisterAgent):
             master = self.sim.leading()
             agent = master.cluster.agent_at.get(Address(event.sender)) if master is not None else None
@@ -217,7 +217,7 @@ class NoTaskLost(ClusterInvariant):
         elif isinstance(message, Update) and not self.sim.is_master(event.host) and _is_over(message.status):
             self._accepted.pop((message.framework_id, message.status.task_id), None)
 
-    def _take(self, master: Master, entry: TaskEntry) -> None:
+    def _track(self, master: Master, entry: TaskEntry) -> None:
         if entry.state in TERMINAL:
             return  # duplicate id: this launch was rejected, and the earlier task's end is reported
         key = (entry.framework_id, entry.task_id)

@@ -25,7 +25,7 @@ class Ends:
         self._servers: asyncio.Queue[socket.socket] = asyncio.Queue()
 
     def _move(self, source: Multiplexer, target: Multiplexer) -> None:
-        while batch := source.take():
+        while batch := source.pop_batch():
             self.moved_bytes += len(batch)
             target.feed(batch)
 

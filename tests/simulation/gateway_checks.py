@@ -79,7 +79,7 @@ def copy_of(master: Master) -> MirroredState:
         del rest[:told]
         question = mirror.question
         restarted = not question.copied
-        mirror.take(Changes(question.operation_id, Term(1), 1, len(rest), restarted, **fields))
+        mirror.apply(Changes(question.operation_id, Term(1), 1, len(rest), restarted, **fields))
     return mirror.state
 
 

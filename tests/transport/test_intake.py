@@ -30,7 +30,7 @@ def test_a_short_question_waits_for_one_portion_of_everybody_else() -> None:
         intake.add("flooder", parcel("peer:f", 1_000 * n, 1_000))
     intake.add("asker", parcel("peer:a", 7, 1))
 
-    taken = [intake.take() for _ in range(2)]
+    taken = [intake.pop() for _ in range(2)]
 
     assert [found.node for found, _ in taken] == ["peer:f", "peer:a"]
     assert len(taken[0][1]) == PORTION
@@ -42,7 +42,7 @@ def test_the_connections_of_one_account_take_turns_within_it() -> None:
     intake.add("carol", parcel("peer:c", 0, 1_000))
     intake.add("bob", parcel("peer:other", 7, 1))
 
-    assert [intake.take()[0].node for _ in range(4)] == ["peer:flood", "peer:c", "peer:other", "peer:c"]
+    assert [intake.pop()[0].node for _ in range(4)] == ["peer:flood", "peer:c", "peer:other", "peer:c"]
 
 
 def test_news_of_a_lost_link_come_behind_its_messages_and_are_never_dropped() -> None:
@@ -52,7 +52,7 @@ def test_news_of_a_lost_link_come_behind_its_messages_and_are_never_dropped() ->
     intake.add("bob", parcel("peer:2", 3, 1))
 
     assert intake.drop("bob", Node("peer:1")) == 2
-    (other, messages), (news, none) = intake.take(), intake.take()
+    (other, messages), (news, none) = intake.pop(), intake.pop()
 
     assert news.is_link_loss and none == []
     assert (other.node, numbers([*messages])) == ("peer:2", [3])
@@ -69,7 +69,7 @@ def test_only_the_queues_of_daemons_are_the_backlog_of_the_process() -> None:
     intake.add("agent", Parcel(Node("peer:a"), Principal("cluster"), envelopes * 3), now_us=3)
     for _ in range(2):
         for _ in range(3):
-            intake.take()
+            intake.pop()
         backlogs.append(intake.daemons_since_us)
     intake.drop("agent", Node("peer:a"))
 
@@ -103,7 +103,7 @@ def test_nothing_is_lost_doubled_or_reordered_and_the_books_are_right(steps: lis
             waiting[account] = left
         elif intake.turns:
             name = intake.turns[0].name
-            found, envelopes = intake.take()
+            found, envelopes = intake.pop()
             taken = [(str(found.node), number) for number in numbers([*envelopes])]
             assert taken == [item for item in waiting[name] if item[0] == found.node][: len(taken)]
             waiting[name] = [item for item in waiting[name] if item not in taken]
@@ -116,7 +116,7 @@ def test_nothing_is_lost_doubled_or_reordered_and_the_books_are_right(steps: lis
         assert held.costs_bytes == costs
         assert held.cost_bytes == sum(costs.values())
     while intake.turns:
-        intake.take()
+        intake.pop()
     assert intake.cost_bytes == 0
 
 
@@ -136,4 +136,4 @@ def test_a_clients_long_parcel_is_delivered_one_message_at_a_time() -> None:
     long.cost_bytes = LONG_PARCEL_BYTES + 1
     intake.add("bob", long)
 
-    assert [len(intake.take()[1]) for _ in range(3)] == [1, 1, 1]
+    assert [len(intake.pop()[1]) for _ in range(3)] == [1, 1, 1]

@@ -314,7 +314,7 @@ class AgentFailures(TermPart):
         for framework_id in message.frameworks:
             if framework_id not in self.cluster.frameworks and entry.connected:
                 ctx.send(entry.address, ShutdownFramework(self.term.number, framework_id))
-        stopping = self.cluster.take_stopping(entry.agent_id).intersection(message.frameworks)
+        stopping = self.cluster.pop_stopping(entry.agent_id).intersection(message.frameworks)
         if stopping or message.leaving:
             self.cluster.stopping[entry.agent_id] = stopping.union(message.leaving)
         if entry.connected:
@@ -484,7 +484,7 @@ class AgentFailures(TermPart):
         reason = Reason.AGENT_REMOVED_BY_OPERATOR
         ctx = yield from self._remove_agent(ctx, record.agent_id, record, state, reason, text)
         self.timers.advance(ctx, removals.TIMER, removals.KEY_US)
-        for framework_id, task_id in self.cluster.awaited.take(record.agent_id):
+        for framework_id, task_id in self.cluster.awaited.pop(record.agent_id):
             framework = self.cluster.frameworks.get(framework_id)
             if framework is not None and framework.connected:
                 status = explicit(self.cluster, framework, task_id, record.agent_id, ctx.now_us)

@@ -81,14 +81,14 @@ class Rejoined(msgspec.Struct, eq=False):
     #: missing tasks that the master launched there and has had no update of
     launched: list[tuple[FrameworkId, TaskId]] = []
     #: tasks whose id is now in use on another agent: to be killed here
-    doubles: list[TaskReport] = []
+    duplicates: list[TaskReport] = []
     #: tasks whose end the master learns from this report
     ended: list[TaskEntry] = []
     #: executors that the master had but the agent did not report
     lost: list[tuple[FrameworkId, ExecutorId]] = []
 
 
-def take_tasks(
+def merge_tasks(
     result: Rejoined, cluster: ClusterState, agent: AgentEntry, tasks: Sequence[TaskReport], now_us: int, by_us: int = 0
 ) -> tuple[list[TaskEntry], Held]:
     """Merge some of the agent's tasks into the cluster state; the agent's report takes precedence. `by_us` is the
@@ -102,7 +102,7 @@ def take_tasks(
         result.named.setdefault(report.framework_id, set()).add(report.task_id)
         framework = cluster.frameworks.get(report.framework_id)
         if framework is not None:
-            _take_task(cluster, agent, framework, report, now_us, by_us, result, returned)
+            _merge_task(cluster, agent, framework, report, now_us, by_us, result, returned)
     for task in returned:
         if task.state not in TERMINAL:
             task.held = True
@@ -110,7 +110,7 @@ def take_tasks(
     return returned, _hold(cluster, agent, held)
 
 
-def take_rest(
+def merge_executors(
     result: Rejoined,
     cluster: ClusterState,
     agent: AgentEntry,
@@ -122,7 +122,7 @@ def take_rest(
     for executor in executors:
         result.named.setdefault(executor.framework_id, set())
         if executor.framework_id in cluster.frameworks:
-            _take_executor(cluster, agent, executor, held)
+            _merge_executor(cluster, agent, executor, held)
     result.expected.update((r.framework_id, r.executor.executor_id) for r in executors)
     for framework_id, mine in agent.executors.items():
         result.lost += [(framework_id, name) for name in mine if (framework_id, name) not in result.expected]
@@ -139,7 +139,7 @@ def _hold(cluster: ClusterState, agent: AgentEntry, held: dict[tuple[FrameworkId
     return found
 
 
-def _take_task(
+def _merge_task(
     cluster: ClusterState,
     agent: AgentEntry,
     framework: FrameworkEntry,
@@ -151,7 +151,7 @@ def _take_task(
 ) -> None:
     task = framework.tasks.get(report.task_id)
     if task is not None and task.agent_id != agent.agent_id:
-        result.doubles.append(report)
+        result.duplicates.append(report)
         return
     had_ended = task is not None and task.state in TERMINAL
     if task is not None:
@@ -192,7 +192,7 @@ def _news(task: TaskEntry, report: TaskReport, now_us: int, by_us: int) -> list[
     return [(min(now_us, max(since_us, at_us)), state, reason, text) for at_us, state, reason, text in told]
 
 
-def _take_executor(
+def _merge_executor(
     cluster: ClusterState,
     agent: AgentEntry,
     report: ExecutorReport,
@@ -234,7 +234,7 @@ def _find_gone(cluster: ClusterState, agent: AgentEntry, result: Rejoined, now_u
     for task in cluster.end_unreachable(agent.agent_id, TaskState.DROPPED, now_us, Reason.RECONCILIATION, text):
         if task.task_id not in cluster.frameworks[task.framework_id].tasks:  # else its id is in use elsewhere by now
             agent.unconfirmed_missing[task.framework_id, task.task_id] = None
-    for framework_id, task_id in cluster.awaited.take(agent.agent_id):
+    for framework_id, task_id in cluster.awaited.pop(agent.agent_id):
         framework = cluster.frameworks.get(framework_id)
         if framework is not None and task_id not in framework.tasks:
             agent.unconfirmed_missing[framework_id, task_id] = None
@@ -501,7 +501,7 @@ class Agents(TermPart):
             if at:
                 ctx = yield
             portion = tasks[at : at + size]
-            returned, held = take_tasks(joined, self.cluster, entry, portion, ctx.now_us, by_us)
+            returned, held = merge_tasks(joined, self.cluster, entry, portion, ctx.now_us, by_us)
             self._add_used(ctx, entry, held)
             self.restores.report_tasks(ctx, returned)
             self.journal.tasks_reported(ctx, entry, joined.ended)
@@ -515,7 +515,7 @@ class Agents(TermPart):
             if at:
                 ctx = yield
             find_missing(joined, self.cluster, entry, known[at : at + size])
-        self._add_used(ctx, entry, take_rest(joined, self.cluster, entry, message.executors, ctx.now_us))
+        self._add_used(ctx, entry, merge_executors(joined, self.cluster, entry, message.executors, ctx.now_us))
         self.cluster.wake_for_missing_tasks(entry)
         if entry.address != sender:
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
@@ -539,8 +539,8 @@ class Agents(TermPart):
                 ctx.send(sender, ShutdownFramework(self.term.number, framework_id))
                 self.cluster.stopping.setdefault(entry.agent_id, set()).add(framework_id)
         self._correct_owners(ctx, entry, message)
-        for double in joined.doubles:
-            ctx.send(sender, KillTask(self.term.number, double.framework_id, double.task_id, 0, is_duplicate=True))
+        for report in joined.duplicates:
+            ctx.send(sender, KillTask(self.term.number, report.framework_id, report.task_id, 0, is_duplicate=True))
         self._repeat_kills(ctx, sender, entry)
         for framework_id, executor_id in joined.lost:
             self.sessions.send_to_framework(

@@ -151,7 +151,7 @@ def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budg
                 current.visit(host)
         elif job.account is None or job.account.consume(host.free_vector):
             # Fast path: the result of `visit` for nearly every agent of a large run, without its checks.
-            resources, vector = host.take_all(job)
+            resources, vector = host.allocate_all(job)
             move(job, vector, 1)
             del still_open[host]
             offers.append(Allocation(job.framework_id, host.agent_id, job.role, resources))
@@ -244,7 +244,7 @@ class _Run:
             job.account.charge(vector, -1)
             return False
 
-        host.take_part(job, unreserved, reserved)
+        host.allocate_part(job, unreserved, reserved)
         tree.move(job, vector, 1)
         self.offers.append(Allocation(job.framework_id, host.agent_id, job.role, resources))
 
@@ -263,7 +263,7 @@ class _Run:
             if not (is_own and state.book.hand_over(host.agent_id, account, vector)):
                 return False
 
-        host.take_all(owner)
+        host.allocate_all(owner)
         tree.move(owner, vector, 1)
         del state.open[host]
         self.offers.append(Allocation(owner.framework_id, host.agent_id, owner.role, resources))

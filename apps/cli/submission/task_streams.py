@@ -122,7 +122,7 @@ class Lines:
         #: Whether the start of the current line was already returned as a piece.
         self._cut = False
 
-    def take(self, data: bytes) -> list[bytes]:
+    def feed(self, data: bytes) -> list[bytes]:
         """Return the lines that `data` completes, without line endings."""
         *ended, rest = (self._rest + data).split(b"\n")
         lines = []
@@ -152,7 +152,7 @@ class Lines:
 
     def end(self) -> list[bytes]:
         """End the stream and return its last line if that is unterminated."""
-        return self.take(b"\n") if self._rest else []
+        return self.feed(b"\n") if self._rest else []
 
 
 def _state(line: bytes) -> bytes:
@@ -180,7 +180,7 @@ class TaskOutput:
             self._put(path, data)
             return
         lines = self._streams.setdefault((task_id, path), Lines())
-        self._put_lines(task_id, path, lines.take(data))
+        self._put_lines(task_id, path, lines.feed(data))
         self._show_progress(task_id, path, lines)
 
     def show_progress(self) -> None:

@@ -182,11 +182,11 @@ class LocalChannel:
                 result = read_framed(descriptor) or ENDED
             except OSError as error:
                 result = UNREAD if isinstance(error, ConnectionResetError) else ENDED
-            if call := self._take(connection, result):
+            if call := self._handle_result(connection, result):
                 self._settle(call.number, (result,), "")
         connection.close()
 
-    def _take(self, connection: socket.socket, result: bytes) -> Call | None:
+    def _handle_result(self, connection: socket.socket, result: bytes) -> Call | None:
         """Return the call that `result` settles, if any. Gives the lease back if the scheduler needs to know."""
         with self._lock:
             if connection is not self._socket:
@@ -272,7 +272,7 @@ class _Capacity:
         self._lock = threading.RLock()  # entered directly, which is faster than through the condition
         self._changed = threading.Condition(self._lock)
 
-    def take(self, own_bytes: int, parts: Sequence[Part], wait: bool) -> bool:
+    def reserve(self, own_bytes: int, parts: Sequence[Part], wait: bool) -> bool:
         """Reserve capacity for a call with `own_bytes` beside its parts. Without `wait`, return False if it is full."""
         with self._lock:
             while self._calls and not self._fits(own_bytes, parts):
@@ -354,8 +354,8 @@ class Calls:
         parts = content.parts
         own_bytes = len(content.arguments) if parts else content.size_bytes
         if not (
-            self._room.take(own_bytes, parts, wait=False)
-            or self._room.take(own_bytes, parts, wait=not self._blocks_other_calls())
+            self._room.reserve(own_bytes, parts, wait=False)
+            or self._room.reserve(own_bytes, parts, wait=not self._blocks_other_calls())
         ):
             raise RuntimeError("too many calls are unfinished, and a done-callback cannot wait for them")
         future: CallFuture[Any] = CallFuture()

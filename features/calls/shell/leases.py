@@ -352,7 +352,7 @@ class Leases:
             return
         grew = self._read(lease, file.offset_bytes, file.data)
         if lease.journal.size_bytes >= file.size_bytes:
-            self._scheduler.take_back(lease.take_unstarted())
+            self._scheduler.take_back(lease.pop_unstarted())
             self._give_up(lease)
         elif grew:
             self._ask_agent(lease)
@@ -365,6 +365,6 @@ class Leases:
         """Report the remaining calls as lost, because they may have started, and have the journal deleted."""
         assert lease.status is not None
         self.ended.pop(lease.task_id, None)
-        for call in reversed(lease.take_from(0)):
+        for call in reversed(lease.pop_from(0)):
             self._scheduler.lose(call, lease.status)
         self._framework.message(lease.worker.agent_id, lease.worker.info.executor_id, FORGET + lease.task_id.encode())

@@ -119,7 +119,7 @@ class Tunnel:
         while True:
             await self._has_output.wait()
             self._has_output.clear()
-            while batch := self._multiplexer.take():
+            while batch := self._multiplexer.pop_batch():
                 request = WriteExec(new_id(), self._name, offset_bytes, batch)
                 await ask_until_answered(self._client, self._agent, request)
                 offset_bytes += len(batch)

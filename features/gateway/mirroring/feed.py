@@ -114,7 +114,7 @@ class Feed:
             self.leader = sender
             self._search.found()
         self._is_repeated = False
-        events = self.mirror.take(message)
+        events = self.mirror.apply(message)
         ready = list(self.barrier.release_ready(message))
 
         if self.barrier:

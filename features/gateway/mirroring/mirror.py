@@ -1,7 +1,7 @@
 """The mirror: a gateway's copy of the cluster's state, updated from the leader's changes.
 
     mirror.question                     the Watch to send to the leader, and to repeat until it is answered
-    events = mirror.take(changes)       applies the response; `question` is then the next Watch
+    events = mirror.apply(changes)      applies the response; `question` is then the next Watch
 
 Endpoints read `mirror.state`. During a full resynchronisation the old state is served until the new one is complete.
 """
@@ -163,7 +163,7 @@ class Mirror:
         master = (self._next and self._next.master) or self._state.master
         return None if master is None else master.http_secrets
 
-    def take(self, changes: Changes) -> list[Event]:
+    def apply(self, changes: Changes) -> list[Event]:
         """Apply a response and return its events in order. A stale response or an incomplete copy yields none."""
         if changes.operation_id != self.question.operation_id:
             return []

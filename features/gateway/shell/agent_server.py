@@ -100,7 +100,7 @@ class AgentServer(HttpServer):
         if self._tls is None:
             super()._serve(listening)
         else:
-            self._first_bytes = FirstBytes(listening, self._tls, self.take)
+            self._first_bytes = FirstBytes(listening, self._tls, self.serve_connection)
 
     def close(self) -> None:
         if self._first_bytes is not None:

@@ -249,7 +249,7 @@ class HttpConnection(PacedInput):
         if request.headers.get("content-type") == STREAMED and is_next and may_stream:
             request.more = True
             self._cancel_deadline()
-            self._take(request)
+            self._begin_request(request)
 
     def on_body(self, body: bytes) -> None:
         request = self._reading
@@ -285,11 +285,11 @@ class HttpConnection(PacedInput):
 
     def _enqueue(self) -> None:
         if self._queue is None:
-            self._take_next()
+            self._begin_next_request()
         else:
-            self._queue.add(self._waiting[0].principal, self._take_next)
+            self._queue.add(self._waiting[0].principal, self._begin_next_request)
 
-    def _take_next(self) -> None:
+    def _begin_next_request(self) -> None:
         request = self._waiting.popleft()
         self._waiting_bytes -= request.size_bytes
         if len(self._waiting) < MAX_WAITING // 2:
@@ -297,11 +297,11 @@ class HttpConnection(PacedInput):
         if request.principal and request.headers.get("content-encoding") == "gzip" and not _unpack(request):
             self._refuse(HTTPStatus.BAD_REQUEST)
         else:
-            self._take(request)
+            self._begin_request(request)
         if self._input_ended and not self._waiting:
             self._loop.call_soon(self.close)  # after the actors have had one iteration to respond
 
-    def _take(self, request: PartialRequest) -> None:
+    def _begin_request(self, request: PartialRequest) -> None:
         self._current = request
         request.exchange = self._owner.begin(self, request)
         request.body.clear()
@@ -396,7 +396,7 @@ class HttpConnection(PacedInput):
         current, self._current = self._current, None
         self._streams = False
         if self._waiting and self._queue is not None:
-            self._queue.discard(self._take_next)
+            self._queue.discard(self._begin_next_request)
         self._waiting.clear()
         self.unparsed.clear()
         self._reading = None

@@ -41,7 +41,8 @@ Authenticate = Callable[[Mapping[str, str], HttpConnection], Principal]
 
 
 class HttpServer:
-    """Listens on `host` and `port` (0: any free port). With an empty `host`, connections come only from `take`."""
+    """Listens on `host` and `port` (0: any free port). With an empty `host`, connections come only from
+    `serve_connection`."""
 
     actor = local("gateway")
     """The actor that receives the requests."""
@@ -96,7 +97,7 @@ class HttpServer:
         loop = asyncio.get_running_loop()
         self._server = loop.create_task(loop.create_server(self._connection, sock=listening))
 
-    def take(self, accepted: socket.socket, tls: SSLContext | None = None) -> None:
+    def serve_connection(self, accepted: socket.socket, tls: SSLContext | None = None) -> None:
         """Serve a connection that was accepted elsewhere, with TLS if `tls` is given."""
         if tls is None:
             self._connect(accepted, None)

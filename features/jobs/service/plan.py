@@ -146,7 +146,7 @@ class ServicePlan:
             self._plan(group, counts.of(group.version))
             counts.state.uncounted.update(copy.index for copy in group.copies)  # what is planned may not be launched
 
-    def _take(self, placement: Placement, reserve: Callable[[int], bool], position: int) -> bool:
+    def _reserve_in_offer(self, placement: Placement, reserve: Callable[[int], bool], position: int) -> bool:
         if 0 < self._max_per_agent <= placement.count_on(self._offers[position].agent_id):
             self.deferred.add(position)
             return False
@@ -204,7 +204,7 @@ class ServicePlan:
     def _plan(self, missing: Missing, placement: Placement) -> None:
         version = missing.version
         offers = self._offers
-        take = partial(self._take, placement, partial(self._reserve, version))
+        take = partial(self._reserve_in_offer, placement, partial(self._reserve, version))
 
         # Empty slots are placed together. Successors go one at a time, because each ignores the task that it replaces.
         # But each round ranks all offers, so many successors share a few rounds unless a relation needs exact counts.

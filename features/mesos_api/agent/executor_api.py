@@ -59,7 +59,7 @@ class Subscription:
             self.backlog.add(event, len(event.get("message", {}).get("data", b"")))
         chunks = []
         while self.backlog and self._unconfirmed_bytes < WINDOW_BYTES:
-            chunks.append(records("executor.Event", self.backlog.take(), self._is_json))
+            chunks.append(records("executor.Event", self.backlog.pop(), self._is_json))
             self._unconfirmed_bytes += len(chunks[-1])
         if chunks:
             ctx.send(HTTP, HttpChunks(self.exchange, tuple(chunks)))

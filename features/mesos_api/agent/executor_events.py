@@ -207,7 +207,7 @@ class EventBacklog(Generic[T]):
         self._events.append((event, message_bytes))
         self._total.size_bytes += message_bytes
 
-    def take(self) -> T:
+    def pop(self) -> T:
         """Remove and return the oldest event."""
         event, message_bytes = self._events.popleft()
         self._total.size_bytes -= message_bytes
@@ -216,4 +216,4 @@ class EventBacklog(Generic[T]):
     def clear(self) -> None:
         """Drop all events."""
         while self._events:
-            self.take()
+            self.pop()

@@ -178,7 +178,7 @@ class NativeExecutors:
         backlog = self._backlogs.get(peer)
         size_bytes = 0
         while backlog and size_bytes < SLICE_BYTES:
-            size_bytes += self._encode(ctx, peer, *backlog.take())
+            size_bytes += self._encode(ctx, peer, *backlog.pop())
         if backlog:
             ctx.set_timer(SLICE_TIMER + peer, SLICE_GAP_US)
         else:

@@ -69,8 +69,8 @@ class Facts:
 
     def count(self, events: list[Event]) -> None:
         """Update the metrics' counters with the mirror's events."""
-        self._counts.take(events, self.state)
-        self._series.take(events)
+        self._counts.add_events(events, self.state)
+        self._series.add_events(events)
 
     # -- the master ---------------------------------------------------------------------------------------------------
 

@@ -62,7 +62,7 @@ class Counts:
         self.added = self.unreachable = self.gone = 0
         """Numbers of agents that registered, became unreachable, and were marked gone."""
 
-    def take(self, events: Iterable[Event], state: MirroredState) -> None:
+    def add_events(self, events: Iterable[Event], state: MirroredState) -> None:
         """Count `events`. `state` is the state after them."""
         for event in events:
             match event:
@@ -284,7 +284,7 @@ class ClusterSeries:
         self._ended: dict[str, Counter[str]] = {}
         self._starts = Histogram()
 
-    def take(self, events: Iterable[Event]) -> None:
+    def add_events(self, events: Iterable[Event]) -> None:
         """Count the starts and ends of tasks."""
         for event in events:
             if isinstance(event, TaskAdded):

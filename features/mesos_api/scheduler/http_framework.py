@@ -639,7 +639,7 @@ class CallTranslator:
     def _answer_inverse_offers(self, ctx: Context, call: Json, accept: bool) -> None:
         until_us = ctx.now_us + _filters(call).refuse_ms * 1_000
         for offer_id in call.get("inverse_offer_ids", ()):
-            if agent_id := self.proxy.inverse_offers.take(offer_id["value"], until_us):
+            if agent_id := self.proxy.inverse_offers.record_answer(offer_id["value"], until_us):
                 self.proxy.tell(ctx, AnswerInverseOffer(self.proxy.framework_id, agent_id, accept))
 
     def _group(self, ctx: Context, operation: Json, offer: Offer | None, earlier: int) -> list[Launch]:

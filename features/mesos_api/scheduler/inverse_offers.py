@@ -45,7 +45,7 @@ class InverseOfferBook:
             "unavailability": unavailability_json(offer.unavailability),
         }
 
-    def take(self, offer_id: str, until_us: int) -> AgentId | None:
+    def record_answer(self, offer_id: str, until_us: int) -> AgentId | None:
         """Filter an answered inverse offer until this time, and return its agent; None if the id is unknown."""
         offer = self._outstanding.pop(offer_id, None)
         if offer is None:

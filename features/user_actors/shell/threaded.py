@@ -146,9 +146,9 @@ class ThreadedCluster(BaseCluster):
             self._refuse_unsent("the cluster was closed")
         elif not self._is_posted:
             self._is_posted = True
-            self._post(self._take_calls)
+            self._post(self._submit_calls)
 
-    def _take_calls(self, client: Client) -> None:
+    def _submit_calls(self, client: Client) -> None:
         self._is_posted = False
         client.submit(self._calls)
 

@@ -22,7 +22,7 @@ def test_many_changes_are_told_in_one_message() -> None:
     framework, agent_id = world.run()
     follow(world, mirror)
     world.agent("b")
-    mirror.take(world.one(GATEWAY, Changes))
+    mirror.apply(world.one(GATEWAY, Changes))
 
     for number, state in enumerate((TaskState.STARTING, TaskState.RUNNING, TaskState.FINISHED)):
         world.update(framework, agent_id, state, number=number, after=number - 1 if number else None)
@@ -41,7 +41,7 @@ def test_a_large_batch_of_changes_is_followed_by_a_pause() -> None:
     world.launch(framework, world.offers(), *(task(f"t{n}") for n in range(4)))
     world.advance(0)
     (answer,) = world.take(GATEWAY, Changes)
-    mirror.take(answer)
+    mirror.apply(answer)
     world.deliver(GATEWAY, mirror.question)
     world.agent("b")
 
@@ -132,7 +132,7 @@ def test_the_full_state_is_sent_in_pages(monkeypatch: pytest.MonkeyPatch) -> Non
         world.deliver(GATEWAY, mirror.question)
         answer = world.one(GATEWAY, Changes)
         told.append(answer.copied)
-        mirror.take(answer)
+        mirror.apply(answer)
         if mirror.whole:
             break
         world.agent(f"late{len(told)}")

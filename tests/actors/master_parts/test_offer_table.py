@@ -60,9 +60,9 @@ def test_offer_rules(numbers: tuple[int, ...], text: str | None) -> None:
 def test_an_offer_leaves_once() -> None:
     offers = outstanding()
 
-    taken = offers.take(OfferId("m-O0"))
+    taken = offers.pop(OfferId("m-O0"))
     assert taken is not None and taken.offer.offer_id == "m-O0"
-    assert offers.take(OfferId("m-O0")) is None
+    assert offers.pop(OfferId("m-O0")) is None
     assert offers.of_framework(FrameworkId("f")) == ["m-O1", "m-O2", "m-O3"]
     assert offers.of_agent(AgentId("a")) == ["m-O1", "m-O3", "m-O4"]
 

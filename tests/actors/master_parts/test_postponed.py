@@ -39,10 +39,10 @@ def test_the_rest_of_a_message_keeps_its_place_and_all_room_returns() -> None:
     postponed, message = Postponed(), LARGE["many tasks"]
     queued = fill(postponed, message)
 
-    assert postponed.take() == (queued[0], message)
+    assert postponed.pop() == (queued[0], message)
     assert postponed.put(queued[0], ANN, message, first=True) and not postponed.has_room(F, ANN)
     postponed.forget(queued[1])
     while postponed:
-        postponed.take()
+        postponed.pop()
 
     assert fill(postponed, message) == queued

@@ -87,7 +87,7 @@ def test_questions_that_wait_behind_a_launch_are_limited_too() -> None:
     half = Reconcile(framework, ((TaskId("t"), AgentId("")),) * (reconcile.MAX_QUESTIONS // 2))
 
     assert [postponed.put(framework, Principal("ann"), half) for _ in range(3)] == [True, True, False]
-    postponed.take()
+    postponed.pop()
     assert postponed.put(framework, Principal("ann"), half)
 
 

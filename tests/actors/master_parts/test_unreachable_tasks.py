@@ -19,9 +19,9 @@ def test_an_agent_answers_once_for_all_that_was_awaited_with_it() -> None:
     for framework_id, task_id, agent_id in ((F, T, S0), (G, T, S0), (F, U, S1), (F, T, S0)):
         awaited.add(ANN, framework_id, task_id, agent_id)
 
-    assert awaited.take(S0) == [(F, T), (G, T)]
-    assert awaited.take(S0) == []
-    assert awaited.take(S1) == [(F, U)]
+    assert awaited.pop(S0) == [(F, T), (G, T)]
+    assert awaited.pop(S0) == []
+    assert awaited.pop(S1) == [(F, U)]
 
 
 def test_a_client_that_asks_much_displaces_only_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -32,5 +32,5 @@ def test_a_client_that_asks_much_displaces_only_its_own(monkeypatch: pytest.Monk
     for framework_id, task_id, agent_id in ((F, T, S0), (F, U, S1), (F, V, S0), (F, V, S0)):
         awaited.add(ANN, framework_id, task_id, agent_id)
 
-    assert awaited.take(S0) == [(G, T), (F, V)]
-    assert awaited.take(S1) == [(F, U)]
+    assert awaited.pop(S0) == [(G, T), (F, V)]
+    assert awaited.pop(S1) == [(F, U)]

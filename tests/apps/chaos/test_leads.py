@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from mesos_actor.apps.chaos.processes import Lead, Leads, doubles
+from mesos_actor.apps.chaos.processes import Lead, Leads, terms_with_two_leaders
 
 
 def line(second: int, term: int) -> str:
@@ -29,5 +29,5 @@ def test_leaders_are_read_as_the_logs_grow(tmp_path: Path) -> None:
 
 
 def test_two_leaders_of_one_term_are_found_and_one_that_says_so_twice_is_not() -> None:
-    assert doubles([Lead(1, 1, "one"), Lead(2, 1, "one"), Lead(3, 2, "two")]) == []
-    assert doubles([Lead(1, 1, "one"), Lead(2, 2, "two"), Lead(3, 1, "two")]) == ["term 1: one, two"]
+    assert terms_with_two_leaders([Lead(1, 1, "one"), Lead(2, 1, "one"), Lead(3, 2, "two")]) == []
+    assert terms_with_two_leaders([Lead(1, 1, "one"), Lead(2, 2, "two"), Lead(3, 1, "two")]) == ["term 1: one, two"]

@@ -97,7 +97,7 @@ def test_unreadable_input_reports_the_cause(tmp_path: Path) -> None:
 def test_lines_are_the_same_however_they_arrive(pieces: list[bytes]) -> None:
     lines = Lines()
 
-    given = [line for piece in pieces for line in lines.take(piece)] + lines.end()
+    given = [line for piece in pieces for line in lines.feed(piece)] + lines.end()
 
     whole = b"".join(pieces)
     assert given == whole.removesuffix(b"\n").split(b"\n") if whole else not given
@@ -105,7 +105,7 @@ def test_lines_are_the_same_however_they_arrive(pieces: list[bytes]) -> None:
 
 @pytest.mark.parametrize("written", [b"\r10%\r20%\r30%\n", b"10%\r20%\r30%\r\n"])
 def test_of_a_rewritten_line_the_last_state_is_shown(written: bytes) -> None:
-    assert Lines().take(written) == [b"30%"]
+    assert Lines().feed(written) == [b"30%"]
 
 
 @pytest.mark.parametrize("states", [[b"\r10%", b"\r20%"], [b"10%\r", b"20%\r"]])
@@ -114,18 +114,18 @@ def test_a_progress_bar_is_shown_before_its_line_ends_and_each_state_once(states
 
     seen = []
     for state in states:
-        assert lines.take(state) == []
+        assert lines.feed(state) == []
         seen += [lines.progress(), lines.progress()]
 
     assert seen == [b"10%", b"", b"20%", b""]
-    assert lines.take(b"\n") == [], "its last state was shown already"
-    assert lines.take(b"done\n") == [b"done"]
+    assert lines.feed(b"\n") == [], "its last state was shown already"
+    assert lines.feed(b"done\n") == [b"done"]
 
 
 def test_a_plain_line_waits_for_its_end() -> None:
     lines = Lines()
 
-    assert (lines.take(b"half "), lines.progress(), lines.take(b"a line\n")) == ([], b"", [b"half a line"])
+    assert (lines.feed(b"half "), lines.progress(), lines.feed(b"a line\n")) == ([], b"", [b"half a line"])
 
 
 @pytest.mark.parametrize("unit", [b"x", b"\r", b"\rx"])
@@ -134,10 +134,10 @@ def test_an_endless_line_takes_bounded_memory_and_nothing_of_it_is_lost(unit: by
     shown = []
 
     for _ in range(40):
-        shown += lines.take(unit * (MAX_LINE_BYTES // 4 // len(unit)))
+        shown += lines.feed(unit * (MAX_LINE_BYTES // 4 // len(unit)))
         assert len(lines._rest) <= MAX_LINE_BYTES
 
-    shown += lines.take(b"\n")
+    shown += lines.feed(b"\n")
     assert sum(map(len, shown)) == (10 * MAX_LINE_BYTES if unit == b"x" else len(unit) - 1)
 
 

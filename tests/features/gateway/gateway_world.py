@@ -20,6 +20,6 @@ def follow(world: World, mirror: Mirror) -> list[Event]:
         if not answers:
             break
         for answer in answers:
-            events += mirror.take(answer)
+            events += mirror.apply(answer)
     assert differences(mirror.state, world.master) == []
     return events

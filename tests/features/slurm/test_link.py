@@ -18,7 +18,7 @@ class Direction:
         self.received: list[bytes] = []
 
     def move(self, written_bytes: int, read_bytes: int) -> None:
-        self.in_flight += self.sender.take(written_bytes)
+        self.in_flight += self.sender.pop_output(written_bytes)
         self.received += [frame.data for frame in self.receiver.feed(self.in_flight[:read_bytes])]
         self.in_flight = self.in_flight[read_bytes:]
         assert self.received == self.sent[: len(self.received)]
@@ -81,12 +81,12 @@ def test_the_window_opens_when_its_acknowledgement_is_repeated() -> None:
     keeper = Link()
     srun = Link()
     keeper.send(Kind.OUTPUT, bytes(WINDOW_BYTES))
-    srun.feed(keeper.take(2 * WINDOW_BYTES))
-    srun.take(100)
+    srun.feed(keeper.pop_output(2 * WINDOW_BYTES))
+    srun.pop_output(100)
     was_full = keeper.is_full
 
     srun.reconnect()
-    keeper.feed(srun.take(100))
+    keeper.feed(srun.pop_output(100))
 
     assert (was_full, keeper.is_full) == (True, False)
 
@@ -98,4 +98,4 @@ def test_a_link_can_be_closed_without_its_state() -> None:
     shepherd.close()
     shepherd.reconnect()
 
-    assert keeper.feed(shepherd.take(100)) == [Frame(Kind.CLOSE)]
+    assert keeper.feed(shepherd.pop_output(100)) == [Frame(Kind.CLOSE)]

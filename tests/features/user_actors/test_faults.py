@@ -368,14 +368,14 @@ def test_a_caller_that_repeats_a_started_call_is_found(monkeypatch: pytest.Monke
 
 
 def test_a_mailbox_that_reorders_calls_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    take = turns.Mailbox.take
+    take = turns.Mailbox.start_next
 
     def newest_first(self: turns.Mailbox) -> Any:
         for session in self.sessions.values():
             session.queue.rotate()
         return take(self)
 
-    monkeypatch.setattr(turns.Mailbox, "take", newest_first)
+    monkeypatch.setattr(turns.Mailbox, "start_next", newest_first)
 
     with pytest.raises(InvariantViolation, match="calls-keep-their-order"):
         kill_during_calls(False, MOMENTS_S[2])

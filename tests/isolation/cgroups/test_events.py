@@ -24,7 +24,7 @@ def log_of(path: Path, *lines: str) -> KernelLog:
     path.write_text("")
     log = KernelLog(str(path))
     for line in lines:
-        log.take(line)
+        log.add_line(line)
     return log
 
 

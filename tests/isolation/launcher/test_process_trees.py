@@ -35,6 +35,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.validation.network import port_taken_text
+from tests.cluster.real_cluster import is_alive
 from tests.isolation.benches import orphans_end_is_told, wait_for_end
 from tests.isolation.container_ids import own_id
 from tests.isolation.last_thread import WITHOUT_MAIN_THREAD
@@ -52,11 +53,6 @@ Launch = Callable[..., LaunchContainer]
 
 def shell(script: str) -> Command:
     return Command((script,), shell=True)
-
-
-def is_alive(pid: int) -> bool:
-    stat = tree.stat_of(pid)
-    return stat is not None and stat.alive
 
 
 def pids_in(real: RealBench, name: str, count: int = 1) -> list[int]:

@@ -23,7 +23,7 @@ def test_its_space_is_taken_and_given_up_piece_by_piece(tmp_path: Path) -> None:
     clock = Clock()
     kept = Reserve(tmp_path / "reserve", 1 << 20, clock)
     assert not kept.give_up()
-    assert kept.take()
+    assert kept.allocate()
     files = list((tmp_path / "reserve").iterdir())
     assert [path.stat().st_blocks * 512 for path in files] == [(1 << 20) // PIECES] * PIECES
 
@@ -32,14 +32,14 @@ def test_its_space_is_taken_and_given_up_piece_by_piece(tmp_path: Path) -> None:
     assert kept.pieces == PIECES - 1
     clock.now_s += PAUSE_S
     assert kept.give_up()
-    assert Reserve(tmp_path / "reserve", 1 << 20).take()  # by the next process
+    assert Reserve(tmp_path / "reserve", 1 << 20).allocate()  # by the next process
     assert kept.pieces == PIECES
 
 
 def test_a_small_file_is_written_whole_or_not_at_all(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     kept, path = Reserve(tmp_path / "reserve", 1 << 20), tmp_path / "port"
     kept.write(path, "5051")
-    assert kept.take()
+    assert kept.allocate()
     room = [0]
 
     def write_text(self: Path, text: str) -> int:

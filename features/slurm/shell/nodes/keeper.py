@@ -212,7 +212,7 @@ class _Keeper:
         writers = []
         if self._connection is not None:
             readers.append(self._connection.fileno())
-            self._unsent = self._unsent or self._link.take(PIECE_BYTES)
+            self._unsent = self._unsent or self._link.pop_output(PIECE_BYTES)
             if self._unsent:
                 writers.append(self._connection.fileno())
 

@@ -134,7 +134,7 @@ class Attachment:
     async def _transmit(self, connection: Connection) -> None:
         while True:
             self._has_news.clear()
-            while data := self._link.take(CHUNK_BYTES):
+            while data := self._link.pop_output(CHUNK_BYTES):
                 await connection.write(data)
             await self._has_news.wait()
 

@@ -108,13 +108,13 @@ def test_large_calls_wait_for_room_and_one_alone_never_does(idle: Idle, monkeypa
 def test_a_shared_part_takes_room_once_until_its_last_call_ends() -> None:
     room = call_futures._Capacity(10)
     shared, other = ([Part(digest, call_futures.MAX_PENDING_BYTES - 10)] for digest in (b"a", b"b"))
-    assert all(room.take(1, parts, wait=False) for parts in ([], shared, shared))
+    assert all(room.reserve(1, parts, wait=False) for parts in ([], shared, shared))
 
     for _ in range(2):
-        assert not room.take(1, other, wait=False)
+        assert not room.reserve(1, other, wait=False)
         room.leave(1, shared)
 
-    assert room.take(1, other, wait=False)
+    assert room.reserve(1, other, wait=False)
 
 
 def test_a_callback_that_submits_cannot_hold_up_the_end(idle: Idle) -> None:

@@ -142,5 +142,5 @@ def test_an_answer_to_another_question_changes_nothing() -> None:
 
     stale = Changes(OperationId("watch-0"), mirror.question.term, 7, no_frameworks=(FrameworkId(next(iter(before))),))
 
-    assert mirror.take(stale) == []
+    assert mirror.apply(stale) == []
     assert mirror.state.frameworks == before

@@ -33,7 +33,7 @@ def test_a_request_overtakes_the_tiny_chunks_of_strangers_and_none_is_lost() -> 
                 clients.append(stack.enter_context(client))
                 client.sendall(data)
                 client.setblocking(False)
-                outlet.server.take(accepted)
+                outlet.server.serve_connection(accepted)
             for client in clients:
                 await asyncio.wait_for(asyncio.get_running_loop().sock_recv(client, 1), PATIENCE_S)
 

@@ -12,6 +12,6 @@ def test_backlogs_are_full_together_until_their_messages_have_gone() -> None:
     second.add(2, 1)
     assert [first.is_full, second.is_full] == [True, True]
 
-    assert second.take() == 2 and not first.is_full
+    assert second.pop() == 2 and not first.is_full
     first.clear()
     assert total.size_bytes == 0

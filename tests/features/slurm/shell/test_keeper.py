@@ -37,7 +37,7 @@ class Keeper:
 
     def start(self, script: str, window: tuple[int, int] | None = None) -> None:
         self._link.send(Kind.START, json.dumps(Start(script, {}, window)).encode())
-        self._connection.sendall(self._link.take(PIECE_BYTES))
+        self._connection.sendall(self._link.pop_output(PIECE_BYTES))
 
     def receive(self, kind: Kind) -> bytes:
         """Wait for a frame of this kind, and return the data of all such so far."""
@@ -51,7 +51,7 @@ class Keeper:
     def close(self) -> int:
         """Return the keeper's own exit status."""
         self._link.close()
-        self._connection.sendall(self._link.take(PIECE_BYTES))
+        self._connection.sendall(self._link.pop_output(PIECE_BYTES))
         return self._process.wait(PATIENCE_S)
 
 

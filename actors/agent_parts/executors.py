@@ -448,12 +448,18 @@ class Executors:
         """Only once for a task, so that reconnecting gains the executor no time."""
         if run.is_duplicate and not run.has_duplicate_deadline:
             run.has_duplicate_deadline = True
-            ctx.set_timer(DUPLICATE_TIMER + executor.container_id, DUPLICATE_GRACE_US)
+            ctx.set_timer(f"{DUPLICATE_TIMER}{executor.container_id}/{run.task.task_id}", DUPLICATE_GRACE_US)
 
     @timer(DUPLICATE_TIMER)
     def on_duplicate_timer(self, ctx: Context, name: str) -> None:
-        executor = self._workload.containers.get(ContainerId(name))
-        if isinstance(executor, Executor) and any(run.has_duplicate_deadline for run in executor.runs.values()):
+        """Kill the executor if it still has the duplicate. The timer is left to run out when the task ends."""
+        container_id, _, task_id = name.partition("/")
+        executor = self._workload.containers.get(ContainerId(container_id))
+        if not isinstance(executor, Executor):
+            return
+
+        run = executor.runs.get(TaskId(task_id))
+        if run is not None and run.has_duplicate_deadline:
             self._destroy(ctx, executor, executor.ending or KEPT_DUPLICATE)
 
     def shut_down_reliably(self, ctx: Context, executor: Executor) -> None:
@@ -511,7 +517,7 @@ class Executors:
         framework = self._workload.frameworks[executor.framework_id]
         for run in list(executor.runs.values()):
             self._reports.end(ctx, run, executor.ending or outcome)
-        for name in (REGISTRATION_TIMER, SHUTDOWN_TIMER, RECONCILE_TIMER, RESIZE_TIMER, DUPLICATE_TIMER):
+        for name in (REGISTRATION_TIMER, SHUTDOWN_TIMER, RECONCILE_TIMER, RESIZE_TIMER):
             ctx.cancel_timer(name + executor.container_id)
         self._workload.shrinking.pop(executor.container_id, None)
         ctx.persist(executor.record_key, None)

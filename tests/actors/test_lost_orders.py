@@ -31,7 +31,21 @@ from mesos_actor.protocol.messages.executors import (
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, Kill, Update
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo
 from mesos_actor.protocol.task_state import TaskState
-from tests.actors.agent_bench import EXECUTOR, M1, Bench, F, command, custom, launch, only, registered, run, start
+from tests.actors.agent_bench import (
+    EXECUTOR,
+    M1,
+    Bench,
+    F,
+    command,
+    custom,
+    launch,
+    news,
+    only,
+    registered,
+    run,
+    start,
+    with_executor,
+)
 from tests.actors.master_world import World, task
 
 A = "tcp://a:1/agent"
@@ -219,7 +233,7 @@ def test_an_executor_is_asked_until_a_killed_task_has_ended(bench: Bench) -> Non
 
 def test_an_executors_time_to_end_a_duplicate_begins_when_it_first_hears_of_the_kill(bench: Bench) -> None:
     container = launch(bench, custom("t"))
-    deadline = f"duplicate:{container}"
+    deadline = f"duplicate:{container}/t"
     bench.tell(EXECUTOR, register(container), f"executor:{container}")
     bench.lose(node_of(EXECUTOR))
 
@@ -233,3 +247,26 @@ def test_an_executors_time_to_end_a_duplicate_begins_when_it_first_hears_of_the_
 
     assert bench.fire(deadline) == [KillContainer(container, 0)]
     assert bench.now_us == told_us + 5_000_000
+
+
+@pytest.mark.parametrize(
+    ("ended", "killed_after_s"), [((), 5), (("second",), 5), (("first",), 8), (("first", "second"), None)]
+)
+def test_each_duplicate_of_an_executor_has_its_own_five_seconds(
+    bench: Bench, ended: tuple[str, ...], killed_after_s: int | None
+) -> None:
+    container = with_executor(bench, custom("first"), custom("second"), custom("other"))
+    told_us = bench.now_us
+    bench.tell(M1, KillTask(Term(3), F, TaskId("first"), 0, is_duplicate=True))
+    bench.now_us += 3_000_000
+    bench.tell(M1, KillTask(Term(3), F, TaskId("second"), 0, is_duplicate=True))
+
+    for name in ended:
+        bench.tell(EXECUTOR, news(name, TaskState.KILLED, f"end-of-{name}"), f"executor:{container}")
+
+    seen_s = None
+    for deadline in [name for name in bench.timers if name.startswith("duplicate:")]:
+        if KillContainer(container, 0) in bench.fire(deadline):
+            seen_s = (bench.now_us - told_us) / 1e6
+            break
+    assert seen_s == killed_after_s

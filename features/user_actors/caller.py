@@ -121,8 +121,8 @@ class _Channel:
         self.poll_wait_s = FIRST_POLL_S
         self.redial_s = REDIAL_S
 
-    def next_call(self) -> Call | None:
-        """Return the first waiting call, or its next piece if one is left. None: that call has ended already."""
+    def pop_call(self) -> Call | None:
+        """Pop the first waiting call, or its next piece if one is left. None: that call has ended already."""
         call = self.waiting.popleft()
         if call.on_end is None:
             return None
@@ -355,7 +355,7 @@ class Caller:
             limit_bytes = min(MAX_WINDOW_BYTES, channel.open_bytes + BATCH_BYTES)
             calls: list[Call] = []
             while waiting and len(sent) < MAX_WINDOW_CALLS and channel.open_bytes < limit_bytes:
-                if (call := channel.next_call()) is not None:
+                if (call := channel.pop_call()) is not None:
                     sent[first + len(calls)] = call
                     channel.open_bytes += len(call.tail)
                     calls.append(call)

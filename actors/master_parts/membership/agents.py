@@ -110,14 +110,15 @@ def merge_tasks(
     return returned, _hold(cluster, agent, held)
 
 
-def merge_executors(
+def finish_merge(
     result: Rejoined,
     cluster: ClusterState,
     agent: AgentEntry,
     executors: Sequence[ExecutorReport],
     now_us: int,
 ) -> Held:
-    """Merge the agent's executors, after all tasks are merged and the missing ones found. Returns their resources."""
+    """Merge the agent's executors, and drop the unreachable tasks that the agent did not report. Returns the
+    executors' resources. Call this after all tasks are merged and the missing ones found."""
     held: dict[tuple[FrameworkId, Role], list[Resources]] = {}
     for executor in executors:
         result.named.setdefault(executor.framework_id, set())
@@ -515,7 +516,7 @@ class Agents(TermPart):
             if at:
                 ctx = yield
             find_missing(joined, self.cluster, entry, known[at : at + size])
-        self._add_used(ctx, entry, merge_executors(joined, self.cluster, entry, message.executors, ctx.now_us))
+        self._add_used(ctx, entry, finish_merge(joined, self.cluster, entry, message.executors, ctx.now_us))
         self.cluster.wake_for_missing_tasks(entry)
         if entry.address != sender:
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")

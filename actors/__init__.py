@@ -16,6 +16,6 @@ What happens to one task:
 
 Read `actor`, then `master`, `agent` and `framework`, each with the folder of its parts.
 
-The master's folders stand on each other in this order: `scheduling`, `tables`, `access`, `inspection`, `problems`,
-`master_parts`, `sharing`. Above them all, `leader_term` puts the parts together.
+The master's folders stand on each other in this order: `scheduling`, `leader_state`, `access`, `inspection`,
+`problems`, `master_parts`, `sharing`. Above them all, `leader_term` puts the parts together.
 """

@@ -47,8 +47,6 @@ from ..protocol.senders import Sender
 from ..protocol.task_state import Reason
 from ..protocol.validation.task_queue import array_error
 from .actor import Actor, Context, anybody, handles
-from .agent_health import Health
-from .agent_idle_limits import IdleLimits
 from .agent_parts.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
 from .agent_parts.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
 from .agent_parts.arrays import delete_ended
@@ -60,6 +58,8 @@ from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
 from .agent_parts.gpu_use import GpuUse
+from .agent_parts.health import Health
+from .agent_parts.idle_limits import IdleLimits
 from .agent_parts.image_lookups import ImageLookups
 from .agent_parts.launches import CONTAINERIZER
 from .agent_parts.leaving.departure import Departure

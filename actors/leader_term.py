@@ -23,6 +23,9 @@ from .access.secrets import Secrets
 from .actor import Actor, Context
 from .composition import Composition, Extensions
 from .inspection.journal_writer import JournalWriter
+from .leader_state.consistency import contradictions
+from .leader_state.registry_client import COLLECT_INTERVAL_US, RegistryClient
+from .leader_state.term_tables import Replies, TermFacts, TermPart, TermTables
 from .master_parts.changes import Watchers
 from .master_parts.frameworks import Frameworks
 from .master_parts.given_ports import GivenPorts
@@ -47,7 +50,6 @@ from .master_parts.tasks import Tasks
 from .master_parts.term_metrics import TermMetrics
 from .master_parts.volume_moves import VolumeMoves
 from .problems.reports import ProgressReports
-from .registry_client import COLLECT_INTERVAL_US, RegistryClient
 from .scheduling import SchedulerCore
 from .settings import MasterSettings
 from .sharing.ended_copies import EndedCopies
@@ -59,8 +61,6 @@ from .sharing.quotas import Quotas
 from .sharing.startup_gate import StartupGate
 from .sharing.teams import TeamOrders
 from .sharing.time_limits import TimeLimits
-from .tables.consistency import contradictions
-from .tables.term_tables import Replies, TermFacts, TermPart, TermTables
 
 PARTS: tuple[type, ...] = tuple(TermPart.__subclasses__())
 """The classes of the kernel's parts, all of which are imported above."""

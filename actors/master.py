@@ -28,16 +28,16 @@ from ..protocol.senders import Sender
 from .access.auditor import AuditRelay
 from .actor import SECOND_US, Actor, Context, handles
 from .composition import marked
+from .leader_state.cluster_state import ClusterState
+from .leader_state.key_table import KeyFiles
+from .leader_state.offer_table import OfferTable
+from .leader_state.registry_client import REGISTRY
+from .leader_state.secret_store import ClusterKeys
+from .leader_state.term_tables import Replies, TermFacts
 from .leader_term import PARTS, LeaderTerm
 from .live_settings import apply_settings
-from .registry_client import REGISTRY
 from .scheduling import SchedulerCore
 from .settings import MasterSettings
-from .tables.cluster_state import ClusterState
-from .tables.key_table import KeyFiles
-from .tables.offer_table import OfferTable
-from .tables.secret_store import ClusterKeys
-from .tables.term_tables import Replies, TermFacts
 
 ASK_REGISTRY_US = SECOND_US
 """Interval at which a master polls a registry that has not replied yet."""

@@ -24,10 +24,10 @@ from ...protocol.ownership import LOCAL, TRUSTED
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..registry_client import Operation, PendingRequest, RegistryClient
+from ..leader_state.entries import AgentEntry
+from ..leader_state.registry_client import Operation, PendingRequest, RegistryClient
+from ..leader_state.term_tables import TermPart, TermTables
 from ..settings import MasterSettings
-from ..tables.entries import AgentEntry
-from ..tables.term_tables import TermPart, TermTables
 
 MAX_OPEN = 10_000
 """Orders whose answer is awaited. The oldest is given up, and its line keeps no answer."""

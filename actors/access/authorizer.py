@@ -19,8 +19,8 @@ from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
-from ..registry_client import Operation, RegistryClient, request_of
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.registry_client import Operation, RegistryClient, request_of
+from ..leader_state.term_tables import TermPart, TermTables
 from .auditor import Auditor
 
 MAX_PUSHED_BYTES = 16 << 20

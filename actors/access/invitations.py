@@ -25,9 +25,9 @@ from ...protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
-from ..registry_client import Operation, RegistryClient, request_of
-from ..tables.key_table import KeyFiles
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.key_table import KeyFiles
+from ..leader_state.registry_client import Operation, RegistryClient, request_of
+from ..leader_state.term_tables import TermPart, TermTables
 from .authorizer import MAX_NAME_CHARS
 from .job_keys import JobKeys
 from .logins import Logins

@@ -18,9 +18,9 @@ from ...protocol.messages.registry import AddJobKey, KeyRecord, RemoveKeys
 from ...protocol.messages.values import Command
 from ..actor import SECOND_US, Context
 from ..composition import timer
-from ..registry_client import RegistryClient
-from ..tables.entries import FrameworkEntry
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.entries import FrameworkEntry
+from ..leader_state.registry_client import RegistryClient
+from ..leader_state.term_tables import TermPart, TermTables
 
 CHECK_US = SECOND_US
 EXPIRY_GRACE_US = 14 * DAY_US

@@ -42,8 +42,8 @@ from ...protocol.ownership import TRUSTED
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, recovers, timer
-from ..registry_client import Operation, PendingRequest, RegistryClient, request_of
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.registry_client import Operation, PendingRequest, RegistryClient, request_of
+from ..leader_state.term_tables import TermPart, TermTables
 from .authorizer import MAX_PUSHED_BYTES
 
 RETRY_US = 10 * SECOND_US

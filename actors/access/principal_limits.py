@@ -10,10 +10,10 @@ import msgspec
 from ...protocol.ids import Principal
 from ...protocol.messages.values import Demand, FrameworkInfo
 from ...protocol.ownership import TRUSTED
+from ..leader_state.cluster_state import ClusterState
+from ..leader_state.entries import FrameworkEntry
+from ..leader_state.offer_table import OfferTable
 from ..scheduling import Allocation
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import FrameworkEntry
-from ..tables.offer_table import OfferTable
 
 NO_LIMIT = 1 << 62
 FREE_ITEMS = 50

@@ -19,8 +19,8 @@ from ...protocol.senders import Sender
 from ...protocol.validation.secrets import secrets_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..registry_client import Operation, RegistryClient, request_of
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.registry_client import Operation, RegistryClient, request_of
+from ..leader_state.term_tables import TermPart, TermTables
 
 MAX_PENDING = 1_000
 MAX_PENDING_BYTES = 4 << 20

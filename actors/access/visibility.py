@@ -21,8 +21,8 @@ from ...protocol.messages.registry import FrameworkRecord
 from ...protocol.messages.watching import AgentRow, Changes, UsageRow
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.operations import redacted
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import FrameworkEntry
+from ..leader_state.cluster_state import ClusterState
+from ..leader_state.entries import FrameworkEntry
 
 
 class Viewer:

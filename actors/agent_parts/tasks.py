@@ -91,7 +91,7 @@ class Configures(Protocol):
 
 
 class CountsGpus(Protocol):
-    """What `Tasks` needs of actors/agent_health.py."""
+    """What `Tasks` needs of actors/agent_parts/health.py."""
 
     def after_count(self, ctx: Context, container_id: ContainerId, report: Callable[[Context], None]) -> None: ...
     def excused(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> TaskOutcome: ...

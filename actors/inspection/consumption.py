@@ -12,8 +12,8 @@ from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.resources.details import REVOCABLE
 from ...protocol.resources.text import scalar_text
 from ...protocol.validation.quotas import lineage
+from ..leader_state.cluster_state import ClusterState
 from ..scheduling import Meter, user_limit_text
-from ..tables.cluster_state import ClusterState
 from .queries import Candidate, View
 
 if TYPE_CHECKING:

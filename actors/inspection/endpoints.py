@@ -22,9 +22,9 @@ from ...protocol.messages.jobs import PARENT_LABEL, claimed_properties
 from ...protocol.resources.entry import MAX_ROLE_CHARS
 from ...protocol.task_state import TaskState
 from ..access.visibility import Viewer
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import FrameworkEntry, TaskEntry
-from ..tables.framework_index import ending_of
+from ..leader_state.cluster_state import ClusterState
+from ..leader_state.entries import FrameworkEntry, TaskEntry
+from ..leader_state.framework_index import ending_of
 from ..task_ports import listed_ports
 
 if TYPE_CHECKING:

@@ -17,8 +17,8 @@ from ...protocol.ids import Address
 from ...protocol.messages.questions import Query, QueryResult, Refused
 from ..actor import Context
 from ..composition import timer
+from ..leader_state.term_tables import TermPart, TermTables
 from ..scheduling import Forecasts
-from ..tables.term_tables import TermPart, TermTables
 
 PAUSE_US = 5_000
 """Between two portions."""

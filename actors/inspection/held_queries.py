@@ -15,7 +15,7 @@ from ...protocol.ids import Address, FrameworkId, Node, node_of
 from ...protocol.messages.questions import CONDITIONS, MAX_HOLD_MS, Query, QueryResult, Refused
 from ..actor import Context
 from ..composition import timer
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.term_tables import TermPart, TermTables
 from .forecast_queries import Answer, ForecastQueries
 
 MAX_HELD = 10_000

@@ -5,8 +5,8 @@ from __future__ import annotations
 from ...protocol.messages.registry import AppendEvents, Committed, EventsRecord, ProposalRefused
 from ..actor import Context
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..registry_client import Operation, RegistryClient
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.registry_client import Operation, RegistryClient
+from ..leader_state.term_tables import TermPart, TermTables
 
 MAX_BATCH = 200
 """Events in one write. This many of the largest events fit in a log entry."""

@@ -29,13 +29,13 @@ from ...protocol.resources.bundle import MILLI, Resources, total
 from ...protocol.task_state import TaskState
 from ..access.visibility import Viewer
 from ..conditions import lasting
+from ..leader_state.cluster_state import ClusterState
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..leader_state.event_journal import EventJournal
+from ..leader_state.losses import at_stake
+from ..leader_state.namesakes import find_unlisted
+from ..leader_state.offer_table import OfferTable
 from ..scheduling import Forecasts, OfferBackoff, SchedulerCore
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..tables.event_journal import EventJournal
-from ..tables.losses import at_stake
-from ..tables.namesakes import find_unlisted
-from ..tables.offer_table import OfferTable
 from ..task_summary import TaskSummary
 from ..wall_clock import WallClock
 from . import endpoints

@@ -12,8 +12,8 @@ from ...protocol.messages.registry import AgentRecord
 from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.details import NO_DETAILS
 from ...protocol.resources.entry import json_of
-from ..tables.entries import AgentEntry, users_of
-from ..tables.move_rules import Peer, is_held, is_listed, peer_of
+from ..leader_state.entries import AgentEntry, users_of
+from ..leader_state.move_rules import Peer, is_held, is_listed, peer_of
 from .queries import Candidate, View, amounts
 
 if TYPE_CHECKING:

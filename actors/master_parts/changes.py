@@ -35,9 +35,9 @@ from ..actor import SECOND_US, Context, handles
 from ..composition import timer
 from ..conditions import Conditions
 from ..inspection.queries import agent_state
-from ..tables.change_log import Changed
-from ..tables.entries import TaskEntry
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.change_log import Changed
+from ..leader_state.entries import TaskEntry
+from ..leader_state.term_tables import TermPart, TermTables
 from .operators import Operators
 
 MAX_ROWS = 400

@@ -42,9 +42,9 @@ from ...protocol.validation import rules as validation
 from ..access.principal_limits import items_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..registry_client import Operation, PendingRequest, RegistryClient, request_of
-from ..tables.entries import FrameworkEntry
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.entries import FrameworkEntry
+from ..leader_state.registry_client import Operation, PendingRequest, RegistryClient, request_of
+from ..leader_state.term_tables import TermPart, TermTables
 from .membership.restores import Restores
 from .offers import Offers
 from .operators import Operators

@@ -29,9 +29,9 @@ from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
 from ..endpoint_list import Endpoint
 from ..inspection import endpoints
-from ..registry_client import Operation, RegistryClient
-from ..tables.entries import AgentEntry
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.entries import AgentEntry
+from ..leader_state.registry_client import Operation, RegistryClient
+from ..leader_state.term_tables import TermPart, TermTables
 from ..task_ports import port_owner
 from .offers import Offers
 

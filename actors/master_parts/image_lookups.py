@@ -27,9 +27,9 @@ from ...protocol.validation.container import container_error
 from ...protocol.validation.image_reference import is_digest, is_in_sandbox, is_movable, parse_image_reference
 from ...protocol.validation.mounts import MAX_DATA_PATHS
 from ..actor import SECOND_US, Context, handles
+from ..leader_state.entries import AgentEntry, FrameworkEntry
+from ..leader_state.term_tables import TermPart, TermTables
 from ..scheduling import Request
-from ..tables.entries import AgentEntry, FrameworkEntry
-from ..tables.term_tables import TermPart, TermTables
 
 MAX_LOOKUPS = 1_000
 ANY_TASK = Resources.parse("cpus:0.001")

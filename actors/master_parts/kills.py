@@ -22,9 +22,9 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, TaskState
 from ..actor import Context, handles
 from ..composition import timer
-from ..tables.cluster_state import MAX_KILLS
-from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.cluster_state import MAX_KILLS
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..leader_state.term_tables import TermPart, TermTables
 from .reconciliation import explicit
 
 MAX_ORDERS = 1_000

@@ -40,11 +40,11 @@ from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE,
 from ...protocol.validation.task_queue import DROP_REASON, array_error, queue_error, whole_queues
 from ..access.job_keys import JobKeys
 from ..actor import Context, Send, handles
+from ..leader_state.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
+from ..leader_state.offer_table import offers_error
+from ..leader_state.term_tables import TermPart, TermTables
+from ..leader_state.time_limits import HostLimits
 from ..scheduling import Allocation
-from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
-from ..tables.offer_table import offers_error
-from ..tables.term_tables import TermPart, TermTables
-from ..tables.time_limits import HostLimits
 from .offers import Offers
 from .reconciliation import known
 from .resource_operations import ResourceOperations, shared_volumes_error

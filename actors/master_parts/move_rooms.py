@@ -14,8 +14,8 @@ from ...protocol.messages.jobs import is_batch
 from ...protocol.messages.operations import MovedRoom, VolumeMove
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resource, Resources, total
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import AgentEntry, TaskEntry
+from ..leader_state.cluster_state import ClusterState
+from ..leader_state.entries import AgentEntry, TaskEntry
 from ..task_ports import port_owner
 
 

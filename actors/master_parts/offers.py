@@ -28,11 +28,11 @@ from ..access.principal_limits import PrincipalLimits, reserve_demand_room
 from ..actor import Context, handles
 from ..composition import timer
 from ..constraints import parse_constraint
+from ..leader_state.entries import AgentEntry, FrameworkEntry
+from ..leader_state.offer_table import Outstanding
+from ..leader_state.term_tables import TermPart, TermTables
+from ..leader_state.time_limits import limited_demands
 from ..scheduling import Allocation
-from ..tables.entries import AgentEntry, FrameworkEntry
-from ..tables.offer_table import Outstanding
-from ..tables.term_tables import TermPart, TermTables
-from ..tables.time_limits import limited_demands
 from ..task_ports import port_owner
 from .sessions import Sessions
 

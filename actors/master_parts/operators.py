@@ -18,10 +18,10 @@ from ..inspection import queries
 from ..inspection.forecast_queries import ForecastQueries
 from ..inspection.held_queries import HeldQueries
 from ..inspection.supply import HostSupply
+from ..leader_state.entries import FrameworkEntry
+from ..leader_state.registry_client import Operation, RegistryClient, request_of
+from ..leader_state.term_tables import TermPart, TermTables
 from ..problems import explanations
-from ..registry_client import Operation, RegistryClient, request_of
-from ..tables.entries import FrameworkEntry
-from ..tables.term_tables import TermPart, TermTables
 from .membership.agent_failures import AgentFailures
 from .offers import Offers
 

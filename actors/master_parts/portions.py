@@ -12,7 +12,7 @@ from typing import Any, Literal, TypeVar
 from ...protocol.ids import AgentId, FrameworkId, Node
 from ..actor import Context
 from ..composition import timer
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.term_tables import TermPart, TermTables
 
 R = TypeVar("R")
 

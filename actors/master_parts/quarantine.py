@@ -16,8 +16,8 @@ from ...protocol.ids import AgentId, FrameworkId
 from ...protocol.messages.values import Condition
 from ..actor import SECOND_US, Context
 from ..composition import timer
-from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..tables.suspects import (
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..leader_state.suspects import (
     MAX_STREAK,
     Blame,
     QuickFailure,
@@ -27,7 +27,7 @@ from ..tables.suspects import (
     successes,
     worked,
 )
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.term_tables import TermPart, TermTables
 from .offers import Offers
 
 CONDITION = "quarantine"

@@ -23,9 +23,9 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import LATEST_STATE, TERMINAL, Reason, Source, TaskState
 from ..actor import Context, handles
 from ..composition import timer
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.cluster_state import ClusterState
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..leader_state.term_tables import TermPart, TermTables
 from ..task_history import EVICTIONS
 
 MAX_QUESTIONS = 100_000

@@ -42,9 +42,9 @@ from ...protocol.senders import Sender
 from ...protocol.validation.mounts import shared_mounts
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
+from ..leader_state.entries import AgentEntry, FrameworkEntry, users_of
+from ..leader_state.term_tables import TermPart, TermTables
 from ..reservations.ledger import MAX_MOVES, Ledger, Pending, remembered
-from ..tables.entries import AgentEntry, FrameworkEntry, users_of
-from ..tables.term_tables import TermPart, TermTables
 from .offers import Offers
 
 REPEAT_US = 10 * SECOND_US

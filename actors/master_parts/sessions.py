@@ -33,9 +33,9 @@ from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import timer
-from ..tables.cluster_state import MAX_MAILED_STATUSES
-from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.cluster_state import MAX_MAILED_STATUSES
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..leader_state.term_tables import TermPart, TermTables
 from .portions import PortionedWork
 from .reconciliation import MAX_QUESTIONS
 

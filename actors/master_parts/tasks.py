@@ -23,9 +23,9 @@ from ...protocol.task_state import TERMINAL, TRANSITIONS, Reason, TaskState
 from ...protocol.validation import rules as validation
 from ...protocol.validation.task_queue import indexes_error
 from ..actor import Context, handles
-from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
-from ..tables.event_journal import UNFINISHED
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
+from ..leader_state.event_journal import UNFINISHED
+from ..leader_state.term_tables import TermPart, TermTables
 from ..task_history import brief, complete, covers_update, note
 from .offers import Offers
 from .quarantine import Quarantine

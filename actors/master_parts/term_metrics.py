@@ -12,10 +12,10 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.watching import MeasureTerm, TermMeasured
 from ...protocol.senders import Sender
 from ..actor import Context, handles
+from ..leader_state.registry_client import RegistryClient
+from ..leader_state.term_tables import TermPart, TermTables
 from ..metrics.mesos_names import MESSAGE_METRICS, RELAY_METRICS
 from ..metrics.series import Histogram, Metrics, series
-from ..registry_client import RegistryClient
-from ..tables.term_tables import TermPart, TermTables
 
 QUANTILES = {"min": 0, "p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "p999": 0.999, "p9999": 0.9999, "max": 1}
 MAX_ROLES = 1_000

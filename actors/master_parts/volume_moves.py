@@ -1,5 +1,5 @@
 """The leader's part in moving volumes: checks the order, stops the users, and takes both agents through the phases of
-tables/move_rules.py. The files go from agent to agent (isolation/transfer); the leader only passes reports on.
+leader_state/move_rules.py. The files go from agent to agent (isolation/transfer); the leader only passes reports on.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
+from ..leader_state.entries import AgentEntry, TaskEntry, users_of
+from ..leader_state.move_rules import MoveEnd, Peer, is_held, next_step, peer_of
+from ..leader_state.term_tables import TermPart, TermTables
 from ..reservations import plans
 from ..reservations.ledger import MAX_MOVES, Ledger
-from ..tables.entries import AgentEntry, TaskEntry, users_of
-from ..tables.move_rules import MoveEnd, Peer, is_held, next_step, peer_of
-from ..tables.term_tables import TermPart, TermTables
 from .kills import Kills
 from .move_rooms import check_room, has_rooms, rooms_of, rooms_without_tasks
 from .resource_operations import ResourceOperations, order_error

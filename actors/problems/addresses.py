@@ -9,7 +9,7 @@ from ...protocol.ids import host_of
 from ...protocol.validation.network import is_loopback
 from ..actor import SECOND_US
 from ..inspection.queries import View
-from ..tables.entries import MAX_BREAKS, AgentEntry
+from ..leader_state.entries import MAX_BREAKS, AgentEntry
 from .problem import Problem, command, named
 
 SHOWN_US = 300 * SECOND_US

@@ -13,8 +13,8 @@ from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
 from ..inspection.consumption import Holding, consumption
 from ..inspection.queries import View
+from ..leader_state.entries import FrameworkEntry
 from ..scheduling import ALL_SLOTS, HostSpec, Peers, Request, fit
-from ..tables.entries import FrameworkEntry
 from .problem import Problem, command, counted, named
 
 GRACE_US = 20 * SECOND_US

@@ -32,8 +32,8 @@ from ..inspection.queries import (
     task_groups,
     task_row,
 )
+from ..leader_state.entries import AgentEntry, FrameworkEntry
 from ..scheduling import HOPELESS, KEPT_FOR, Refusal
-from ..tables.entries import AgentEntry, FrameworkEntry
 from . import listing
 from .problem import counted
 

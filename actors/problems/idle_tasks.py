@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.task_state import TaskState
 from ..inspection.queries import View
-from ..tables.entries import TaskEntry
+from ..leader_state.entries import TaskEntry
 from .problem import Problem, command, counted, named
 
 

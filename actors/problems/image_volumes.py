@@ -7,7 +7,7 @@ from itertools import islice
 
 from ...protocol.task_state import TaskState
 from ...protocol.validation.mounts import NO_VOLUME, NO_VOLUME_REMEDY
-from ..tables.entries import FrameworkEntry
+from ..leader_state.entries import FrameworkEntry
 from .problem import MAX_NAMED, Problem, quoted, sentence
 
 

@@ -24,11 +24,11 @@ from ..actor import SECOND_US
 from ..conditions import lasting
 from ..inspection.consumption import limit_in_the_way
 from ..inspection.queries import Candidate, Sources, View, may_see_losses, number_position, status_row
-from ..tables.entries import AgentEntry, FrameworkEntry
-from ..tables.losses import at_stake
-from ..tables.move_rules import is_held, peer_of
-from ..tables.namesakes import find_superseded, find_unlisted
-from ..tables.suspects import Suspect
+from ..leader_state.entries import AgentEntry, FrameworkEntry
+from ..leader_state.losses import at_stake
+from ..leader_state.move_rules import is_held, peer_of
+from ..leader_state.namesakes import find_superseded, find_unlisted
+from ..leader_state.suspects import Suspect
 from ..wall_clock import MIN_STEP_US
 from .addresses import of_addresses
 from .drivers import of_drivers

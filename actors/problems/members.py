@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from ...protocol.access import AGENT_USER, Access
 from ...protocol.messages.history import DAY_US
 from ..inspection.queries import View
-from ..tables.entries import FrameworkEntry
+from ..leader_state.entries import FrameworkEntry
 from .problem import Problem, command, counted, named
 
 RENEWAL_GRACE_US = 7 * DAY_US

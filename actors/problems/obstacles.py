@@ -21,8 +21,8 @@ from ..actor import SECOND_US
 from ..constraints import KEEPS_LIMITS, Constraint, Operator
 from ..inspection.queries import Candidate, View, agent_mode
 from ..inspection.supply import PossibleHosts
+from ..leader_state.entries import AgentEntry
 from ..scheduling import HostSpec, Misfit, Peers, Request, constraint_work, fit
-from ..tables.entries import AgentEntry
 from .problem import command, quoted
 
 MAX_WORK = 200_000

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from ...protocol.messages.jobs import Progress, ReportProgress
 from ...protocol.senders import Sender
 from ..actor import Context, handles
-from ..tables.entries import FrameworkEntry
-from ..tables.term_tables import TermPart, TermTables
+from ..leader_state.entries import FrameworkEntry
+from ..leader_state.term_tables import TermPart, TermTables
 
 
 class ProgressReports(TermPart):

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 
 from ...protocol.ids import id_number
 from ...protocol.task_state import TERMINAL
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import FrameworkEntry
+from ..leader_state.cluster_state import ClusterState
+from ..leader_state.entries import FrameworkEntry
 from .problem import Problem, command, counted, named
 
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from ...protocol.ids import FrameworkId, TaskId, id_number
 from ...protocol.task_state import TaskState
 from ..inspection.queries import View
-from ..tables.entries import AgentEntry
+from ..leader_state.entries import AgentEntry
 from .problem import Problem, command, counted, named, quoted, sentence
 
 

@@ -20,9 +20,9 @@ from ...protocol.ownership import DRAIN, PREEMPTION
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context
 from ..composition import timer
+from ..leader_state.entries import FrameworkEntry, TaskEntry
+from ..leader_state.term_tables import TermPart, TermTables
 from ..master_parts.offers import Offers
-from ..tables.entries import FrameworkEntry, TaskEntry
-from ..tables.term_tables import TermPart, TermTables
 
 CHECK_US = SECOND_US
 ANSWER_CHECKS = 2

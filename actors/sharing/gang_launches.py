@@ -16,10 +16,10 @@ from ...protocol.messages.values import Launch, Task
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
+from ..leader_state.entries import FrameworkEntry
+from ..leader_state.offer_table import offers_error
+from ..leader_state.term_tables import TermPart, TermTables
 from ..master_parts.launches import Launches
-from ..tables.entries import FrameworkEntry
-from ..tables.offer_table import offers_error
-from ..tables.term_tables import TermPart, TermTables
 
 MAX_ADDED_BYTES = 4 << 20
 """The lists of addresses in all tasks for one agent, which must fit in a message."""

@@ -17,10 +17,10 @@ from ...protocol.resources.bundle import Attributes, Resources, total
 from ...protocol.task_state import TaskState
 from ..actor import Context
 from ..inspection.consumption import consumption
+from ..leader_state.entries import AgentEntry, TaskEntry
+from ..leader_state.term_tables import TermTables
 from ..scheduling import NEVER_US, HostFacts, HostSpec, Load, Occupant, QueueEntry, Window, slots_of
 from ..settings import MasterSettings
-from ..tables.entries import AgentEntry, TaskEntry
-from ..tables.term_tables import TermTables
 
 MAX_EXAMINED_OFFERS = 100
 SUSPECT_STREAK = 3

@@ -14,9 +14,9 @@ from ...protocol.ids import FrameworkId
 from ...protocol.messages.registry import Committed, PastUseRecord, ProposalRefused, SetPastUse
 from ..actor import SECOND_US, Context
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..registry_client import Operation, RegistryClient
+from ..leader_state.registry_client import Operation, RegistryClient
+from ..leader_state.term_tables import TermPart, TermTables
 from ..scheduling import UsageKey
-from ..tables.term_tables import TermPart, TermTables
 
 WHOLE = 10**15
 """The whole cluster, in the record's unit."""

@@ -21,11 +21,11 @@ from ...protocol.ownership import PREEMPTION
 from ...protocol.resources.bundle import Resources
 from ..actor import SECOND_US, Context
 from ..composition import timer
+from ..leader_state.entries import AgentEntry, ExecutorEntry, TaskEntry
+from ..leader_state.term_tables import TermPart, TermTables
 from ..master_parts.kills import Kills
 from ..master_parts.offers import CLAIMS_PASS_US, Offers
 from ..scheduling import Cause, Claim, Host, PreemptionPlan, PreemptionSearch, QueueEntry, Vector
-from ..tables.entries import AgentEntry, ExecutorEntry, TaskEntry
-from ..tables.term_tables import TermPart, TermTables
 from .host_facts import sidecars_on
 
 VICTIMS_PER_PASS = 2_000

@@ -19,9 +19,9 @@ from ...protocol.validation.quotas import INVALID, amounts_text, excess, lineage
 from ..actor import Context, handles
 from ..composition import after_commit, recovers, timer
 from ..inspection.consumption import capacity, consumed
+from ..leader_state.registry_client import Operation, RegistryClient, request_of
+from ..leader_state.term_tables import TermPart, TermTables
 from ..master_parts.offers import Offers
-from ..registry_client import Operation, RegistryClient, request_of
-from ..tables.term_tables import TermPart, TermTables
 
 RECOVERY_CHECK_US = 50_000
 """Interval at which a new leader checks whether all agents have reported their tasks."""

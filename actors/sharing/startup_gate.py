@@ -16,10 +16,10 @@ from ...protocol.messages.values import Demand
 from ..actor import SECOND_US, Context
 from ..composition import timer
 from ..inspection.endpoints import is_ready
+from ..leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..leader_state.term_tables import TermPart, TermTables
 from ..master_parts.offers import Offers
 from ..scheduling import HostSpec, Request, fit
-from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..tables.term_tables import TermPart, TermTables
 
 MAX_HOLD_US = 30 * SECOND_US
 PASS_US = 250_000

@@ -19,11 +19,11 @@ from ..access.authorizer import Authorizer
 from ..actor import Context, handles
 from ..composition import after_commit
 from ..inspection.queries import Candidate, View, number_position
+from ..leader_state.cluster_state import ClusterState
+from ..leader_state.registry_client import Operation, request_of
+from ..leader_state.term_tables import TermPart, TermTables
 from ..master_parts.operators import Operators
 from ..problems.obstacles import Obstacle, limit_obstacle
-from ..registry_client import Operation, request_of
-from ..tables.cluster_state import ClusterState
-from ..tables.term_tables import TermPart, TermTables
 from .quotas import Quotas
 from .time_limits import TimeLimits
 

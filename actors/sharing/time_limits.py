@@ -1,6 +1,6 @@
 """Operators' orders about default and maximum time limits, and the queries about them.
 
-The rules are in tables/time_limits.py.
+The rules are in leader_state/time_limits.py.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from ...protocol.validation.time_limits import exceeds, excess_text
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
 from ..inspection.queries import Candidate, View, number_position
+from ..leader_state.entries import FrameworkEntry
+from ..leader_state.registry_client import Operation, RegistryClient, request_of
+from ..leader_state.term_tables import TermPart, TermTables
 from ..master_parts.offers import Offers
 from ..master_parts.operators import Operators
-from ..registry_client import Operation, RegistryClient, request_of
-from ..tables.entries import FrameworkEntry
-from ..tables.term_tables import TermPart, TermTables
 
 if TYPE_CHECKING:
     from ...protocol.rows.cluster import TimeLimitRow

@@ -17,7 +17,7 @@ from ..terminal.table import View, sort_keys
 from .names import JobTarget, agents_named, find_job, job_id, resolve, tasks_of
 from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
 from .output import fail, note, print_object, print_rows
-from .views.tables import AGENTS, FRAMEWORKS, OFFERS, ROLES, TASKS
+from .views.columns import AGENTS, FRAMEWORKS, OFFERS, ROLES, TASKS
 
 if TYPE_CHECKING:
     from ...protocol.rows.explanations import Explanation

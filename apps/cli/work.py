@@ -29,7 +29,7 @@ from .names import JobTarget, chosen_tasks, find_job, find_task, job_id, label, 
 from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option
 from .output import fail, note, printable
 from .submission.jobs import instruct
-from .views.tables import REPORT_AWAY_S, ends_in, progress_of
+from .views.columns import REPORT_AWAY_S, ends_in, progress_of
 
 if TYPE_CHECKING:
     from ...protocol.rows import JsonObject

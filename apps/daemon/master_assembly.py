@@ -14,11 +14,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from importlib.util import find_spec
 
+from ...actors.leader_state.key_table import KeyFiles
+from ...actors.leader_state.registry_client import MAX_SAMPLES
 from ...actors.master import Master
 from ...actors.metrics.series import Histogram
-from ...actors.registry_client import MAX_SAMPLES
 from ...actors.scheduling import Allocation, SchedulerCore
-from ...actors.tables.key_table import KeyFiles
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.gateway.metrics.metered_master import MeteredMaster
 from ...features.gateway.shell.credentials import read_secret_files

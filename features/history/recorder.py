@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import on_event, timer
+from ...actors.leader_state.entries import AgentEntry
 from ...actors.leader_term import LeaderTerm
-from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address, AgentId, local
 from ...protocol.messages.bounds import MAX_ID_CHARS
 from ...protocol.messages.clients import QueryResult

@@ -17,13 +17,13 @@ from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import after_commit, on_event, recovers, timer
 from ...actors.inspection.queries import Candidate, View
 from ...actors.inspection.supply import HostWait, PossibleHosts
+from ...actors.leader_state.entries import AgentEntry
+from ...actors.leader_state.registry_client import Operation, request_of
 from ...actors.leader_term import LeaderTerm
 from ...actors.metrics.series import Metrics
 from ...actors.problems.obstacles import AnyAgent
 from ...actors.problems.problem import Problem
-from ...actors.registry_client import Operation, request_of
 from ...actors.scheduling import NEVER_US
-from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address, FrameworkId, local
 from ...protocol.keys import key_id
 from ...protocol.messages.hosts import ApplyPool, Cordon, Drain, PoolHost, PoolState, ProviderAnswer, RemovePool

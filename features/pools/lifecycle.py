@@ -23,8 +23,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
+from ...actors.leader_state.entries import AgentEntry
 from ...actors.problems.obstacles import AnyAgent
-from ...actors.tables.entries import AgentEntry
 from ...protocol.backoff import Backoff
 from ...protocol.durations import exact_text
 from ...protocol.messages.hosts import CallProvider, Cordon, Pool, PoolHost, PoolState, ProviderAction, ProviderAnswer

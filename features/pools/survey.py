@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from ...actors.actor import SECOND_US
 from ...actors.inspection.demand import Unmet
 from ...actors.inspection.queries import View
+from ...actors.leader_state.cluster_state import ClusterState
+from ...actors.leader_state.entries import AgentEntry
 from ...actors.problems.obstacles import AnyAgent
 from ...actors.scheduling import Peers, Request
-from ...actors.tables.cluster_state import ClusterState
-from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address
 from ...protocol.messages.hosts import POOL_ATTRIBUTE, Cordon, Pool
 from ...protocol.messages.values import AgentInfo, Demand

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from ...actors.actor import Context, handles
 from ...actors.agent_parts.client_requests import read_refusal_text
+from ...actors.leader_state.entries import AgentEntry
 from ...actors.leader_term import LeaderTerm
-from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address
 from ...protocol.messages.containers import ArchiveAnswer, AskArchive, ListFiles, ReadFile, SaveResults
 from ...protocol.messages.scheduler import Refused

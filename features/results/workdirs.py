@@ -32,8 +32,8 @@ from ...protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WORKDIRS_LABEL
 
 if TYPE_CHECKING:
     from ...actors.agent import Agent
+    from ...actors.leader_state.entries import AgentEntry, FrameworkEntry
     from ...actors.leader_term import LeaderTerm
-    from ...actors.tables.entries import AgentEntry, FrameworkEntry
 
 RESULTS = local("results")
 DOWNLOADS = local("workdirs")

@@ -13,8 +13,8 @@ import msgspec
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import on_event, timer
 from ...actors.inspection.queries import Candidate, View, number_position
+from ...actors.leader_state.entries import FrameworkEntry
 from ...actors.leader_term import LeaderTerm
-from ...actors.tables.entries import FrameworkEntry
 from ...protocol.ids import Address, FrameworkId, local
 from ...protocol.messages.bounds import MAX_DATA_BYTES, MAX_FEW
 from ...protocol.messages.jobs import MailSent, SendMail

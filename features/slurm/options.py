@@ -1,6 +1,6 @@
 """Reads options as getopt_long(3) does, the directives of a script, and Slurm's units.
 
-The options are in `tables`. Some may have a value or not, which Python's `getopt` lacks before 3.14.
+The options are in `known_options`. Some may have a value or not, which Python's `getopt` lacks before 3.14.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from ...protocol.errors import InvalidInput
 from ...protocol.priorities import nice_error
-from .tables.jobs import SBATCH
-from .tables.rows import Option, Table
+from .known_options.jobs import SBATCH
+from .known_options.rows import Option, Table
 
 Options = dict[str, str]
 """By long name. An option without a value has an empty text."""

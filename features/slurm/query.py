@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 
 from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_position
 from ...actors.inspection.queue import queue_row_of
+from ...actors.leader_state.cluster_state import ClusterState
+from ...actors.leader_state.entries import FrameworkEntry, TaskEntry
 from ...actors.leader_term import LeaderTerm
-from ...actors.tables.cluster_state import ClusterState
-from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.registry import FrameworkRecord

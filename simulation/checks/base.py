@@ -19,8 +19,8 @@ from ...actors.agent_parts.workload import TaskRun as AgentRun
 from ...actors.agent_parts.workload import acknowledged_streams
 from ...actors.framework import Framework
 from ...actors.framework_parts.driver import FrameworkActor
+from ...actors.leader_state.entries import AgentEntry
 from ...actors.master import Master
-from ...actors.tables.entries import AgentEntry
 from ...features.jobs.hosting.hosted import HostedScheduler
 from ...protocol import arrays
 from ...protocol.errors import DiskFull, InternalError

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from itertools import islice
 
+from ...actors.leader_state.entries import TaskEntry
 from ...actors.master import Master
 from ...actors.master_parts.membership.history import SAME_CLOCK_US
-from ...actors.tables.entries import TaskEntry
 from ...features.history.shell.store import TASKS
 from ...protocol.ids import ContainerId, FrameworkId, TaskId
 from ...protocol.messages.agents import AcknowledgeUpdate, Pong, RegisterAgent

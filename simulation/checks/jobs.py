@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections import Counter
 
 from ...actors.agent_parts.workload import TaskRun
+from ...actors.leader_state.entries import FrameworkEntry
 from ...actors.leader_term import LeaderTerm
-from ...actors.tables.entries import FrameworkEntry
 from ...features.commands.runs import CommandRun
 from ...features.jobs.cron import SCHEDULED_TIME
 from ...features.jobs.hosting.dormancy import DormantJobs

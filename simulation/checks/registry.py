@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 
 from ...actors.actor import SECOND_US
-from ...actors.tables.cluster_state import ClusterState
+from ...actors.leader_state.cluster_state import ClusterState
 from ...protocol.ids import OperationId
 from ...protocol.messages.access import HttpSecret
 from ...protocol.messages.base import Message

@@ -7,10 +7,10 @@ from typing import ClassVar
 
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.inspection.consumption import consumption
+from ...actors.leader_state.entries import FrameworkEntry, TaskEntry
+from ...actors.leader_state.offer_table import Outstanding
 from ...actors.master import Master
 from ...actors.scheduling import Claim
-from ...actors.tables.entries import FrameworkEntry, TaskEntry
-from ...actors.tables.offer_table import Outstanding
 from ...protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
 from ...protocol.ids import FrameworkId, address, host_of, is_sidecar
 from ...protocol.messages.base import Message

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 
 from ...actors.agent_parts.workload import TaskRun
+from ...actors.leader_state.entries import TaskEntry
 from ...actors.master import Master
-from ...actors.tables.entries import TaskEntry
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
 from ...protocol.messages.agents import RegisterAgent, RunTasks
 from ...protocol.messages.base import Message

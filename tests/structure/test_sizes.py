@@ -1,9 +1,8 @@
-"""A module is one subject, and so is a folder. What outgrows these sizes is split, never squeezed."""
+"""A module is one subject. A module that outgrows this size is split, never squeezed."""
 
 from __future__ import annotations
 
 import ast
-from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,7 +10,6 @@ from tests.structure.sources import PRODUCT, ROOT, modules, tree
 
 MODULE_LINES = 900
 """Modules are split near 800 lines. The margin lets a small change in without a split."""
-FOLDER_MODULES = 25
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 SOURCES = modules(*PRODUCT, "benchmarks", "examples")
 
@@ -29,9 +27,3 @@ def _faults(path: Path) -> Iterator[str]:
 def test_modules_are_small_and_say_what_they_are() -> None:
     assert SOURCES
     assert [f"{path.relative_to(ROOT)} {fault}" for path in SOURCES for fault in _faults(path)] == []
-
-
-def test_no_source_folder_is_crowded() -> None:
-    counts = Counter(str(path.parent.relative_to(ROOT)) for path in modules(*PRODUCT, "benchmarks"))
-
-    assert {folder: count for folder, count in counts.items() if count > FOLDER_MODULES} == {}

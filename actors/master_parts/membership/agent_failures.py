@@ -42,11 +42,11 @@ from ....protocol.validation.hosts import removal_error
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, timer
 from ...conditions import bounded, obstacles
-from ...registry_client import Operation, RegistryClient, request_of
-from ...tables.entries import AgentEntry, TaskEntry
-from ...tables.failure_detector import SLICES, OutageDetector
-from ...tables.losses import at_stake, volumes_at_stake
-from ...tables.term_tables import TermPart, TermTables
+from ...leader_state.entries import AgentEntry, TaskEntry
+from ...leader_state.failure_detector import SLICES, OutageDetector
+from ...leader_state.losses import at_stake, volumes_at_stake
+from ...leader_state.registry_client import Operation, RegistryClient, request_of
+from ...leader_state.term_tables import TermPart, TermTables
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
 from ..reconciliation import announcer_of_loss, explicit, patience_ms, status_of

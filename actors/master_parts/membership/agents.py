@@ -35,10 +35,10 @@ from ....protocol.validation.network import is_loopback
 from ...access.authorizer import Authorizer
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, recovers
-from ...registry_client import Operation, PendingRequest, RegistryClient
-from ...tables.cluster_state import ClusterState
-from ...tables.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from ...tables.term_tables import TermPart, TermTables
+from ...leader_state.cluster_state import ClusterState
+from ...leader_state.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from ...leader_state.registry_client import Operation, PendingRequest, RegistryClient
+from ...leader_state.term_tables import TermPart, TermTables
 from ...task_history import Change, missed, note
 from ..offers import Offers
 from ..portions import PortionedWork, Portions

@@ -9,9 +9,9 @@ from ....protocol.messages.registry import SetCordon
 from ....protocol.senders import Sender
 from ...actor import SECOND_US, Context, handles
 from ...composition import timer
-from ...registry_client import RegistryClient
-from ...tables.entries import AgentEntry
-from ...tables.term_tables import TermPart, TermTables
+from ...leader_state.entries import AgentEntry
+from ...leader_state.registry_client import RegistryClient
+from ...leader_state.term_tables import TermPart, TermTables
 from .agent_failures import LOST_EPHEMERAL_TIMER, MAX_MARKED_AT_ONCE, AgentFailures
 
 DEADLINE_SLACK_US = SECOND_US

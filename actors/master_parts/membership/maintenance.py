@@ -36,10 +36,10 @@ from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL
 from ...actor import Context, handles
 from ...composition import after_commit, recovers, timer
-from ...registry_client import Operation, RegistryClient, request_of
-from ...tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ...tables.losses import at_stake
-from ...tables.term_tables import TermPart, TermTables
+from ...leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ...leader_state.losses import at_stake
+from ...leader_state.registry_client import Operation, RegistryClient, request_of
+from ...leader_state.term_tables import TermPart, TermTables
 from ..kills import Kills
 from ..offers import Offers
 from ..quarantine import Quarantine

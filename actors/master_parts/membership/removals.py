@@ -12,8 +12,8 @@ from ....protocol.messages.registry import (
 )
 from ...actor import SECOND_US, Context
 from ...composition import after_commit, after_refusal, recovers, timer
-from ...registry_client import Operation, RegistryClient
-from ...tables.term_tables import TermPart, TermTables
+from ...leader_state.registry_client import Operation, RegistryClient
+from ...leader_state.term_tables import TermPart, TermTables
 
 TIMER = "removals"
 KEY_US = SECOND_US

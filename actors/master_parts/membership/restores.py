@@ -21,9 +21,9 @@ from ....protocol.task_state import TERMINAL
 from ....protocol.validation.rules import framework_error
 from ...actor import Context
 from ...composition import recovers
+from ...leader_state.entries import TaskEntry
+from ...leader_state.term_tables import TermPart, TermTables
 from ...problems.problem import named
-from ...tables.entries import TaskEntry
-from ...tables.term_tables import TermPart, TermTables
 from ..reconciliation import known
 
 MAX_ORPHANS = 100_000

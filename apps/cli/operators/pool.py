@@ -17,7 +17,7 @@ from ...terminal.listing import listing
 from ...terminal.parameters import Argument, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_object, print_rows, printable
-from ..views.tables import resource_columns
+from ..views.columns import resource_columns
 
 if TYPE_CHECKING:
     from ....protocol.rows.hosts import PoolHostRow, PoolRow

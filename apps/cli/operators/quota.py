@@ -20,7 +20,7 @@ from ...terminal.listing import listing
 from ...terminal.parameters import Argument, BadParameter, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, print_rows
-from ..views.tables import resource_columns
+from ..views.columns import resource_columns
 
 if TYPE_CHECKING:
     from ....protocol.rows.cluster import QuotaRow

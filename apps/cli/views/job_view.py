@@ -18,8 +18,8 @@ from ...terminal.style import Style
 from ...terminal.table import WIDE, Column, View
 from ..names import JobTarget, chosen_tasks, label, read_history, runs_of, tasks_of
 from ..output import print_object
+from .columns import ends_in, progress_of, resource_columns, scalars, task_reason
 from .queue_view import queue_text, starts_in
-from .tables import ends_in, progress_of, resource_columns, scalars, task_reason
 
 if TYPE_CHECKING:
     from ....protocol.rows import Amounts

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from ...terminal.cells import Quantity, duration, percent
 from ...terminal.table import Column
-from .tables import resource_columns
+from .columns import resource_columns
 
 if TYPE_CHECKING:
     from ....protocol.rows.queue import QueueRow, ShareRow

@@ -14,7 +14,7 @@ from ...terminal.table import VIEW
 from ..exit_status import Exit
 from ..options import CLUSTER, AsJson
 from ..output import print_object
-from .tables import scalars
+from .columns import scalars
 
 if TYPE_CHECKING:
     from ....protocol.rows import JsonObject

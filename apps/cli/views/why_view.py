@@ -12,9 +12,9 @@ from ....protocol.ids import id_number
 from ...terminal.style import Style
 from ..events import event_texts, holder_text
 from ..output import age, print_rows, printable
+from .columns import REFUSALS, agent_state, ends_in, progress_of
 from .queue_view import queue_text
 from .status_view import lines_of_problem
-from .tables import REFUSALS, agent_state, ends_in, progress_of
 
 if TYPE_CHECKING:
     from ....protocol.rows import JsonObject

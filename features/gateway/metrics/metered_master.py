@@ -8,13 +8,13 @@ from itertools import islice
 
 from ....actors.actor import SECOND_US, Context
 from ....actors.inspection.demand import demand_series
+from ....actors.leader_state.registry_client import MAX_SAMPLES
 from ....actors.leader_term import LeaderTerm
 from ....actors.master import Master
 from ....actors.master_parts.term_metrics import FrameworkCounts, timer_metrics
 from ....actors.metrics.series import Histogram, Metrics, series
 from ....actors.problems.listing import problems
 from ....actors.problems.problem import Problem
-from ....actors.registry_client import MAX_SAMPLES
 from ....actors.scheduling import SchedulerCore
 from ....actors.settings import MasterSettings
 from ....protocol.ids import Address, Node

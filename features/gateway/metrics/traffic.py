@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from typing import get_args
 
 from ....actors.actor import Effect, Send
-from ....actors.tables.entries import FrameworkEntry
-from ....actors.tables.term_tables import TermTables
+from ....actors.leader_state.entries import FrameworkEntry
+from ....actors.leader_state.term_tables import TermTables
 from ....protocol.ids import Address, FrameworkId
 from ....protocol.messages import scheduler
 from ....protocol.messages.base import Message

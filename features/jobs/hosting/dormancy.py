@@ -12,10 +12,10 @@ from collections import OrderedDict
 
 from ....actors.actor import SECOND_US, Context, handles
 from ....actors.composition import after_commit, after_refusal, on_event, timer
+from ....actors.leader_state.entries import FrameworkEntry
+from ....actors.leader_state.registry_client import Operation
 from ....actors.leader_term import LeaderTerm
 from ....actors.master_parts.offers import constraints_error
-from ....actors.registry_client import Operation
-from ....actors.tables.entries import FrameworkEntry
 from ....protocol.ids import FrameworkId, is_sidecar
 from ....protocol.messages.jobs import JobWait, ReportWait, is_batch
 from ....protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, SetJobWait

@@ -11,10 +11,10 @@ from __future__ import annotations
 
 from ....actors.actor import Context
 from ....actors.composition import on_event, timer
+from ....actors.leader_state.entries import FrameworkEntry
 from ....actors.leader_term import LeaderTerm
 from ....actors.master_parts.reconciliation import patience_ms
 from ....actors.scheduling import SchedulingState, workers_of
-from ....actors.tables.entries import FrameworkEntry
 from ....protocol.ids import AgentId, FrameworkId, id_number
 from ....protocol.messages.jobs import PARENT_LABEL
 from ....protocol.messages.registry import RemoveFramework

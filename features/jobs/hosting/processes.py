@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 from ....actors.actor import SECOND_US, Context, handles
 from ....actors.composition import on_event, timer
+from ....actors.leader_state.entries import FrameworkEntry
 from ....actors.leader_term import LeaderTerm
-from ....actors.tables.entries import FrameworkEntry
 from ....protocol.ids import Address, FrameworkId, Principal, address, local, node_of
 from ....protocol.messages.jobs import (
     AssignJobs,

@@ -6,8 +6,8 @@ import msgspec
 
 from ....actors.actor import Context, handles
 from ....actors.composition import after_commit
+from ....actors.leader_state.registry_client import Operation, PendingRequest, request_of
 from ....actors.leader_term import LeaderTerm
-from ....actors.registry_client import Operation, PendingRequest, request_of
 from ....protocol.ids import Address, Principal, id_number
 from ....protocol.messages.bounds import MAX_ALL
 from ....protocol.messages.jobs import KINDS, MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob

@@ -10,8 +10,8 @@ import msgspec
 from ....actors.actor import SECOND_US, Context, handles
 from ....actors.composition import timer
 from ....actors.inspection.endpoints import is_ready
+from ....actors.leader_state.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ....actors.leader_term import LeaderTerm
-from ....actors.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import ContainerId, FrameworkId, dns_name, id_number, is_sidecar
 from ....protocol.messages.containers import SampleJob, SampleTask, TaskSampled

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from ....actors.actor import Context, handles
 from ....actors.composition import after_commit
+from ....actors.leader_state.entries import FrameworkEntry
+from ....actors.leader_state.registry_client import Operation, request_of
 from ....actors.leader_term import LeaderTerm
-from ....actors.registry_client import Operation, request_of
-from ....actors.tables.entries import FrameworkEntry
 from ....protocol.ids import Address
 from ....protocol.messages.clients import TakeOverJob
 from ....protocol.messages.registry import Committed, FrameworkRecord, TransferJob

@@ -27,8 +27,8 @@ from ....protocol.messages.operations import BEING_MEASURED, TOO_FULL
 from ....protocol.messages.scheduler import OperationResult
 from ....protocol.messages.values import Launch, Offer
 from ....protocol.resources.bundle import Resources
+from ..specs.sections import VolumeTable
 from ..specs.sidecars import launches
-from ..specs.tables import VolumeTable
 from .copies import Copy
 from .state import Missing, ServiceState
 from .version import Version

@@ -12,7 +12,7 @@ from ....protocol.resources.bundle import Resources
 from ....protocol.resources.details import volume_id_error
 from ....protocol.validation.mounts import mounts_error
 from .fields import check_text
-from .tables import parse_group_volume
+from .sections import parse_group_volume
 
 
 def parse_mounts(texts: Sequence[str], role: str, where: str) -> tuple[VolumeMount, ...]:

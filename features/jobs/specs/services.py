@@ -29,8 +29,8 @@ from .fields import (
 from .mounts import check_mounts, parse_mounts
 from .notify import check_notify
 from .scale import ScaleTable
+from .sections import VolumeTable, check_volumes
 from .sidecars import GroupShape
-from .tables import VolumeTable, check_volumes
 
 SHUTDOWN_DELAY_MS = 3_000
 """The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""

@@ -22,7 +22,7 @@ from ....protocol.resources.bundle import Resources, port_resources
 from ....protocol.resources.text import shown
 from ....protocol.validation.task_group import sharing_error
 from .fields import Amount, Duration, Size, check_text
-from .tables import ContainerTable
+from .sections import ContainerTable
 from .task_shape import Shape
 from .templates import NOTHING
 

@@ -13,10 +13,10 @@ from ....protocol.errors import InvalidInput
 from .. import hostlist
 from ..allocation import Allocation, Node
 from ..hosts import natural
+from ..known_options.fields import NULL as NULL
+from ..known_options.fields import Constant
 from ..listing import LIVE, PENDING, STATES, ListingEntry
 from ..options import Options, split_gres
-from ..tables.fields import NULL as NULL
-from ..tables.fields import Constant
 from .cluster import belongs_to
 
 T = TypeVar("T")

@@ -14,10 +14,10 @@ from ....protocol.messages.history import QueryHistory
 from ....runtime.client import Client, new_id
 from ..allocation import CLUSTER_NAME
 from ..hosts import natural
+from ..known_options.fields import SACCT_EMPTY
+from ..known_options.queries import SACCT
 from ..listing import CANCELLED, COMPLETING, LIVE, Job, JobId, ListingEntry, TaskAttempt
 from ..options import Options, parse_count, parse_time_limit, read_choice
-from ..tables.fields import SACCT_EMPTY
-from ..tables.queries import SACCT
 from . import cluster, formats
 from .formats import date, duration, elapsed_s, ended_s, started_s
 from .steps.lines import script_cells, step_cells

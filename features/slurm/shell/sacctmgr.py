@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from ....protocol.errors import InvalidInput
 from ..allocation import CLUSTER_NAME
+from ..known_options.queries import SACCTMGR
 from ..options import Options
-from ..tables.queries import SACCTMGR
 from . import cluster, formats
 
 OPTIONS = SACCTMGR

@@ -23,10 +23,10 @@ from .. import hostlist
 from ..allocation import REQUEST, Allocation, Node
 from ..environment import without_enclosing_job
 from ..hosts import sum_over_roles
+from ..known_options.jobs import SALLOC
 from ..listing import RELEASED, JobId
 from ..options import BadOption, Options, parse_count
 from ..request import NO_INDEX
-from ..tables.jobs import SALLOC
 from . import cluster, inherited, sbatch
 
 OPTIONS = SALLOC

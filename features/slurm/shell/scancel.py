@@ -20,10 +20,10 @@ from ....runtime.agent_client import agent_of, result_of
 from ....runtime.client import Client, new_id
 from ...jobs.summary import has_ended
 from ..hostlist import split_items
+from ..known_options.queries import SCANCEL
 from ..listing import LIVE, PENDING, RUNNING, Job, JobId, ListingEntry
 from ..options import Options
 from ..request import array_text, runs_of
-from ..tables.queries import SCANCEL
 from . import cluster, formats
 from .sandbox import SHELL, STEPS, order_command
 from .steps.records import BATCH, JobStep, StepId, parse_step_ids, read_running_steps

@@ -21,11 +21,11 @@ from ...jobs.summary import task_id_of
 from .. import hostlist
 from ..allocation import CLUSTER_NAME
 from ..hosts import Host, natural, partitions_of
+from ..known_options.queries import SCONTROL, SCONTROL_COMMANDS, SCONTROL_SUBJECTS
+from ..known_options.rows import Table
 from ..listing import LIVE, RUNNING, Job, ListingEntry, parse_ids
 from ..options import Options, parse_time_limit, read_count, read_nice
 from ..request import MAX_ARRAY_TASKS
-from ..tables.queries import SCONTROL, SCONTROL_COMMANDS, SCONTROL_SUBJECTS
-from ..tables.rows import Table
 from . import cluster, formats, sinfo
 from .commands import SLURM_VERSION, UnknownJob
 from .formats import NULL, date, duration

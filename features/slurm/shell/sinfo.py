@@ -9,9 +9,9 @@ from typing import NamedTuple
 from ....protocol.errors import InvalidInput
 from .. import hostlist
 from ..hosts import Host, partitions_of
+from ..known_options.fields import SINFO_CONSTANTS
+from ..known_options.queries import SINFO
 from ..options import Options
-from ..tables.fields import SINFO_CONSTANTS
-from ..tables.queries import SINFO
 from . import cluster
 from .commands import SLURM_VERSION
 from .formats import NULL, Field, Format, constant_field, date, duration

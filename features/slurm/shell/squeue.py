@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 
 from ..allocation import CLUSTER_NAME
+from ..known_options.fields import SQUEUE_CONSTANTS
+from ..known_options.queries import SQUEUE
 from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, ListingEntry, parse_ids
 from ..options import BadOption, Options
-from ..tables.fields import SQUEUE_CONSTANTS
-from ..tables.queries import SQUEUE
 from . import cluster, formats
 from .commands import UnknownJob
 from .formats import (

@@ -13,8 +13,8 @@ import msgspec
 from ....protocol.errors import InvalidInput, MesosActorError
 from ....runtime.agent_client import agent_of, read_usage
 from ....runtime.client import Client
+from ..known_options.queries import SSTAT
 from ..options import Options
-from ..tables.queries import SSTAT
 from . import cluster, formats, sacct
 from .nodes.usage import STEP_NUMBER, TaskUsage
 from .steps.connections import node_command

@@ -17,9 +17,9 @@ from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, 
 from mesos_actor.features.jobs.specs.fields import MAX_COPIES, MAX_INSTANCES
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.scale import ScaleTable
+from mesos_actor.features.jobs.specs.sections import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
 from mesos_actor.features.jobs.specs.services import PERCENTAGE, ServiceSpec, UpdateSpec
 from mesos_actor.features.jobs.specs.sidecars import OF_THE_MAIN_TASK, GroupShape, InitSpec, SidecarSpec
-from mesos_actor.features.jobs.specs.tables import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
 from mesos_actor.features.jobs.specs.templates import TemplateTable
 from mesos_actor.protocol.priorities import MAX_NICE, MAX_PRIORITY
 from mesos_actor.protocol.validation.limit_text import NAMES as LIMIT_NAMES

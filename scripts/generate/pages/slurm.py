@@ -6,6 +6,11 @@ from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
+from mesos_actor.features.slurm.known_options import variables
+from mesos_actor.features.slurm.known_options.fields import SACCT_EMPTY, SSHARE_EMPTY
+from mesos_actor.features.slurm.known_options.jobs import JOB_ROWS
+from mesos_actor.features.slurm.known_options.queries import SCONTROL_COMMANDS, SCONTROL_SUBJECTS
+from mesos_actor.features.slurm.known_options.rows import Option, Row, Table, done, harmless
 from mesos_actor.features.slurm.listing import OCCURRING_STATES, STATES
 from mesos_actor.features.slurm.shell import sacct, sinfo, squeue, sstat
 from mesos_actor.features.slurm.shell.commands import COMMANDS, SLURM_VERSION
@@ -13,11 +18,6 @@ from mesos_actor.features.slurm.shell.formats import Field
 from mesos_actor.features.slurm.shell.main import load_command
 from mesos_actor.features.slurm.shell.reports import sprio, sshare
 from mesos_actor.features.slurm.shell.steps import lines as step_lines
-from mesos_actor.features.slurm.tables import variables
-from mesos_actor.features.slurm.tables.fields import SACCT_EMPTY, SSHARE_EMPTY
-from mesos_actor.features.slurm.tables.jobs import JOB_ROWS
-from mesos_actor.features.slurm.tables.queries import SCONTROL_COMMANDS, SCONTROL_SUBJECTS
-from mesos_actor.features.slurm.tables.rows import Option, Row, Table, done, harmless
 from scripts.generate.pages.source import NOTE
 
 GUIDE = Path(__file__).resolve().parents[3] / "docs/start/from-slurm.md"

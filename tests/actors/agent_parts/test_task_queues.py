@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts import status_updates
 from mesos_actor.actors.agent_parts.task_queues import TaskQueues
-from mesos_actor.actors.tables.entries import TaskEntry
+from mesos_actor.actors.leader_state.entries import TaskEntry
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.actors.leader_state.failure_detector import FailureDetector
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.actors.tables.failure_detector import FailureDetector
 from mesos_actor.protocol.durations import MAX_DURATION_MS
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.agents import (

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from mesos_actor.actors.leader_state.offer_table import MAX_VOIDED, OfferTable, offers_error
 from mesos_actor.actors.scheduling import Allocation
-from mesos_actor.actors.tables.offer_table import MAX_VOIDED, OfferTable, offers_error
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.inspection import queries
+from mesos_actor.actors.leader_state.entries import MAX_WHY
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.actors.tables.entries import MAX_WHY
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.clients import Instruct, Query
 from mesos_actor.protocol.messages.scheduler import (

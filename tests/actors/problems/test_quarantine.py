@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.leader_state import entries
+from mesos_actor.actors.leader_state.suspects import Suspect
 from mesos_actor.actors.master_parts import quarantine
 from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.tables import entries
-from mesos_actor.actors.tables.suspects import Suspect
 from mesos_actor.actors.task_history import BRIEF_TEXT
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.access import ChangeAccess

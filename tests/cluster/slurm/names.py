@@ -13,11 +13,11 @@ import textwrap
 from collections.abc import Mapping
 from pathlib import Path
 
+from mesos_actor.features.slurm.known_options import variables
+from mesos_actor.features.slurm.known_options.queries import SCONTROL_COMMANDS, SCONTROL_SUBJECTS
+from mesos_actor.features.slurm.known_options.rows import Table
 from mesos_actor.features.slurm.listing import STATES
 from mesos_actor.features.slurm.shell import sinfo
-from mesos_actor.features.slurm.tables import variables
-from mesos_actor.features.slurm.tables.queries import SCONTROL_COMMANDS, SCONTROL_SUBJECTS
-from mesos_actor.features.slurm.tables.rows import Table
 from scripts.generate.pages.slurm import field_rows, option_tables
 
 Names = dict[str, set[str]]

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 from mesos_actor.features.slurm.allocation import Allocation, Node
 from mesos_actor.features.slurm.hosts import Host
+from mesos_actor.features.slurm.known_options.jobs import SBATCH
 from mesos_actor.features.slurm.options import parse
 from mesos_actor.features.slurm.planning import JobPlan, Origin, plan
 from mesos_actor.features.slurm.request import NO_INDEX
-from mesos_actor.features.slurm.tables.jobs import SBATCH
 from mesos_actor.protocol.ids import FrameworkId
 
 

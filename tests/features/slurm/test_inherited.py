@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.features.slurm.known_options.jobs import SBATCH
 from mesos_actor.features.slurm.options import BadOption, parse
 from mesos_actor.features.slurm.shell.inherited import refuse_overwritten_input
-from mesos_actor.features.slurm.tables.jobs import SBATCH
 
 
 def check(line: str) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from mesos_actor.features.slurm.known_options.jobs import SBATCH
+from mesos_actor.features.slurm.known_options.rows import Table, done
 from mesos_actor.features.slurm.options import (
     BadOption,
     directives,
@@ -13,8 +15,6 @@ from mesos_actor.features.slurm.options import (
     read_mem_mib,
     with_variables,
 )
-from mesos_actor.features.slurm.tables.jobs import SBATCH
-from mesos_actor.features.slurm.tables.rows import Table, done
 
 
 def test_options_are_read_as_by_getopt_long() -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from mesos_actor.features.slurm.known_options.jobs import SRUN
 from mesos_actor.features.slurm.options import parse
 from mesos_actor.features.slurm.steps import StepShape, step_shape
-from mesos_actor.features.slurm.tables.jobs import SRUN
 from mesos_actor.protocol.errors import InvalidInput
 from tests.features.slurm.jobs import allocation
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from mesos_actor import Framework, Resources
+from mesos_actor.actors.leader_state import cluster_state
 from mesos_actor.actors.scheduling.preemption.elastic_victims import ElasticPlanner, ElasticTasks
 from mesos_actor.actors.sharing.host_facts import MasterFacts
-from mesos_actor.actors.tables import cluster_state
 from mesos_actor.protocol.ids import Role
 from mesos_actor.testing import InvariantViolation
 from tests.actors.scheduling.quotas import quota

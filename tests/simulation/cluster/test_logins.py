@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.access import job_keys
+from mesos_actor.actors.leader_state.key_table import KeyFiles
 from mesos_actor.actors.problems import members
-from mesos_actor.actors.tables.key_table import KeyFiles
 from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.keys import LINK_VALID_MS, key_id, secret_digest
 from mesos_actor.protocol.messages.access import HttpSecret, Invite, Join, RevokeKeys, SetHttpSecret, SignIn

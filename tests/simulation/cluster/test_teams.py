@@ -17,9 +17,9 @@ from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import client_requests
 from mesos_actor.actors.agent_parts.exec_audit import MAX_HELD
 from mesos_actor.actors.framework import executor_task
+from mesos_actor.actors.leader_state.framework_index import FrameworkIndex
+from mesos_actor.actors.leader_state.secret_store import SecretStore
 from mesos_actor.actors.master_parts.launches import Launches
-from mesos_actor.actors.tables.framework_index import FrameworkIndex
-from mesos_actor.actors.tables.secret_store import SecretStore
 from mesos_actor.actors.wall_clock import WallClock
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs.jobs import batch_spec

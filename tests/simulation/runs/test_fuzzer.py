@@ -14,7 +14,7 @@ from hypothesis.stateful import run_state_machine_as_test
 from msgspec.structs import replace
 
 from mesos_actor.actors.framework import Framework, command_task
-from mesos_actor.actors.tables.entries import AgentEntry
+from mesos_actor.actors.leader_state.entries import AgentEntry
 from mesos_actor.protocol.errors import ConfigError, InternalError, InvalidInput
 from mesos_actor.simulation.runs import failure_report as diagram
 from mesos_actor.simulation.runs import fuzzer as swarm

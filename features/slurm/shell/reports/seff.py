@@ -6,9 +6,9 @@ import time
 
 from .....protocol.errors import InvalidInput, NotFound
 from ...allocation import CLUSTER_NAME
+from ...known_options.queries import SEFF
 from ...listing import LIVE, JobId, ListingEntry, parse_ids
 from ...options import Options
-from ...tables.queries import SEFF
 from .. import cluster, formats, sacct
 from ..formats import duration
 

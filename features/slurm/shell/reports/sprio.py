@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from .....protocol.errors import NotFound
 from ...allocation import CLUSTER_NAME
+from ...known_options.queries import SPRIO
 from ...listing import PENDING, ListingEntry, parse_ids
 from ...options import Options
-from ...tables.queries import SPRIO
 from .. import cluster, formats
 from ..formats import Field, Format, priority
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .....protocol.validation.quotas import lineage
 from .....runtime.client import Client
 from ...allocation import CLUSTER_NAME
+from ...known_options.fields import SSHARE_EMPTY
+from ...known_options.queries import SSHARE
 from ...options import Options
-from ...tables.fields import SSHARE_EMPTY
-from ...tables.queries import SSHARE
 from .. import cluster, formats
 from ..sacct import parse_column, print_table
 

@@ -9,9 +9,9 @@ from .....protocol.errors import InvalidInput
 from ....jobs.specs.fields import parse_indexes
 from ...allocation import Allocation
 from ...heterogeneous import inherited_from
+from ...known_options.jobs import SRUN
 from ...options import BadOption, Options, merged, parse
 from ...steps import StepShape, step_shape
-from ...tables.jobs import SRUN
 from .. import inherited
 
 _NOT_INHERITED = ("het-group", "nodelist", "nodefile", "relative")

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from .....protocol.errors import NotFound
 from ...allocation import CLUSTER_NAME
+from ...known_options.fields import STEP_CONSTANTS
 from ...listing import ListingEntry
 from ...options import Options
-from ...tables.fields import STEP_CONSTANTS
 from .. import formats
 from ..formats import NULL, Field, Format, cpu_time, date, duration, memory
 from .records import JobStep, parse_step_ids, read_running_steps, script_step

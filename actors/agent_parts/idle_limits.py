@@ -14,20 +14,20 @@ from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from ..protocol.durations import exact_text
-from ..protocol.environment import GANG_SIZE
-from ..protocol.ids import ContainerId, FrameworkId, TaskId
-from ..protocol.messages.bounds import MAX_FEW
-from ..protocol.messages.containers import Usage
-from ..protocol.task_state import IDLE_WARNING, TaskState
-from .actor import SECOND_US, Context
-from .agent_parts.client_requests import ClientRequests
-from .agent_parts.gpu_use import MAX_AGE_US, GpuUse
-from .agent_parts.status_updates import StatusUpdates
-from .agent_parts.task_kills import TaskKills
-from .agent_parts.update_streams import WINDOW
-from .agent_parts.workload import TaskRun, Workload
-from .composition import timer
+from ...protocol.durations import exact_text
+from ...protocol.environment import GANG_SIZE
+from ...protocol.ids import ContainerId, FrameworkId, TaskId
+from ...protocol.messages.bounds import MAX_FEW
+from ...protocol.messages.containers import Usage
+from ...protocol.task_state import IDLE_WARNING, TaskState
+from ..actor import SECOND_US, Context
+from ..composition import timer
+from .client_requests import ClientRequests
+from .gpu_use import MAX_AGE_US, GpuUse
+from .status_updates import StatusUpdates
+from .task_kills import TaskKills
+from .update_streams import WINDOW
+from .workload import TaskRun, Workload
 
 IDLE_TIMER = "idle"
 MIN_INTERVAL_US = 2 * SECOND_US

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors import agent_idle_limits as idle_limits
+from mesos_actor.actors.agent_parts import idle_limits
 from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.exec_sessions import ControlExec, ExecResult, ReadExec, StartExec, WriteExec
 from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit

@@ -1,4 +1,4 @@
-"""The tables within a spec: `container`, `health_check`, `readiness_check` and a service's `volume`. For example:
+"""The sections of a spec: `container`, `health_check`, `readiness_check` and a service's `volume`. For example:
 
 [task.container]
 image = "python:3.12"

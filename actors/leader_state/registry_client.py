@@ -12,9 +12,9 @@ from itertools import takewhile
 
 import msgspec
 
-from ..protocol.ids import Address, AgentId, FrameworkId, Node, OperationId, Principal, local, node_of
-from ..protocol.messages.base import Message
-from ..protocol.messages.registry import (
+from ...protocol.ids import Address, AgentId, FrameworkId, Node, OperationId, Principal, local, node_of
+from ...protocol.messages.base import Message
+from ...protocol.messages.registry import (
     AgentRecord,
     AppendAudit,
     ClusterRecords,
@@ -29,14 +29,14 @@ from ..protocol.messages.registry import (
     Propose,
     read_key,
 )
-from ..protocol.messages.scheduler import OperationResult, Teardown
-from ..protocol.ownership import LOCAL, TRUSTED
-from ..protocol.senders import Sender
-from .actor import SECOND_US, Context, handles
-from .composition import Composition, after_commit, timer
-from .metrics.series import Histogram
-from .settings import MasterSettings
-from .tables.term_tables import TermPart, TermTables
+from ...protocol.messages.scheduler import OperationResult, Teardown
+from ...protocol.ownership import LOCAL, TRUSTED
+from ...protocol.senders import Sender
+from ..actor import SECOND_US, Context, handles
+from ..composition import Composition, after_commit, timer
+from ..metrics.series import Histogram
+from ..settings import MasterSettings
+from .term_tables import TermPart, TermTables
 
 MAX_REQUESTS = 16
 """Limit on requests waiting for one operation. Beyond it the oldest is dropped, and its sender retries. Teardowns go

@@ -15,21 +15,21 @@ from collections.abc import Callable, Container
 import msgspec
 from msgspec.structs import replace
 
-from ..protocol.ids import Address, ContainerId, address, local
-from ..protocol.messages.containers import KillContainer
-from ..protocol.messages.health import FEWER_RESOURCES, GPUS, AcceptResources, CountGpus, GpusCounted
-from ..protocol.resources.bundle import MILLI, Resources
-from ..protocol.senders import Sender
-from ..protocol.task_state import Reason, TaskState
-from .actor import SECOND_US, Context, handles
-from .agent_parts.agent_resources import AgentResources
-from .agent_parts.launches import CONTAINERIZER, TaskOutcome
-from .agent_parts.registration import IDENTITY_KEY, Registration
-from .agent_parts.shares import held_by
-from .agent_parts.workload import TaskRun, Workload
-from .composition import timer
-from .conditions import Conditions
-from .settings import AgentSettings
+from ...protocol.ids import Address, ContainerId, address, local
+from ...protocol.messages.containers import KillContainer
+from ...protocol.messages.health import FEWER_RESOURCES, GPUS, AcceptResources, CountGpus, GpusCounted
+from ...protocol.resources.bundle import MILLI, Resources
+from ...protocol.senders import Sender
+from ...protocol.task_state import Reason, TaskState
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from ..conditions import Conditions
+from ..settings import AgentSettings
+from .agent_resources import AgentResources
+from .launches import CONTAINERIZER, TaskOutcome
+from .registration import IDENTITY_KEY, Registration
+from .shares import held_by
+from .workload import TaskRun, Workload
 
 HEALTH = local("health")
 COUNT_TIMER = "count-gpus"

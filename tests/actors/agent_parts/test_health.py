@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.agent_health import lost_resources, with_gpus
+from mesos_actor.actors.agent_parts.health import lost_resources, with_gpus
 from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.containers import ReportCondition
 from mesos_actor.protocol.messages.health import FIREWALL

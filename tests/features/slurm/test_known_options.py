@@ -8,15 +8,17 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.features import slurm
+from mesos_actor.features.slurm.known_options import variables
+from mesos_actor.features.slurm.known_options.jobs import SRUN
+from mesos_actor.features.slurm.known_options.queries import SQUEUE
 from mesos_actor.features.slurm.options import BadOption, hint_warnings, parse, with_variables
-from mesos_actor.features.slurm.tables import variables
-from mesos_actor.features.slurm.tables.jobs import SRUN
-from mesos_actor.features.slurm.tables.queries import SQUEUE
 from scripts.generate.pages.slurm import option_tables
 from tests.cluster.slurm.names import find_unclassified, read_record
 
 TABLES = option_tables()
-CODE = "".join(path.read_text() for path in Path(slurm.__file__).parent.rglob("*.py") if path.parent.name != "tables")
+CODE = "".join(
+    path.read_text() for path in Path(slurm.__file__).parent.rglob("*.py") if path.parent.name != "known_options"
+)
 
 
 def test_all_names_of_the_real_slurm_are_classified() -> None:

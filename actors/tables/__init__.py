@@ -1,1 +1,0 @@
-"""The tables of one leader's term, which all parts share. Start at `cluster_state`."""

@@ -237,7 +237,7 @@ def _may_see_share(view: View, viewer: Viewer, row: ShareRow) -> bool:
 
 
 def _ranked_shares(state: SchedulingState, now_us: int) -> dict[UsageKey, ShareRow]:
-    """Those who have no job now are ranked too: their past use will count for their next."""
+    """Those who have no job now are ranked too: their past use and their weight will count for their next job."""
     sharing = {path for user in state.tree.users() for path in lineage(user.role.path)}
     held = {(path, ""): role.amounts for path, role in state.tree.roles.items() if path in sharing}
     held |= {(user.role.path, user.principal or "-"): user.amounts for user in state.tree.users()}
@@ -245,6 +245,9 @@ def _ranked_shares(state: SchedulingState, now_us: int) -> dict[UsageKey, ShareR
         if principal:
             for key in _with_roles(role, principal):
                 held.setdefault(key, state.kinds.zero)
+    for weighted in state.tree.weights:
+        for path in lineage(weighted):
+            held.setdefault((path, ""), state.kinds.zero)
 
     waiting = Counter[UsageKey]()
     for user, count in Counter(job.user for job in state.waiting).items():

@@ -53,7 +53,7 @@ def _run(arguments: list[str]) -> None:
 
 
 def import_msgspec() -> None:
-    """Keep msgspec from importing its optional `typing_extensions`, which loads `inspect`: a tenth of a question."""
+    """Keep msgspec from importing its optional `typing_extensions`, which takes 3 ms."""
     if "typing_extensions" not in sys.modules:
         sys.modules["typing_extensions"] = None  # type: ignore[assignment]
         try:

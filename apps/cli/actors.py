@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated
 
+from typer import Argument, Option
+
 from ...protocol.errors import InvalidInput, NotFound
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from ..terminal.parameters import Argument, Option
 from .options import CLUSTER, AsJson, Group
 from .output import Column, Row, note, print_rows
 from .submission import jobs

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Sequence
-from functools import partial
 
-from ...protocol.errors import ConfigError
+import typer
+from typer.exceptions import TyperException
+
 from ..resident.front import OFF_VARIABLE
-from ..terminal.parameters import BadParameter, parameters_of, read_words
-from .commands import COMMANDS, command_of
+from .command_tree import command_tree
 from .exit_status import Exit, exit_on_error
-from .options import COMPLETE_VARIABLE, Group, HelpWanted, with_connection_options
+from .options import COMPLETE_VARIABLE
 from .output import fail
 
 CLIENT_VARIABLES = {
@@ -20,22 +19,6 @@ CLIENT_VARIABLES = {
     OFF_VARIABLE,
 }
 """The variables that options.py and the resident's front read."""
-
-
-def well_formed(words: Sequence[str]) -> partial[None] | None:
-    """Return the call that a command line stands for; None if it needs Typer (see `read_words`)."""
-    if not words or not (entry := COMMANDS.get(words[0])):
-        return None
-    command = command_of(entry)
-    words = words[1:]
-    if isinstance(command, Group):
-        if callable(command.alone) or not words or words[0] not in command.commands:
-            return None
-        command = command.commands[words[0]]
-        words = words[1:]
-    command = with_connection_options(command)
-    values = read_words(parameters_of(command), words, entry.options_first)
-    return None if values is None else partial(command, **values)
 
 
 def _check_environment() -> None:
@@ -48,28 +31,32 @@ def _check_environment() -> None:
         known_variables(os.environ)
 
 
+def _invoke(words: list[str]) -> None:
+    # Typer's own `main` is not used: it would take any EOFError for Ctrl-C, and hide any broken pipe.
+    program = command_tree()
+    try:
+        with program.make_context("mesos-actor", list(words)) as context:
+            program.invoke(context)
+    except typer.Exit as ended:
+        if ended.exit_code:
+            sys.exit(ended.exit_code)
+    except TyperException as error:
+        from .guidance.guesses import answer_guess
+
+        # The message names the option; the usual usage block would distract from it.
+        fail(answer_guess(words) or error.format_message(), error.exit_code)
+
+
 def run(arguments: list[str]) -> None:
     """Run one command line; ends the process with its status."""
-    completing = COMPLETE_VARIABLE in os.environ
-    if not completing:
-        try:
-            _check_environment()
-        except ConfigError as error:
-            fail(str(error), Exit.WRONG_USE)
-    try:
-        with exit_on_error():
-            if not completing and (call := well_formed(arguments)):
-                call()
-            else:
-                from .typer_app import run_with_typer
+    if COMPLETE_VARIABLE in os.environ:
+        from .completion import complete_line
 
-                run_with_typer(arguments or ["--help"])
-    except HelpWanted as wanted:
-        from .typer_app import print_help
+        complete_line(command_tree())
 
-        print_help(wanted.words)
-    except BadParameter as error:
-        fail(f"Invalid value{error.param_hint and f' for {error.param_hint}'}: {error}", Exit.WRONG_USE)
+    with exit_on_error():
+        _check_environment()
+        _invoke(arguments or ["--help"])
     # Flush before choosing the status: a command that only prints fails if its output is lost (OutputLost).
     sys.stdout.flush()
     sys.exit(Exit.DONE)

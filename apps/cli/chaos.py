@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Annotated
 
 from msgspec import to_builtins
+from typer import BadParameter, Option
 
 from ...protocol.durations import duration_ms
 from ...runtime.progress import activity
@@ -15,7 +16,6 @@ from ..chaos.processes import Kind
 from ..chaos.report import lines
 from ..chaos.run import Options
 from ..chaos.run import chaos as run
-from ..terminal.parameters import BadParameter, Option
 from .options import AsJson, number_option
 from .output import note
 

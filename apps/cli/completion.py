@@ -11,12 +11,13 @@ import re
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Annotated, Any, Generic, NamedTuple
 
+from typer import Argument, BadParameter
 from typer._click.shell_completion import CompletionItem
 from typer.completion import completion_init, get_completion_script  # type: ignore[attr-defined]
+from typer.core import TyperGroup
 
 from ...protocol.errors import MesosActorError
 from ...runtime.connection import Connection
-from ..terminal.parameters import Argument, BadParameter
 from ..terminal.table import RowT
 from .options import COMPLETE_VARIABLE
 
@@ -79,6 +80,15 @@ SOURCES: dict[str, tuple[CompletionSource, ...]] = {
 """`COMMAND PARAMETER`, or a parameter of any command -> where its values come from."""
 
 
+def complete_line(program: TyperGroup) -> None:
+    """Print the completions of the line that the shell's script has put into the environment, and exit."""
+    name = typed_command()
+    if name in program.commands:
+        add_completion(program.commands[name], name)
+    completion_init()
+    program.main([], prog_name="mesos-actor", complete_var=COMPLETE_VARIABLE)
+
+
 def typed_command() -> str:
     """Return the command that is being completed; empty while that is the first word. Prepares bash's words."""
     if "COMP_WORDS" not in os.environ:
@@ -106,13 +116,13 @@ def joined_words(words: list[str]) -> list[str]:
     return joined
 
 
-def add_completion(command: Any, top: str = "") -> None:
+def add_completion(command: Any, top: str) -> None:
     """Give the parameters of a Click command, and of all commands below it, their completion."""
     for parameter in command.params:
         if sources := SOURCES.get(f"{top} {parameter.name}") or SOURCES.get(parameter.name):
             parameter.shell_complete = lambda context, begun, sources=sources: _complete(sources, context.params, begun)
-    for name, inner in getattr(command, "commands", {}).items():
-        add_completion(inner, top or name)
+    for inner in getattr(command, "commands", {}).values():
+        add_completion(inner, top)
 
 
 def _complete(sources: tuple[CompletionSource, ...], given: dict[str, Any], begun: str) -> list[CompletionItem]:

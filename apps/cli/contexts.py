@@ -6,10 +6,11 @@ import os
 import shutil
 from typing import Annotated
 
+from typer import Argument
+
 from ...runtime import credentials
 from ...runtime.config_values import name_of
 from ...runtime.credentials import CONTEXT_VARIABLE, DEFAULT_MASTERS, LOCAL_CONTEXT
-from ..terminal.parameters import Argument
 from .options import AsJson, Group
 from .output import Column, fail, print_rows
 

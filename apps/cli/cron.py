@@ -5,11 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
+from typer import Argument
+
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.scheduler import Teardown
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from ..terminal.parameters import Argument
 from .names import find_live_job
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group
 from .output import Column, Row, fail, note, print_rows

@@ -9,12 +9,12 @@ from functools import partial
 from typing import Annotated
 
 import msgspec
+from typer import Argument, Option
 
 from ...actors.endpoint_list import Endpoint
 from ...features.dns.shell.endpoints import read_endpoints, refreshed, watch_endpoints
 from ...runtime.client import Client
 from ...runtime.connection import Connection
-from ..terminal.parameters import Argument, Option
 from .names import find_job
 from .options import CLUSTER, AsJson, number_option, seconds, whole
 from .output import Column, Row, note, print_rows

@@ -13,12 +13,13 @@ from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Annotated, Any
 
+from typer import BadParameter, Option
+
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import id_number
 from ...runtime.client import Client
 from ...runtime.connection import Connection
-from ..terminal.parameters import BadParameter, Option
 from ..terminal.style import PLAIN, Style, colour_of
 from ..terminal.table import INDENT
 from .names import job_id

@@ -11,6 +11,8 @@ from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
+from typer import Argument, Option
+
 from ...features.commands.shell.exec_session import (
     SIGNALS,
     DetachKeys,
@@ -37,7 +39,6 @@ from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
 from ...runtime.loop_signals import loop_signals
 from ..terminal.cells import printable
-from ..terminal.parameters import Argument, Option
 from .file_transfer import Filter, output_filter
 from .names import JobTarget, chosen_tasks, find_job, find_task, label, resolve, tasks_of
 from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName, number_option

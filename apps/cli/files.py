@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Annotated
 
 from msgspec.structs import asdict
+from typer import Argument, Option
 
 from ...features.jobs.summary import instance_of
 from ...protocol.errors import MesosActorError
@@ -15,7 +16,6 @@ from ...runtime.agent_client import SandboxClient, check_path
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
-from ..terminal.parameters import Argument, Option
 from .file_transfer import copy_out, in_sandbox, print_file
 from .names import chosen_tasks, resolve
 from .options import CLUSTER, AsJson, Group, JobOrTask, OfJob, Raw, TaskName, whole

@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 from msgspec.structs import replace
+from typer import Argument, Option
 
 from ...features.history.shell.spans import STEPS, spans, trace_id
 from ...protocol.errors import InvalidInput, NotFound
@@ -20,7 +21,6 @@ from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity, duration, number, printable, size
 from ..terminal.listing import listing
-from ..terminal.parameters import Argument, Option
 from ..terminal.table import WIDE, Column, Row
 from .events import Since, Until, period_us
 from .names import find_task
@@ -172,7 +172,7 @@ STATES = (
 )
 
 
-def _filter(text: str) -> Option:
+def _filter(text: str) -> Any:
     return Option(metavar="A[,B…]", help=text)
 
 

@@ -7,6 +7,8 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated
 
+from typer import BadParameter, Option
+
 from ...features.jobs.summary import has_ended, instance_of, kind_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import MesosActorError, Unavailable
@@ -15,7 +17,6 @@ from ...protocol.task_state import TERMINAL, TaskState
 from ...runtime.agent_client import SandboxClient, check_path, not_started_text
 from ...runtime.client import Client
 from ...runtime.connection import Connection
-from ..terminal.parameters import BadParameter, Option
 from .file_transfer import Filter, output_filter, read_pieces
 from .names import JobTarget, chosen_tasks, find_job, label, latest_attempts, latest_run, resolve, tasks_of
 from .options import CLUSTER, FailoverTimeout, JobOrTask, OfJob, Raw, whole

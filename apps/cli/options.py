@@ -9,15 +9,20 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from functools import wraps
+from inspect import Parameter
 from typing import Annotated, Any
+
+from typer import Argument, BadParameter, Context, Option
 
 from ...protocol.durations import exact_ms
 from ...protocol.errors import InvalidInput
 from ...runtime.connection import Connection
-from ..terminal.parameters import Argument, BadParameter, Command, Option, Parameter, declare, parameters_of
+from ..terminal.signatures import Command, keyword, parameters_of, set_parameters
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
 """Set by the script that `mesos-actor completion` prints, when the shell requests completions."""
+HAS_DASHES = "mesos-actor.has-dashes"
+"""The key in Typer's `Context.meta` that is true if the line has `--`, which tells a program from a file's name."""
 MAX_NUMBER = 1_000_000_000
 
 
@@ -139,7 +144,7 @@ def with_connection_options(command: Command) -> Command:
         fields |= {"insecure": (Insecure, False), "timeout_s": (Timeout, parameter.default.timeout_s)}
         if parameter.annotation == SecureConnection:
             del fields["insecure"]
-        parameters += (Parameter(name, *how) for name, how in fields.items())
+        parameters += (keyword(name, *how) for name, how in fields.items())
 
     @wraps(command)
     def call(**given: Any) -> None:
@@ -147,7 +152,7 @@ def with_connection_options(command: Command) -> Command:
             given["cluster"] = _connection(**{name: given.pop(name) for name in fields})
         command(**given)
 
-    return declare(call, parameters)
+    return set_parameters(call, parameters)
 
 
 def _connection(context_name: str, **fields: Any) -> Connection:
@@ -176,13 +181,10 @@ OnlyJob = Annotated[str, Option("--job", metavar="JOB", help="Show only this job
 Raw = Annotated[bool, Option("--raw", help="Pass the control characters of another user's task to the terminal.")]
 
 
-class HelpWanted(Exception):
-    """Asks for the help of the command that `words` name. A command's module raises this because it cannot import
-    the table of commands, which imports that module."""
-
-    def __init__(self, words: list[str]) -> None:
-        super().__init__(words)
-        self.words = words
+def is_typed(context: Context, parameter: str) -> bool:
+    """Whether the user has given this parameter on the command line, even with its default value."""
+    source = context.get_parameter_source(parameter)
+    return source is not None and source.name == "COMMANDLINE"
 
 
 class Group:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from typing import Annotated
 
+from typer import BadParameter, Option
+
 from ...features.gateway.shell.credentials import new_secret
 from ...features.page.shell.process import serve
 from ...protocol.keys import LINK_VALID_MS, SESSION_VALID_MS, secret_digest
 from ...protocol.messages.access import SignIn
 from ...runtime.connection import Connection, new_id
 from ...runtime.credentials import credentials
-from ..terminal.parameters import BadParameter, Option
 from .options import CLUSTER, number_option
 from .output import note
 

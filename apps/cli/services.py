@@ -7,6 +7,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
+from typer import Argument, Option
+
 from ...actors.problems.problem import counted, named
 from ...features.jobs.summary import instance_of
 from ...protocol.durations import duration_ms
@@ -16,7 +18,6 @@ from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity
 from ..terminal.listing import listing
-from ..terminal.parameters import Argument, Option
 from .names import find_live_job, the_only
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group, OfJob, whole
 from .output import Column, Row, fail, note, print_rows, printable

@@ -5,19 +5,20 @@ from collections.abc import Sequence
 from itertools import filterfalse
 from typing import TYPE_CHECKING, Annotated
 
+from typer import Argument, BadParameter, Option
+
 from ...features.jobs.summary import has_ended, state_of
 from ...protocol.errors import NotFound
 from ...protocol.task_state import JOB_STATES, TaskState, is_terminal
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import Sort, listing, watchable
-from ..terminal.parameters import Argument, BadParameter, Option
 from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
 from .names import JobTarget, agents_named, find_job, job_id, resolve, tasks_of
 from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
 from .output import fail, note, print_object, print_rows
-from .views.columns import AGENTS, FRAMEWORKS, OFFERS, ROLES, TASKS
+from .views.columns import AGENTS, FRAMEWORKS, OFFERS, TASKS
 
 if TYPE_CHECKING:
     from ...protocol.rows.explanations import Explanation
@@ -174,12 +175,6 @@ def _check_known(cluster: Connection, match: dict[str, str]) -> None:
     for field, noun in (("agent_id", "agent"), ("hostname", "host")):
         if field in match and not cluster.query("agents", {field: match[field]}):
             fail(f"there is no {noun} {match[field]!r}; see: mesos-actor hosts")
-
-
-@listing
-def roles(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """List the roles, with their weights and shares of the cluster."""
-    print_rows(cluster.query("roles"), ROLES, as_json, "no roles in use")
 
 
 @listing

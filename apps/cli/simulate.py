@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Annotated
 
 from msgspec.structs import replace
+from typer import Argument, BadParameter, Option
 
 from ...protocol.errors import ConfigError
 from ...runtime.progress import activity
@@ -20,7 +21,6 @@ from ...simulation.runs.fuzzer import Seen
 from ...simulation.runs.replay import DIRECTORY, read_replay
 from ...simulation.runs.story import tell_story
 from ...simulation.runs.trial import Trial, TrialRun
-from ..terminal.parameters import Argument, BadParameter, Option
 from .options import number_option, seconds_option
 from .output import fail, note
 

@@ -1,4 +1,4 @@
-"""Commands for work that has begun: wait, cancel, kill, teardown, and those that change a batch."""
+"""Commands for work that has begun: wait, cancel, kill, and those that change a batch."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import time
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
+
+from typer import Argument, BadParameter, Option
 
 from ...features.jobs.shell.orders import move_to_top, unix_time_s
 from ...features.jobs.summary import away_s, away_text, has_ended, is_over, kind_of, state_of
@@ -23,9 +25,8 @@ from ...runtime.client import Client
 from ...runtime.connection import Connection, new_id
 from ...runtime.progress import Activity, activity
 from ...runtime.standard_streams import say
-from ..terminal.parameters import Argument, BadParameter, Option
 from .exit_status import Exit
-from .names import JobTarget, chosen_tasks, find_job, find_task, job_id, label, latest_run, resolve, runs_of
+from .names import JobTarget, chosen_tasks, find_job, find_task, label, latest_run, resolve, runs_of
 from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option
 from .output import fail, note, printable
 from .submission.jobs import instruct
@@ -394,13 +395,3 @@ def kill(
         KillByOperator(new_id(), task_id=found["task_id"], framework_id=found["framework_id"], grace_ms=grace_ms)
     )
     print(printable(f"killing {found['task_id']}"))
-
-
-def teardown(
-    framework: Annotated[str, Argument(help="The framework's id, number or name.")],
-    cluster: Connection = CLUSTER,
-) -> None:
-    """End a framework at once: its tasks are killed and the framework cannot subscribe again."""
-    framework = job_id(cluster, framework, exact=True)
-    cluster.order(Teardown(FrameworkId(framework), new_id(), CANCELLED))
-    print(f"{framework} is torn down")

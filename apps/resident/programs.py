@@ -20,14 +20,10 @@ def load() -> None:
     cli.import_msgspec()
 
     from ...transport import codec
-    from ..cli.commands import COMMANDS, command_of
-    from ..cli.options import Group, with_connection_options
-    from ..terminal.parameters import parameters_of
+    from ..cli.command_tree import command_tree
 
     for name in SERVED["mesos-actor"]:
-        command = command_of(COMMANDS[name])
-        if not isinstance(command, Group):
-            parameters_of(with_connection_options(command))
+        command_tree().commands.get(name)  # builds the command, and the tree keeps it
     _import_late_modules()
     codec.build_frame_decoder()
     _rehearse()

@@ -6,7 +6,9 @@ import functools
 from collections.abc import Callable
 from typing import Annotated, Any
 
-from .parameters import BadParameter, Option, Parameter, declare, parameters_of
+from typer import BadParameter, Option
+
+from .signatures import keyword, parameters_of, set_parameters
 from .table import VIEW, View
 
 _OUTPUT = Option(
@@ -51,5 +53,5 @@ def _with_options(command: Callable[..., None], **options: tuple[type, Any]) -> 
 
     parameters = parameters_of(command)
     at = next((at for at, parameter in enumerate(parameters) if parameter.name == "cluster"), len(parameters))
-    parameters[at:at] = (Parameter(name, Annotated[kind, how], kind()) for name, (kind, how) in options.items())
-    return declare(run, parameters)
+    parameters[at:at] = (keyword(name, Annotated[kind, how], kind()) for name, (kind, how) in options.items())
+    return set_parameters(run, parameters)

@@ -78,4 +78,4 @@ check "service removed and applied again"
 mesos-actor service remove etcd
 await is_idle
 for copy in 0 1 2; do mesos-actor volume destroy --yes etcd.data.$copy; done
-mesos-actor reservations
+mesos-actor reservation list

@@ -34,7 +34,9 @@ ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT}
 def check_disks(declared: Resources) -> None:
     """Raises ConfigError unless the agent can offer `declared`. Volumes must not end up below a missing mount."""
     if made := checkpointed(declared):
-        raise ConfigError(f"resources: {made.brief()} cannot be declared; use `mesos-actor reserve` or `volume create`")
+        raise ConfigError(
+            f"resources: {made.brief()} cannot be declared; use `mesos-actor reservation add` or `volume create`"
+        )
     for details in (entry.details for entry in declared if entry.details is not None):
         if not (os.path.ismount(details.root) if details.is_mount else Path(details.root).is_dir()):
             what = "a mount point; mount it" if details.is_mount else "a directory; create it"

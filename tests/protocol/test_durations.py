@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+from typer import BadParameter
 
 from mesos_actor.apps.cli.options import seconds
-from mesos_actor.apps.terminal.parameters import BadParameter
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import ConfigError, InvalidInput

@@ -18,11 +18,10 @@ from types import ModuleType
 from typing import Any
 
 import msgspec
-import typer
 from msgspec import inspect as kinds
 
+from mesos_actor.apps.cli.command_tree import command_tree
 from mesos_actor.apps.cli.exit_status import Exit
-from mesos_actor.apps.cli.typer_app import application
 from mesos_actor.apps.daemon import config
 from mesos_actor.features.calls import lane
 from mesos_actor.features.calls.shell import wire
@@ -216,7 +215,7 @@ def _commands(command: Any, path: str) -> Iterator[Member]:
 
 
 def commands() -> Iterator[Member]:
-    yield from _commands(typer.main.get_command(application()), "mesos-actor")
+    yield from _commands(command_tree(), "mesos-actor")
     yield from (("exit status", status.name, [str(status.value), OPTIONAL]) for status in Exit)
 
 

@@ -9,8 +9,9 @@ from typing import Any
 
 import typer
 
+from mesos_actor.apps.cli.command_tree import command_tree
 from mesos_actor.apps.cli.commands import COMMANDS
-from mesos_actor.apps.cli.typer_app import application
+from mesos_actor.apps.cli.guidance.about import LISTS_ALL
 
 PROSE = {"is", "has", "and", "or", "on", "in", "with", "for", "to", "from"}
 """Words that follow the project's name in a sentence. Any other lower-case word there must be a command."""
@@ -27,13 +28,14 @@ _OPTION = re.compile(r"--[a-z][a-z-]*|-[a-zA-Z]+")
 
 @cache
 def top_command() -> Any:
-    return typer.main.get_command(application())
+    return command_tree()
 
 
 @cache
 def _listed(path: tuple[str, ...]) -> set[str]:
     """Return the commands that the `--help` of this group lists."""
     context = typer.Context(top_command(), info_name="mesos-actor")
+    context.meta[LISTS_ALL] = True
     for word in path:
         group: Any = context.command
         context = typer.Context(group.commands[word], context, word)

@@ -6,7 +6,7 @@ only after a command line was refused, so no entry can hide a real command.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 ANY_NAME = "NAME"
@@ -110,48 +110,29 @@ _OF_OTHER_PROGRAMS = (
     Guess("see the teams", "team show", "teams, team list"),
     Guess("change or delete teams", "apply FILE", "team apply, access remove"),
     Guess("remove a person", "team remove USER", "access remove"),
-    Guess("list the roles", "roles", "namespace, namespaces, get namespaces, get ns"),
+    Guess("list the roles", "shares", "namespace, namespaces, get namespaces, get ns"),
     Guess("list the secrets", "secret list", "secrets, get secrets"),
     Guess("list the volumes", "volume list", "volumes, get pv, get pvc"),
-    Guess("list all commands", "help", "dev, commands"),
+    Guess("list all commands", "help --all", "dev, commands"),
 )
 
-_REMOVED_GROUPS = {
-    "batch": "hold release update requeue slurm",
-    "task": "top kill signal attach forward trace",
-    "host": "cordon drain uncordon maintenance gone pool demand reserve unreserve reservations volume",
-    "cluster": "init invite join context masters keys reload registry events audit endpoints dns what-if",
-    "team": "access secret quota time-limit weight roles shares",
-    "dev": "frameworks offers teardown sim replay chaos completion",
-}
-"""Until 0.3.0, these commands could also be written after the name of their group."""
+_OF_THE_PREVIOUS_RELEASE = (
+    Guess("end a job or any other framework", "cancel JOB", "teardown"),
+    Guess("list the tasks that wait for more hosts", "pool demand", "demand"),
+    Guess("reserve resources", "reservation add HOST RESOURCES --role ROLE", "reserve"),
+    Guess("undo a reservation", "reservation remove HOST --role ROLE", "unreserve"),
+    Guess("list the reservations", "reservation list", "reservations"),
+    Guess("list the roles with their weights and shares", "shares", "roles"),
+)
 
-
-def _of_removed_groups() -> list[Guess]:
-    return [
-        Guess("do that", command, f"{group} {command}")
-        for group, commands in _REMOVED_GROUPS.items()
-        for command in commands.split()
-    ]
-
-
-GUESSES = (*_OF_OTHER_PROGRAMS, *_of_removed_groups())
+GUESSES = (*_OF_OTHER_PROGRAMS, *_OF_THE_PREVIOUS_RELEASE)
 """A spelling that is in several entries is answered with all of them, in this order."""
-
-_REMOVED_OPTIONS = {"--framework": ("--job",), "--principal": ("--owner", "--user")}
-"""The second names that options had until 0.3.0, with the names that stay."""
-
-
-def answer_removed_option(typed: str, options: Collection[str]) -> str:
-    """Return the error for an option that a command with these `options` has under another name, or an empty string."""
-    for name in _REMOVED_OPTIONS.get(typed, ()):
-        if name in options:
-            return f"No such option: {typed}; write {name}"
-    return ""
 
 
 def answer_guess(words: Sequence[str]) -> str:
     """Return the error for a refused command line that is in `GUESSES`, or else an empty string."""
+    if words and words[0] == "help":
+        words = words[1:]
     for spelling in _spellings_of(words):
         guesses = [guess for guess in GUESSES if spelling in guess.spellings()]
         if guesses:

@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import Annotated, Any
 
 import msgspec
+from typer import Argument, BadParameter, Option
 
 from ....features.jobs.shell.roles import ask_role
 from ....protocol.access import AGENT_USER, DEFAULT_ROLE, GROUP_PREFIX, OWN_USER, RIGHTS, Access, is_group
@@ -20,7 +21,6 @@ from ....protocol.rows.jobs import JobRow
 from ....protocol.validation.access import changed_table
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
-from ...terminal.parameters import Argument, BadParameter, Option
 from ..events import Since, Until, local_time, period_us
 from ..names import resolve
 from ..options import CLUSTER, AsJson, Group

@@ -6,6 +6,8 @@ import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
+from typer import Argument, Option
+
 from ....features.jobs.shell.orders import unix_time_s
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
@@ -27,7 +29,6 @@ from ....protocol.messages.values import Unavailability
 from ....protocol.validation.hosts import check_maintenance, is_ip, removal_error
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
-from ...terminal.parameters import Argument, Option
 from ..events import holder_text, local_time, poll
 from ..names import agents_named
 from ..options import CLUSTER, AsJson, Group

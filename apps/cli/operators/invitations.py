@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
+from typer import Argument, Option
 
 from ....protocol.errors import InvalidInput, Unanswered
 from ....protocol.keys import MAX_USES, UNKNOWN_INVITATION
@@ -25,7 +26,7 @@ from ....runtime.work_directory import check_use
 from ....transport.invitations import Joining, Token
 from ...daemon.config import AGENT_KEYS, load_config
 from ...daemon.start_config import StartConfig
-from ...terminal.parameters import Argument, Option, Parameter, declare
+from ...terminal.signatures import keyword, parameters_of, set_parameters
 from .. import contexts
 from ..exit_status import Exit
 from ..options import CLUSTER, Group, SecureConnection, Timeout, number_option, seconds_option
@@ -106,7 +107,13 @@ def _for_others(masters: list[str]) -> list[str]:
 invite = Group("Print a command with which an agent or a user joins this cluster.", agent, user)
 
 
-def join(token: str, context: str, no_start: bool, timeout_s: float, **options: Any) -> None:
+def join(
+    token: Annotated[str, Argument(metavar="TOKEN")],
+    context: Annotated[str, Option(metavar="NAME", help="The name of the new context. Default: USER@MASTER.")] = "",
+    no_start: Annotated[bool, Option("--no-start", help="Only join; start the agent later with `start`.")] = False,
+    timeout_s: Timeout = 10.0,
+    **options: Any,
+) -> None:
     """Join a cluster with the token that `invite` printed: make a key, register it, and store the masters' addresses.
 
     A user gets a context, which becomes the current one. An agent is started: as a service if root runs this and the
@@ -133,26 +140,15 @@ def join(token: str, context: str, no_start: bool, timeout_s: float, **options: 
         _join_as_user(parsed, masters, given.get("key_dir"), context, timeout_s)
 
 
-declare(
+set_parameters(
     join,
     [
-        Parameter("token", Annotated[str, Argument(metavar="TOKEN")]),
-        Parameter(
-            "context",
-            Annotated[str, Option(metavar="NAME", help="The name of the new context. Default: USER@MASTER.")],
-            "",
-        ),
-        Parameter(
-            "no_start",
-            Annotated[bool, Option("--no-start", help="Only join; start the agent later with `start`.")],
-            default=False,
-        ),
-        Parameter("ephemeral", Ephemeral, default=False),
-        Parameter("ends_in", EndsIn, None),
-        Parameter("idle_exit", IdleExit, None),
+        *parameters_of(join),
+        keyword("ephemeral", Ephemeral, default=False),
+        keyword("ends_in", EndsIn, None),
+        keyword("idle_exit", IdleExit, None),
         serve.parameter("masters", "HOST:PORT[,…]", "Where this host reaches the masters, if not as in the token."),
         serve.parameter("key-dir", "DIR", "Keep the key here, not in a context or in the agent's work directory."),
-        Parameter("timeout_s", Timeout, 10.0),
         *(serve.parameter(option, *serve.START_OPTIONS[option]) for option in AGENT_OPTIONS.split()),
     ],
 )

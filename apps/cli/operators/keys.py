@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal
 
 import zmq
 from msgspec.structs import replace
+from typer import Argument, Option
 
 from ....features.gateway.shell.credentials import new_secret, store_sasl_secret
 from ....protocol.errors import InvalidInput
@@ -25,7 +26,6 @@ from ....transport.security import AGENT_SUFFIX, Keys, user_key_dir
 from ....transport.settings import TransportSettings
 from ....transport.zmq_sockets import Dialled
 from ...terminal.listing import listing
-from ...terminal.parameters import Argument, Option
 from ..events import local_time
 from ..options import CLUSTER, AsJson, Group, KeyDir, SecureConnection
 from ..output import Column, fail, note, print_rows

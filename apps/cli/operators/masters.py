@@ -7,6 +7,7 @@ from functools import partial
 from typing import Annotated, Any
 
 import typer
+from typer import Argument, BadParameter
 
 from ....runtime import registry_client
 from ....runtime.config_values import host_and_port, join_host_port, name_of
@@ -14,9 +15,8 @@ from ....runtime.connection import Connection
 from ....runtime.progress import activity
 from ....runtime.registry_client import MasterStatus, describe, leader_of
 from ...terminal.listing import listing
-from ...terminal.parameters import Argument, BadParameter
 from ..exit_status import Exit
-from ..options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Group
+from ..options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Group, is_typed
 from ..output import Column, Row, fail, note, print_rows, size
 
 SILENT_MS = 2_000
@@ -71,8 +71,7 @@ def show_masters(context: typer.Context, cluster: Connection = CLUSTER, as_json:
 def _refuse_options_before(context: typer.Context) -> None:
     """Reject options before the subcommand: `masters --json transfer` would silently ignore them."""
     for parameter in context.command.params:
-        source = context.get_parameter_source(parameter.name or "")
-        if source is not None and source.name == "COMMANDLINE":
+        if is_typed(context, parameter.name or ""):
             word = context.invoked_subcommand
             raise BadParameter(f"write {parameter.opts[0]} after {word}, not before it")
 

@@ -9,12 +9,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, cast
 
+from typer import Argument, Option
+
 from ....protocol.durations import exact_text
 from ....protocol.messages.hosts import ApplyPool, Pool, RemovePool
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import Quantity, duration
 from ...terminal.listing import listing
-from ...terminal.parameters import Argument, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_object, print_rows, printable
 from ..views.columns import resource_columns
@@ -157,5 +158,10 @@ def remove(
 
 
 pool = Group(
-    "Start and end hosts automatically (autoscaling): apply, list, show, remove.", apply, list_pools, show, remove
+    "Start and end hosts automatically (autoscaling): apply, list, show, remove, demand.",
+    apply,
+    list_pools,
+    show,
+    remove,
+    demand,
 )

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated
 
 from msgspec.structs import replace
+from typer import Argument, BadParameter, Option
 
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role, role_error
@@ -17,7 +18,6 @@ from ....protocol.validation.quotas import amounts_text
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import MEBIBYTE_RESOURCES
 from ...terminal.listing import listing
-from ...terminal.parameters import Argument, BadParameter, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, print_rows
 from ..views.columns import resource_columns

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Annotated, BinaryIO
 
 import msgspec
+from typer import Argument, BadParameter, Option
 
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.registry import RECORD_KINDS, ClusterRecord, FrameworkRecord, SecretRecord
@@ -25,7 +26,6 @@ from ....runtime.registry_client import RegistryText, read_registry
 from ....runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, STORE_FILE
 from ....transport.security import SERVICE_USER, key_file, load_keys, user_key_dir
 from ...backups.file import BackupWriter, read_backup, replacing
-from ...terminal.parameters import Argument, BadParameter, Option
 from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Group
 from ..output import Column, Row, age, fail, note, print_object, print_rows
 

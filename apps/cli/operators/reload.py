@@ -6,6 +6,8 @@ import asyncio
 import json
 from typing import Annotated
 
+from typer import Argument
+
 from ....actors.problems.problem import named
 from ....protocol.errors import NotFound
 from ....protocol.ids import Node, address, node_of
@@ -15,7 +17,6 @@ from ....runtime.client import Client
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import activity
 from ....runtime.registry_client import describe
-from ...terminal.parameters import Argument
 from ..names import agents_named
 from ..options import CLUSTER, AsJson
 from ..output import Column, Row, fail, note, print_rows

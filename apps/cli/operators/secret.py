@@ -6,13 +6,14 @@ import getpass
 import sys
 from typing import Annotated
 
+from typer import Argument, Option
+
 from ....features.jobs.shell.roles import ask_role
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role
 from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
-from ...terminal.parameters import Argument, Option
 from ..events import local_time
 from ..options import CLUSTER, AsJson, Group, SecureConnection
 from ..output import Column, fail, print_rows

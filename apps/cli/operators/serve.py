@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 import os
 import sys
+from inspect import Parameter
 from pathlib import Path
 from typing import Annotated, Any, NoReturn
 
+from typer import BadParameter, Option
+
 from ....runtime.progress import activity
-from ...terminal.parameters import BadParameter, Option, Parameter, declare
+from ...terminal.signatures import keyword, set_parameters
 from ..options import Masters, seconds_option
 from ..output import fail
 
@@ -118,7 +121,7 @@ def parameter(option: str, value: str, text: str) -> Parameter:
     kind = {SWITCH: bool, NUMBER: int | None}.get(value, str | None)
     how = Option(f"--{option}", metavar=None if value in (SWITCH, NUMBER, "") else value, help=text)
     name = "role_as" if option == "as" else option.replace("-", "_")
-    return Parameter(name, Annotated[kind, how], False if kind is bool else None)
+    return keyword(name, Annotated[kind, how], False if kind is bool else None)
 
 
 def start(**options: Any) -> None:
@@ -176,7 +179,7 @@ def _become_daemon(options: dict[str, Any]) -> NoReturn:
     sys.exit(run(options))
 
 
-declare(start, [parameter(option, *how) for option, how in START_OPTIONS.items()])
+set_parameters(start, [parameter(option, *how) for option, how in START_OPTIONS.items()])
 
 
 def stop(

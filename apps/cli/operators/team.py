@@ -7,6 +7,7 @@ from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
+from typer import Argument
 
 from ....protocol.access import GROUP_PREFIX, Access, is_group
 from ....protocol.messages.access import AccessRule, AccessTable, ApplyTeams, Teams
@@ -14,7 +15,6 @@ from ....protocol.ownership import TRUSTED
 from ....protocol.validation.access import changed_table, digest_of, quota_changes
 from ....protocol.validation.quotas import INVALID
 from ....runtime.connection import Connection, new_id
-from ...terminal.parameters import Argument
 from ..options import CLUSTER, Group, SecureConnection
 from ..output import fail, note
 from ..submission.job_file import JobFile

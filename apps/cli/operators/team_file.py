@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import msgspec
+from typer import BadParameter
 
 from ....features.jobs.specs.conversion import convert
 from ....protocol.access import GROUP_PREFIX, is_group
@@ -25,7 +26,6 @@ from ....protocol.resources.bundle import MILLI
 from ....protocol.validation.access import check_rule, make_teams, teams_error, weight_error
 from ....protocol.validation.quotas import INVALID, lineage, quota_error, update_error
 from ....protocol.validation.time_limits import time_limits_error
-from ...terminal.parameters import BadParameter
 from .quota import format_amounts, parse_amounts, parse_weight
 from .time_limit import parse_limit_ms
 

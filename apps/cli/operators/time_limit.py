@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Annotated
 
 from msgspec.structs import replace
+from typer import BadParameter, Option
 
 from ....protocol.durations import duration_ms, exact_text
 from ....protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit, UpdateTimeLimit
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import Quantity
 from ...terminal.listing import listing
-from ...terminal.parameters import BadParameter, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_rows
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Annotated
 
 import typer
+from typer import Argument, Option
 
 from ....actors.reservations import plans
 from ....actors.reservations.plans import select
@@ -19,7 +20,6 @@ from ....protocol.resources.text import milli_of, scalar_text
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import amount
 from ...terminal.listing import listing
-from ...terminal.parameters import Argument, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, note, print_rows, printable
 from .hosts import agents_of
@@ -97,7 +97,7 @@ def _labels(texts: list[str] | None) -> dict[str, str]:
 # -- reservations
 
 
-def reserve(
+def add_reservation(
     host: Host,
     resources: Annotated[
         str, Argument(metavar="RESOURCES", help="The resources to reserve, such as 'cpus:2;mem:4GiB'.")
@@ -116,7 +116,7 @@ def reserve(
     _change(cluster, agent, [operation], f"reserved {operation.result.without_details()}")
 
 
-def unreserve(
+def remove_reservation(
     host: Host,
     role: ForRole,
     resources: Annotated[
@@ -136,16 +136,23 @@ def unreserve(
         tuple(entry for entry, made in stacks if made and not entry.volume_id and labels <= {*made[-1].labels})
     )
     if not found:
-        fail(f"{host!r} has no such dynamic reservation of {role!r} that is unused; see: mesos-actor reservations")
+        fail(f"{host!r} has no such unused dynamic reservation of {role!r}; see: mesos-actor reservation list")
     chosen = select(found, Resources.parse(resources, role)) if resources else found
     _change(cluster, agent, [operations.unreserve(chosen)], f"unreserved {chosen.without_details()}")
 
 
 @listing
-def reservations(role: OfRole = "", host: OnHost = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
+def list_reservations(
+    role: OfRole = "", host: OnHost = "", cluster: Connection = CLUSTER, as_json: AsJson = False
+) -> None:
     """List the static and dynamic reservations of the registered agents."""
     rows = _query(cluster, "resources", host, role=role, reserved="true")
     print_rows(rows, RESERVATIONS, as_json, "no reservations")
+
+
+reservation = Group(
+    "Reserve resources of a host for a role, and undo that.", list_reservations, add_reservation, remove_reservation
+)
 
 
 # -- volumes

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Annotated
 
 from msgspec.structs import replace
+from typer import Argument, BadParameter, Option
 
 from ....features.history.shell.export import Columns, exporting
 from ....protocol.durations import duration_ms
@@ -31,7 +32,6 @@ from ....simulation.what_if.report import PoolComparison, make_report
 from ....simulation.what_if.workload import HostGroup, Size, Workload, parse_hosts
 from ...daemon.config import read_master_settings
 from ...terminal.cells import duration
-from ...terminal.parameters import Argument, BadParameter, Option
 from ...terminal.style import Style
 from ..events import Since, Until, period_us
 from ..history import read_history

@@ -5,10 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
+from typer import Argument, Context, Option
+
 from ....protocol.errors import InvalidInput
 from ....runtime.connection import Connection
-from ...terminal.parameters import Argument, Option, Typed
-from ..options import SLOWEST_CLUSTER, FileRole
+from ..options import SLOWEST_CLUSTER, FileRole, is_typed
 from . import advice
 from .file_kinds import FileKind, kind_of_file
 from .job_file import JobFile
@@ -36,15 +37,15 @@ MISFITS = (
 )
 
 
-def _refuse_misfits(line: Typed, source: JobFile, kind: FileKind) -> None:
+def _refuse_misfits(line: Context, source: JobFile, kind: FileKind) -> None:
     for misfit in MISFITS:
-        if misfit.kind is kind and misfit.parameter in line.names:
+        if misfit.kind is kind and is_typed(line, misfit.parameter):
             option = "--" + misfit.parameter.replace("_", "-")
             raise InvalidInput(f"{option} is not for a {kind.value}, which {source.name} describes; {misfit.next_step}")
 
 
 def apply(
-    line: Typed,
+    line: Context,
     file: Annotated[
         Path, Argument(help="A service, a batch, a cron job, a pool or teams, as TOML or JSON; - reads standard input.")
     ],

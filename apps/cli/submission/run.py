@@ -15,6 +15,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, Annotated
 
 from msgspec.structs import replace
+from typer import Argument, Option
 
 from ....actors.framework_parts.absence import expiry_text, leaving_text
 from ....features.commands.instances import INTERRUPT, FailedInstance, InstanceScheduler
@@ -38,7 +39,6 @@ from ....runtime.logs import Log
 from ....runtime.progress import Activity, activity
 from ....runtime.session import run
 from ...terminal.cells import duration
-from ...terminal.parameters import Argument, Option
 from ..exit_status import Exit, exit_of_task, signal_name
 from ..options import SLOWEST_CLUSTER, FailoverTimeout
 from ..output import dropped_text, note, truncated_text

@@ -7,8 +7,9 @@ import shutil
 from pathlib import Path
 from typing import Annotated
 
+from typer import Argument
+
 from ....features.optional import has_feature
-from ...terminal.parameters import Argument
 from ..options import Group
 from ..output import fail, note
 

@@ -7,10 +7,11 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
+from typer import Argument, BadParameter, Context, Option
+
 from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
-from ....features.jobs.shell.orders import unix_time_s
 from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ....features.jobs.specs.fields import index_texts, workdirs_in
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
@@ -20,10 +21,9 @@ from ....protocol.ids import Principal, id_error, id_number
 from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....protocol.ownership import may_act_for
 from ....runtime.connection import Connection
-from ...terminal.parameters import Argument, BadParameter, Option, Typed
 from ..exit_status import Exit
 from ..names import job_id
-from ..options import SLOWEST_CLUSTER
+from ..options import HAS_DASHES, SLOWEST_CLUSTER
 from ..output import note
 from . import advice, jobs, own_variables
 from . import local_files as spec_files
@@ -175,7 +175,7 @@ def _draft_of_options(given: TaskOptions, words: list[str]) -> _Draft:
     return _Draft(with_local_files(written), written, by_options=True)
 
 
-def _draft_of_rerun(cluster: Connection, line: Typed, given: TaskOptions, job: str) -> _Draft:
+def _draft_of_rerun(cluster: Connection, line: Context, given: TaskOptions, job: str) -> _Draft:
     written = changed_fields(line, given)
     changes = with_local_files(written)
     data, predecessor = rest_of(cluster, job_id(cluster, job, exact=True), changes)
@@ -183,7 +183,7 @@ def _draft_of_rerun(cluster: Connection, line: Typed, given: TaskOptions, job: s
     return _Draft(own_variables.with_secret(data), written, predecessor=predecessor)
 
 
-def _draft_of_file(cluster: Connection, line: Typed, given: TaskOptions, name: str) -> _Draft:
+def _draft_of_file(cluster: Connection, line: Context, given: TaskOptions, name: str) -> _Draft:
     """Read a job file. Standard input may hold a list of commands instead."""
     raw = b""
     if name == FROM_INPUT:
@@ -223,6 +223,8 @@ def _start_conditions(
     if hold:
         keys["hold"] = True
     if start_at:
+        from ....features.jobs.shell.orders import unix_time_s
+
         keys["start_at"] = unix_time_s(start_at, "--start-at")
     if nice is not None:
         keys["nice"] = nice
@@ -269,7 +271,7 @@ def _submit(cluster: Connection, spec: BatchSpec, submission: Submission, operat
 
 @with_task_options
 def submit(
-    line: Typed,
+    line: Context,
     words: Annotated[
         list[str] | None,
         Argument(
@@ -334,7 +336,7 @@ def submit(
         after = ["map"]
     """
     words = words or []
-    by_options = bool(line.has_dashes or given.keywords["each"] or given.keywords["image"])
+    by_options = bool(line.meta[HAS_DASHES] or given.keywords["each"] or given.keywords["image"])
     names_new_work = by_options or len(words) == 1
     if bool(again) == names_new_work:
         raise BadParameter("give one FILE, or a command after --, or --again JOB")

@@ -5,13 +5,16 @@ import os
 import re
 from collections.abc import Callable, Sequence
 from functools import partial
+from inspect import Parameter
 from pathlib import Path
 from typing import Annotated, Any
 
+from typer import BadParameter, Context, Option
+
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import plain_name
-from ...terminal.parameters import BadParameter, Option, Parameter, Typed, declare, parameters_of
-from ..options import choice, number_option
+from ...terminal.signatures import parameters_of, set_parameters
+from ..options import choice, is_typed, number_option
 
 ITEMS = ":::"
 """Each word after this separator is an item, as in GNU parallel."""
@@ -122,10 +125,10 @@ def with_task_options(command: Callable[..., None]) -> Callable[..., None]:
 
     call.__name__ = command.__name__
     call.__doc__ = command.__doc__
-    return declare(call, parameters)
+    return set_parameters(call, parameters)
 
 
-def refuse_task_options(line: Typed, given: TaskOptions) -> None:
+def refuse_task_options(line: Context, given: TaskOptions) -> None:
     """Raise BadParameter if any option of `batch_from_options` was given with a file, except --role and --parent."""
     for name in _typed(line, given):
         if name not in ("role", "parent"):
@@ -134,7 +137,7 @@ def refuse_task_options(line: Typed, given: TaskOptions) -> None:
             )
 
 
-def changed_fields(line: Typed, given: TaskOptions) -> dict[str, Any]:
+def changed_fields(line: Context, given: TaskOptions) -> dict[str, Any]:
     """Return the task fields that the given options change in a resubmitted batch. Raises BadParameter for an option
     that would change the work itself."""
     typed = _typed(line, given)
@@ -149,12 +152,12 @@ def changed_fields(line: Typed, given: TaskOptions) -> dict[str, Any]:
     return {CHANGEABLE[name]: group[CHANGEABLE[name]] for name in typed}
 
 
-def _typed(line: Typed, given: TaskOptions) -> list[str]:
+def _typed(line: Context, given: TaskOptions) -> list[str]:
     """The options that were given, except --notify and those that pass on variables: they suit any batch."""
     passing = {"env_all", "notify"}
     if all(text and "=" not in text for text in given.keywords["env"] or ()):
         passing.add("env")
-    return [name for name in given.keywords if name in line.names and name not in passing]
+    return [name for name in given.keywords if is_typed(line, name) and name not in passing]
 
 
 def _option(name: str) -> str:

@@ -1,4 +1,4 @@
-"""The columns of `agents`, `frameworks`, `tasks`, `offers`, `roles` and `why`, and texts about the state of a job."""
+"""The columns of `agents`, `frameworks`, `tasks`, `offers` and `why`, and texts about the state of a job."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
-from ...terminal.cells import Quantity, age, amount, duration, percent, usage
+from ...terminal.cells import Quantity, age, amount, duration, usage
 from ...terminal.table import WIDE, Column, RowT
 
 if TYPE_CHECKING:
-    from ....protocol.rows.cluster import OfferRow, RoleRow
+    from ....protocol.rows.cluster import OfferRow
     from ....protocol.rows.explanations import HostRefusal
     from ....protocol.rows.hosts import HostRow
     from ....protocol.rows.jobs import JobRow
@@ -160,12 +160,6 @@ OFFERS: Sequence[Column[OfferRow]] = [
     Column("ROLE", lambda offer: offer["role"], optional=2),
     *resource_columns(lambda offer: offer["resources"]),
     Column("RESOURCES", lambda offer: amounts(offer["resources"]), optional=WIDE),
-]
-ROLES: Sequence[Column[RoleRow]] = [
-    Column("ROLE", lambda role: role["role"]),
-    Column("WEIGHT", lambda role: Quantity(f"{role['weight_milli'] / 1000:g}", role["weight_milli"]), right=True),
-    Column("SHARE", lambda role: percent(role["share_millionths"] / 1_000_000), right=True),
-    Column("JOBS", lambda role: role["frameworks"], right=True),
 ]
 REFUSALS: Sequence[Column[HostRefusal]] = [
     Column("HOST", lambda row: row["hostname"]),

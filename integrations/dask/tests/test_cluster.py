@@ -130,7 +130,7 @@ def test_a_killed_worker_is_replaced_without_another_scale(
 def test_a_removed_framework_is_reported(two_agents: LocalCluster) -> None:
     with new_cluster(1, name="removed", cpus=0.1) as cluster:
         cluster.wait_for_workers(1, WITHIN_S)
-        command("teardown", "removed")
+        command("cancel", "removed")
         with pytest.raises(LocalError, match="make a new Commands"):
             cluster.wait_for_workers(2, WITHIN_S)
 

@@ -164,7 +164,7 @@ def test_a_timeout_raises() -> None:
 
 def test_a_framework_that_was_removed_between_calls_is_replaced(two_agents: LocalCluster) -> None:
     (removed,) = frameworks()
-    subprocess.run([sys.executable, "-m", "mesos_actor", "teardown", removed], check=True)
+    subprocess.run([sys.executable, "-m", "mesos_actor", "cancel", removed], check=True)
     two_agents.until(lambda: all(thread.name != "joblib" for thread in threading.enumerate()))
 
     assert frameworks().isdisjoint({removed, None})

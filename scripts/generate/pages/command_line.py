@@ -10,8 +10,8 @@ from typing import Any
 
 import typer
 
+from mesos_actor.apps.cli.command_tree import command_tree
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit
-from mesos_actor.apps.cli.typer_app import application
 
 from .source import NOTE
 
@@ -58,7 +58,7 @@ def _help(text: str) -> Iterator[str]:
 
 
 def page() -> str:
-    contexts = list(commands(typer.main.get_command(application())))
+    contexts = list(commands(command_tree()))
     rows = {context.command_path: _rows(context) for context in contexts}
     shared: dict[str, list[Row]] = {}
     for title, marks in SHARED.items():

@@ -23,11 +23,10 @@ PRINTED: dict[str, Any] = {
     "what-if --history": report.ReplayReport,
     "frameworks": list[jobs.JobRow],
     "offers": list[cluster.OfferRow],
-    "roles": list[cluster.RoleRow],
     "shares": list[queue.ShareRow],
     "quota list": list[cluster.QuotaRow],
     "time-limit list": list[cluster.TimeLimitRow],
-    "demand": list[queue.DemandRow],
+    "pool demand": list[queue.DemandRow],
     "pool list": list[hosts.PoolRow],
 }
 """Command -> what it prints with `--json`."""

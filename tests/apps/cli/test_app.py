@@ -1,26 +1,50 @@
-"""The application is built for one command at a time, and is the same as the whole."""
+"""The tree of commands, its help, and what happens before a command runs."""
 
 from __future__ import annotations
 
+import re
+
 import pytest
-import typer
 
 from mesos_actor.apps.cli.app import run
+from mesos_actor.apps.cli.command_tree import command_tree
 from mesos_actor.apps.cli.commands import COMMANDS
-from mesos_actor.apps.cli.typer_app import application
+from mesos_actor.apps.cli.guidance.help_pages import TASK_OPTION_GROUPS
 
 
-def names(app: typer.Typer) -> list[str]:
-    return list(typer.main.get_command(app).commands)  # type: ignore[attr-defined]
+def _help(capsys: pytest.CaptureFixture[str], *words: str) -> str:
+    with pytest.raises(SystemExit) as ended:
+        run(list(words))
+    assert ended.value.code == 0
+    return capsys.readouterr().out
 
 
-@pytest.mark.parametrize("command", COMMANDS)
-def test_a_command_is_built_without_the_others(command: str) -> None:
-    assert names(application(command)) == [command]
+def test_a_command_is_built_once() -> None:
+    assert command_tree().commands["submit"] is command_tree().commands["submit"]
 
 
-def test_an_unknown_command_loads_all_commands() -> None:
-    assert names(application("--help")) == names(application("bogus")) == list(COMMANDS)
+def test_help_fits_a_screen_and_names_every_command(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    text = _help(capsys, "--help")
+
+    assert len(text.splitlines()) < 24
+    assert max(map(len, text.splitlines())) <= 80
+    described = re.findall(r"^  (\S+)  ", text, re.MULTILINE)
+    named = [name for line in text.split("\n\n")[1].splitlines() for name in line.split()[1:]]
+    assert sorted(described + named) == sorted(COMMANDS)
+
+
+def test_every_option_of_run_and_submit_has_a_heading(capsys: pytest.CaptureFixture[str]) -> None:
+    listed: set[str] = set()
+    for command in ("run", "submit"):
+        grouped, others = _help(capsys, command, "--help").split("Other options:")
+        assert re.findall(r"--\w+", others) == ["--help"]
+        assert "--cpus" in grouped.split("Common options:")[1].split("\n\n")[0]
+        listed.update(re.findall(r"^  (?:-\w, )?--([\w-]+)", grouped, re.MULTILINE))
+
+    assert sorted(listed) == sorted(" ".join(TASK_OPTION_GROUPS.values()).split())
 
 
 def test_a_command_runs_although_it_is_not_the_first_word(capsys: pytest.CaptureFixture[str]) -> None:
@@ -31,7 +55,7 @@ def test_a_command_runs_although_it_is_not_the_first_word(capsys: pytest.Capture
 
 
 def test_a_group_without_a_known_command_lists_its_commands(capsys: pytest.CaptureFixture[str]) -> None:
-    groups = {str(group.name) for group in application().registered_groups}
+    groups = {name for name, command in command_tree().commands.items() if hasattr(command, "commands")}
     for name in sorted(groups - {"masters"}):  # `masters` alone lists the masters
         for words, expected in (((), "\nCommands:\n  "), (("bogus",), "No such command 'bogus'; choose from ")):
             with pytest.raises(SystemExit) as ended:

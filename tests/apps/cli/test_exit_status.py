@@ -9,11 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import typer
 
 from mesos_actor.apps.cli.app import run
+from mesos_actor.apps.cli.command_tree import command_tree
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit, exit_of_error, exit_of_task
-from mesos_actor.apps.cli.typer_app import application
 from mesos_actor.protocol.errors import InvalidInput, NotFound, SecurityError, Unavailable
 from mesos_actor.transport.invitations import Token
 from mesos_actor.transport.security import stand_in_keys
@@ -26,8 +25,8 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(("secret set", "secret remove"), ("name",)),
     "quota set": ("role", "--limit", "cpus:1"),
     "quota remove": ("role",),
-    "reserve": ("host", "cpus:1", "--role", "eng"),
-    "unreserve": ("host", "--role", "eng"),
+    "reservation add": ("host", "cpus:1", "--role", "eng"),
+    "reservation remove": ("host", "--role", "eng"),
     "volume create": ("name", "--host", "host", "--role", "eng", "--size", "1"),
     "volume resize": ("name", "--size", "1"),
     "volume destroy": ("name",),
@@ -67,7 +66,6 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "service retire": ("name.0",),
     "ssh-proxy": ("job.mesos",),
     "submit": ("@batch",),
-    "teardown": ("framework",),
     "trace": ("task",),
     "wait": ("framework",),
     "weight": ("role", "2"),
@@ -99,7 +97,7 @@ def commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[str]:
         yield " ".join(path)
 
 
-ASKING = list(commands(typer.main.get_command(application())))
+ASKING = list(commands(command_tree()))
 assert ARGUMENTS.keys() <= {*ASKING}
 
 

@@ -60,8 +60,14 @@ def test_no_suggestion_tells_the_user_to_stop_the_cluster() -> None:
         ("get nodes -o wide", "hosts"),
         ("get pods", "tasks"),
         ("task list", "tasks"),
-        ("host drain h1 --force", "drain"),
-        ("help host drain", "drain"),
+        ("node drain h1 --force", "drain"),
+        ("help node drain", "drain"),
+        ("teardown 3", "cancel JOB"),
+        ("roles --json", "shares"),
+        ("demand", "pool demand"),
+        ("reserve h1 cpus:1 --role eng", "reservation add"),
+        ("unreserve h1 --role eng", "reservation remove"),
+        ("reservations", "reservation list"),
         ("service logs web", "logs JOB"),
         ("status web", "show JOB"),
         ("describe web", "show JOB"),
@@ -87,17 +93,6 @@ def test_stop_with_a_name_stops_nothing(
 
     assert status == (0 if line.startswith("help") else 2)
     assert line != "stop web" or "use: mesos-actor cancel JOB" in printed
-
-
-@pytest.mark.parametrize(
-    ("line", "right"),
-    [("kill t --framework 1", "--job"), ("history --principal=ann", "--owner"), ("audit --principal ann", "--user")],
-)
-def test_a_removed_option_names_the_right_one(capsys: pytest.CaptureFixture[str], line: str, right: str) -> None:
-    status, printed = _run(capsys, line)
-
-    assert status == 2
-    assert f"write {right}" in printed
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,8 @@ from mesos_actor.apps.cli import app, commands
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Volume
 
 COMMANDS = (
-    *("start", "init", "run", "submit", "wait", "kill", "teardown", "logs", "status", "agents", "frameworks"),
-    *("tasks", "offers", "roles", "why", "top", "weight", "gone", "completion", "service", "chaos"),
+    *("start", "init", "run", "submit", "wait", "kill", "cancel", "logs", "status", "agents", "frameworks"),
+    *("tasks", "offers", "shares", "why", "top", "weight", "gone", "completion", "service", "chaos"),
 )
 
 
@@ -129,12 +129,12 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
 
 
 def test_help_lists_every_command(cli) -> None:  # type: ignore[no-untyped-def]
-    ended = cli("--help")
+    ended = cli("help", "--all")
 
     assert ended.status == 0
     assert [name for name in commands.COMMANDS if f"\n  {name} " not in ended.out] == []
     assert len(commands.COMMANDS) == sum(map(len, commands.SECTIONS.values())), "a command is under two headings"
-    assert cli().out == ended.out
+    assert cli().out == cli("--help").out
 
 
 @pytest.mark.parametrize("command", COMMANDS)
@@ -373,7 +373,7 @@ def test_a_closed_output_pipe_is_not_a_failure() -> None:
 
 def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
     monkeypatch.setenv("COLUMNS", "80")
-    page = cli("--help").out.splitlines()
+    page = cli("help", "--all").out.splitlines()
     lines = [line.split(maxsplit=1)[1:] for line in page]
 
     assert max(map(len, page)) <= 80

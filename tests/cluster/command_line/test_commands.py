@@ -87,7 +87,7 @@ def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cl
 def test_an_unknown_name_gives_status_1_and_one_line_in_every_command(shared: Cluster) -> None:
     for line, words in {
         **dict.fromkeys(
-            ("kill nosuch", "why nosuch", "teardown nosuch", "gone nosuch", "wait nosuch", "submit --again nosuch"), ""
+            ("kill nosuch", "why nosuch", "cancel nosuch", "gone nosuch", "wait nosuch", "submit --again nosuch"), ""
         ),
         "logs nosuch": "there is no job or task 'nosuch'",
         "tasks --agent nosuch": "mesos-actor: there is no agent 'nosuch'; see: mesos-actor hosts\n",
@@ -107,7 +107,7 @@ def test_teardown_ends_a_framework_and_its_tasks(shared: Cluster) -> None:
     task = {"name": "torn", "shell": "echo $$; exec sleep 86404"}
     scheduler, framework_id = shared.own_batch({"name": "torn", "task": [task]})
     pid = int(until(lambda: shared.ok("logs", "torn.0"), "its process id"))
-    assert shared.ok("teardown", framework_id) == f"{framework_id} is torn down\n"
+    assert shared.ok("cancel", framework_id).endswith(" is cancelled\n")
 
     until(lambda: not is_alive(pid), "the task has ended")
     scheduler.ended()
@@ -132,7 +132,7 @@ def test_why_a_framework_does_not_run(shared: Cluster) -> None:
     until(told, "both agents are refused")
     words = shared.ok("why", framework_id)
     rows = shared.json("why", framework_id)
-    shared.ok("teardown", framework_id)
+    shared.ok("cancel", framework_id)
 
     assert f"job nowhere ({shared.framework(framework_id)['number']}): " in words and "rack==r9" in words
     assert {row["hostname"] for row in rows if row["kind"] == "agent"} == {"h1", "h2"}
@@ -145,15 +145,15 @@ def test_weights_and_roles(shared: Cluster, tmp_path: Path) -> None:
         "task": [{"name": "w", "shell": gate(tmp_path / "go"), "cpus": 0.8, "mem": 16}],
     }
     assert shared.ok("weight", "science", "2.5") == "science: weight 2.5\n"
+    assert [row["weight_milli"] for row in shared.json("shares") if row["role"] == "science"] == [2500]
     framework_id = shared.ok("submit", shared.write_file("weighty.json", json.dumps(spec))).strip()
     shared.until_task("w.0", "RUNNING")
-    (row,) = [row for row in shared.json("roles") if row["role"] == "science"]
+    row, of_user = [row for row in shared.json("shares") if row["role"] == "science"]
     (tmp_path / "go").touch()
 
     assert row["weight_milli"] == 2500
-    assert row["share_millionths"] == 100_000
-    assert row["frameworks"] == 1
-    assert "science" in shared.ok("roles")
+    assert row["share"] == of_user["share"] == 0.1
+    assert "science" in shared.ok("shares")
     assert shared.cli("wait", framework_id).status == 0
 
 

@@ -51,10 +51,7 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
     assert {path.parent.name: path.read_text() for path in tmp_path.glob("copies/*/n")} == {"t.0": "0\n", "t.1": "1\n"}
     for words, status, text in (
         (("logs", "countde"), 1, "did you mean 'counted'?"),
-        *(
-            ((*verb.split(), "cou"), 1, "if you mean 'counted'")
-            for verb in ("cancel", "teardown", "kill", "submit --again")
-        ),
+        *(((*verb.split(), "cou"), 1, "if you mean 'counted'") for verb in ("cancel", "kill", "submit --again")),
         (("wait", "999"), 1, "there is no job '999'"),
         (("cancel", ""), 1, "there is no job or task ''"),
         (("files", "cat", "counted", "n"), 2, "say which: t.0, t.1"),

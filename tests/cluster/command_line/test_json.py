@@ -40,7 +40,7 @@ def test_real_answers_have_the_declared_keys_and_types(bare: Cluster) -> None:
     pool.write_text(POOL)
     bare.ok("pool", "apply", str(pool))
     bare.batch("waiting", shell="true", group="later")
-    until(lambda: bare.json("demand"), "the waiting job's demand is known")
+    until(lambda: bare.json("pool", "demand"), "the waiting job's demand is known")
     until(lambda: any(job["finished"] for job in bare.json("history", "jobs")), "the history has the task")
 
     # No offer lasts here. mypy checks the one place that makes their rows.

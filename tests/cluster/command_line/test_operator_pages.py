@@ -30,7 +30,7 @@ OPERATE = (
 )
 PAGES = (DOCS / "work/page.md", *(DOCS / f"operate/{name}.md" for name in OPERATE))
 """The commands of maintenance.md stop an agent, so they come last. test_teams.py follows teams.md."""
-NAMES = ("run", "exec", "kill", "teardown", "gone", "init", "start", "chaos", "why")
+NAMES = ("run", "exec", "kill", "cancel", "gone", "init", "start", "chaos", "why")
 """Commands that the pages only name, without the arguments that they need."""
 ELSEWHERE = (
     "chaos --",  # starts a cluster of its own: test_chaos.py
@@ -42,7 +42,7 @@ ELSEWHERE = (
 )
 """The beginnings of commands of which only the options are checked here."""
 LAST = (
-    "teardown ID",
+    "cancel ID",
     "gone AGENT",
     "gone HOST",
     "access set @ads --members alice --roles ads --users ads",

@@ -162,7 +162,7 @@ def test_every_way_to_start_work_tells_at_once_that_no_host_is_large_enough(shar
         ("cron", "apply", shared.write_file("huge-cron.toml", cron)),
     ):
         ended = shared.cli(*words)
-        shared.ok("teardown", ended.out.strip())
+        shared.ok("cancel", ended.out.strip())
         assert cause in ended.err, ended
     run = shared.spawn_cli("run", "--cpus", "1000", "--", "true")
     (problem,) = until(lambda: shared.rows("problems", kind="job-unfit"), "it is a problem")

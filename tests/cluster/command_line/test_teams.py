@@ -116,7 +116,7 @@ def check_what_a_task_reaches(cluster: Cluster) -> None:
     assert "may not read it" in shell(cluster, f"mesos-actor run --role lab --cpus 0.1 --key-dir lars {fetch}").stdout
     assert SECRET not in cluster.logs() + shell(cluster, f"grep -rah {SECRET} {work}").stdout  # follows no link
 
-    cluster.ok("teardown", cluster.task("ads.0.1")["framework_id"])
+    cluster.ok("cancel", cluster.task("ads.0.1")["framework_id"])
     until(lambda: not any(secrets_directory.iterdir()), "the removal of the secret's file")
 
 

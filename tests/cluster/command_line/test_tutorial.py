@@ -55,7 +55,7 @@ def follow_the_readme(cluster: Cluster) -> None:
     (service,) = re.findall(r"```toml\n(.*?)```", readme, re.DOTALL)
     job = cluster.apply(cluster.write_file("readme.toml", service))
     until(lambda: len(cluster.rows("tasks", framework_id=job, state="RUNNING")) == 3, "its copies run")
-    cluster.ok("teardown", job)
+    cluster.ok("cancel", job)
 
 
 @pytest.mark.readme

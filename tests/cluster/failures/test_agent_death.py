@@ -95,7 +95,7 @@ def test_agent_and_launcher_killed_at_once(cluster: Cluster, tmp_path: Path) -> 
     cluster.ok("kill", "--grace", "0.2", "goes.0")
     cluster.until_task("goes.0", "KILLED")
     until(lambda: not is_alive(going), "an adopted task can be killed")
-    cluster.ok("teardown", goes)
+    cluster.ok("cancel", goes)
     assert cluster.cli("wait", ends).status == 1
 
 
@@ -137,7 +137,7 @@ def test_a_kill_that_was_under_way_can_be_shortened_at_the_next_agent(cluster: C
     cluster.ok("kill", "--grace", "0", "stubborn.0")
     cluster.until_task("stubborn.0", "KILLED")
     assert not is_alive(pid)
-    cluster.ok("teardown", framework_id)
+    cluster.ok("cancel", framework_id)
 
 
 def test_nothing_runs_twice_when_the_agent_is_killed_in_the_middle_of_a_large_run(

@@ -94,7 +94,7 @@ def test_a_failing_command_is_a_problem_in_its_own_words_without_the_token(bare:
     assert "no power for slot 0 (exit status 3)" in status
     assert "join TOKEN --ephemeral" in status
     assert "failing" in bare.ok("pool", "show", "spot")
-    assert [row["tasks"] for row in bare.json("demand")] == [1]
+    assert [row["tasks"] for row in bare.json("pool", "demand")] == [1]
 
     bare.ok("pool", "remove", "spot")
     until(lambda: not bare.json("pool", "list"), "the pool is gone")

@@ -1,17 +1,26 @@
-"""Runs one command line. Errors are converted here to a one-line message and an exit status."""
+"""The Typer application: builds the tree of commands, and runs one command line.
+
+Each command is imported and built at its first use, and only once. Errors become one line and an exit status here.
+"""
 
 from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import cache, partial
+from typing import Annotated, Any
 
 import typer
+from typer._click.shell_completion import CompletionItem
+from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import TyperException
 
 from ..resident.front import OFF_VARIABLE
-from .command_tree import command_tree
+from ..terminal.signatures import Command
+from .commands import COMMANDS, command_of
 from .exit_status import Exit, exit_on_error
-from .options import COMPLETE_VARIABLE
+from .options import COMPLETE_VARIABLE, HAS_DASHES, Group, with_connection_options
 from .output import fail
 
 CLIENT_VARIABLES = {
@@ -19,6 +28,120 @@ CLIENT_VARIABLES = {
     OFF_VARIABLE,
 }
 """The variables that options.py and the resident's front read."""
+
+
+class _LazyCommands(Mapping[str, Any]):
+    """Name -> command. Importing and building all commands takes ten times as long as running a short one."""
+
+    def __init__(self, names: Collection[str], build: Callable[[str], object]) -> None:
+        self._names = names
+        self._build = cache(build)
+
+    def __getitem__(self, name: str) -> Any:
+        if name not in self._names:
+            raise KeyError(name)
+        return self._build(name)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._names)
+
+    def __len__(self) -> int:
+        return len(self._names)
+
+
+class _Program(TyperGroup):
+    """`mesos-actor` itself. It lists its commands from their table, so that it need not build them."""
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        from .guidance.help_pages import write_overview
+
+        write_overview(ctx, formatter)
+
+    def shell_complete(self, ctx: Any, incomplete: str) -> list[CompletionItem]:
+        if incomplete.startswith("-"):
+            return super().shell_complete(ctx, incomplete)
+        names = (name for name in COMMANDS if name.startswith(incomplete))
+        return [CompletionItem(name, help=COMMANDS[name].summary) for name in names]
+
+
+class _Subcommands(TyperGroup):
+    """A `Group`, such as `service`."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        # Typer reports a missing subcommand as an error whose text is the help, and errors are printed on one line.
+        if not args and self.no_args_is_help and not ctx.resilient_parsing:
+            print(ctx.get_help(), file=sys.stderr)
+            ctx.exit(2)
+        return super().parse_args(ctx, args)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        if args[0] not in self.commands and not ctx.resilient_parsing:
+            ctx.fail(f"No such command {args[0]!r}; choose from {', '.join(self.commands)}")
+        return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        from .guidance.help_pages import write_subcommands
+
+        write_subcommands(self.commands, formatter)
+
+
+class _Leaf(TyperCommand):
+    """A command without subcommands."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        ctx.meta[HAS_DASHES] = "--" in args
+        return super().parse_args(ctx, args)
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        from .guidance.help_pages import write_parameters
+
+        write_parameters(ctx, formatter)
+
+
+@cache
+def command_tree() -> TyperGroup:
+    """Return the root of all commands."""
+    commands: Any = _LazyCommands(COMMANDS, _build_entry)
+    root = _build_leaf("mesos-actor", _root)
+    return _Program(
+        name=root.name,
+        commands=commands,
+        params=root.params,
+        callback=root.callback,
+        invoke_without_command=True,
+        context_settings={"help_option_names": ["-h", "--help"], "max_content_width": sys.maxsize},
+    )
+
+
+def _root(
+    version: Annotated[bool, typer.Option("--version", "-V", help="Print the version and exit.")] = False,
+) -> None:
+    if version:
+        from .guidance.about import print_version
+
+        print_version()
+        raise typer.Exit
+
+
+def _build_entry(name: str) -> object:
+    entry = COMMANDS[name]
+    command = command_of(entry)
+    if not isinstance(command, Group):
+        return _build_leaf(name, command, options_first=entry.options_first)
+
+    commands: Any = _LazyCommands(command.commands, lambda word: _build_leaf(word, command.commands[word]))
+    build_group = partial(_Subcommands, name=name, commands=commands, rich_markup_mode=None)
+    if isinstance(command.alone, str):
+        return build_group(help=command.alone, no_args_is_help=True)
+    alone = _build_leaf(name, command.alone)
+    return build_group(help=alone.help, params=alone.params, callback=alone.callback, invoke_without_command=True)
+
+
+def _build_leaf(name: str, command: Command, *, options_first: bool = False) -> Any:
+    app = typer.Typer(add_completion=False, rich_markup_mode=None)
+    register = app.command(name, cls=_Leaf, context_settings={"allow_interspersed_args": not options_first})
+    register(with_connection_options(command))
+    return typer.main.get_command(app)
 
 
 def _check_environment() -> None:

@@ -20,7 +20,7 @@ def load() -> None:
     cli.import_msgspec()
 
     from ...transport import codec
-    from ..cli.command_tree import command_tree
+    from ..cli.app import command_tree
 
     for name in SERVED["mesos-actor"]:
         command_tree().commands.get(name)  # builds the command, and the tree keeps it
@@ -36,7 +36,6 @@ def _import_late_modules() -> None:
     """These are imported by the commands while they run."""
     from ...runtime import client, credentials, progress  # noqa: F401
     from ...runtime.channels import blocking, looped  # noqa: F401
-    from ..cli import app  # noqa: F401
     from ..cli.views import job_view, queue_view, why_view  # noqa: F401
 
 

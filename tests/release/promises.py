@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 from msgspec import inspect as kinds
 
-from mesos_actor.apps.cli.command_tree import command_tree
+from mesos_actor.apps.cli.app import command_tree
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.daemon import config
 from mesos_actor.features.calls import lane

@@ -9,7 +9,7 @@ from typing import Any
 
 import typer
 
-from mesos_actor.apps.cli.command_tree import command_tree
+from mesos_actor.apps.cli.app import command_tree
 from mesos_actor.apps.cli.commands import COMMANDS
 from mesos_actor.apps.cli.guidance.about import LISTS_ALL
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import typer
 
-from mesos_actor.apps.cli.command_tree import command_tree
+from mesos_actor.apps.cli.app import command_tree
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit
 
 from .source import NOTE

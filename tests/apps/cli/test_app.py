@@ -6,8 +6,7 @@ import re
 
 import pytest
 
-from mesos_actor.apps.cli.app import run
-from mesos_actor.apps.cli.command_tree import command_tree
+from mesos_actor.apps.cli.app import command_tree, run
 from mesos_actor.apps.cli.commands import COMMANDS
 from mesos_actor.apps.cli.guidance.help_pages import TASK_OPTION_GROUPS
 

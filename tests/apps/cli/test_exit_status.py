@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli.app import run
-from mesos_actor.apps.cli.command_tree import command_tree
+from mesos_actor.apps.cli.app import command_tree, run
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit, exit_of_error, exit_of_task
 from mesos_actor.protocol.errors import InvalidInput, NotFound, SecurityError, Unavailable
 from mesos_actor.transport.invitations import Token

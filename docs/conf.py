@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -24,12 +25,20 @@ SECTIONS = {
 }
 """The navigation: each section's folder, and patterns for its pages in their order."""
 
+sys.path.append(str(ROOT / "docs"))
+
 project = "mesos-actor"
-extensions = ["myst_parser"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "autodoc_lists"]
 root_doc = "README"
 include_patterns = PAGES
-exclude_patterns = ["docs/dev"]
 myst_heading_anchors = 4
+default_role = "code"
+add_module_names = False
+autoclass_content = "both"
+autodoc_member_order = "bysource"
+autodoc_preserve_defaults = True
+maximum_signature_line_length = 88
+toc_object_entries_show_parents = "hide"
 html_theme = "furo"
 html_title = project
 html_show_copyright = False

@@ -11,7 +11,7 @@ from .ownership import LOCAL, TRUSTED
 
 
 class Sender(Enum):
-    """Who may send a message, as its handler declares it. docs/dev/messages.md lists it for each message."""
+    """Who may send a message, as its handler declares it."""
 
     ANYBODY = "anybody who may connect; what is asked for is judged by its principal"
     PORT = "a port, or another actor, of the same process"

@@ -1,21 +1,18 @@
 """The index of all message classes (`MESSAGES`) and record classes (`RECORDS`).
 
-The codec, the documentation and the round-trip test use this index, so every declared class is encoded, documented and
-tested. It is made at its first use: a short command needs few messages, and declaring all takes a tenth of its time.
+The codec and the round-trip test use this index, so every declared class is encoded and tested. The index is made at
+its first use: a short command needs few messages, and declaring all takes a tenth of its time.
 """
 
 from __future__ import annotations
 
-from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from .base import Message, Record, Value
 
-__all__ = ["MESSAGES", "MODULES", "RECORDS", "Message", "Record", "Value", "message_class"]
+__all__ = ["MESSAGES", "RECORDS", "Message", "Record", "Value", "message_class"]
 
 if TYPE_CHECKING:
-    MODULES: tuple[ModuleType, ...]
-    """The modules that declare them, in the order of docs/dev/messages.md."""
     MESSAGES: dict[str, type[Message]]
     """Every message class by its tag."""
     RECORDS: dict[str, type[Record]]
@@ -34,7 +31,7 @@ def message_class(tag: str) -> type[Message]:
 
 
 def __getattr__(name: str) -> Any:
-    if name not in ("MODULES", "MESSAGES", "RECORDS"):
+    if name not in ("MESSAGES", "RECORDS"):
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from . import (
         access,
@@ -67,8 +64,6 @@ def __getattr__(name: str) -> Any:
         *(events, operations, watching, history, jobs, lane, records, http, exec_sessions, reload, health),
         *(values.tasks, values.commands, values.containers, values.statuses, values.offers),
     )
-    if name == "MODULES":
-        return modules
     root = Message if name == "MESSAGES" else Record
     globals()[name] = {
         tag: cls

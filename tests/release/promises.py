@@ -44,7 +44,8 @@ from mesos_actor.raft.segment import EntryRecord, Header, VoteRecord
 from mesos_actor.raft.snapshot import Snapshot
 from mesos_actor.raft.state_machine import Image, Proposal
 from mesos_actor.transport.invitations import Token
-from scripts.generate.pages import job_files, python_api
+from scripts.generate.pages import job_files
+from tests import python_api
 from tests.damage.specimens import SPECIMENS
 
 FROZEN = Path(__file__).with_name(".frozen")
@@ -182,7 +183,7 @@ def parameters(owner: str, function: Callable[..., object]) -> Iterator[Member]:
 
 def python_names() -> Iterator[Member]:
     """What docs/reference/python-api.md lists."""
-    for package in python_api.SUBJECTS:
+    for package in python_api.PACKAGES:
         for name in package.__all__:
             owner = f"{package.__name__}.{name}"
             entry = python_api.entry(package, name)

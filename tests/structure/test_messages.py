@@ -2,21 +2,34 @@
 
 from __future__ import annotations
 
-import runpy
-from pathlib import Path
+import importlib
+import re
+from collections.abc import Iterator
+from types import ModuleType
 from typing import get_args
 
 import pytest
 
+from mesos_actor.actors import agent, executor, master
 from mesos_actor.actors.composition import marked
+from mesos_actor.actors.framework_parts import driver
 from mesos_actor.actors.leader_term import PARTS
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
+from mesos_actor.features.history.accountant import Accountant
+from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
+from mesos_actor.features.jobs.hosting.runner import SchedulerRunner
+from mesos_actor.features.mesos_api import gateway, http_agent
+from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework
+from mesos_actor.features.results.saver import Saver
+from mesos_actor.features.results.workdirs import WorkdirRelay
+from mesos_actor.features.slurm.mailer import Mailer
 from mesos_actor.protocol.access import ORDER_RIGHTS
 from mesos_actor.protocol.messages import MESSAGES, RECORDS
 from mesos_actor.protocol.messages.base import Message, Record
 from mesos_actor.protocol.messages.clients import Order
-from mesos_actor.protocol.messages.registry import RECORD_KINDS
+from mesos_actor.protocol.messages.registry import RECORD_KINDS, Command
 from mesos_actor.protocol.senders import Sender
+from tests.structure.sources import ROOT
 
 ALL: list[type[Message] | type[Record]] = [*MESSAGES.values(), *RECORDS.values()]
 
@@ -32,11 +45,29 @@ def test_no_name_is_used_twice() -> None:
     assert len(ALL) == len({cls.__name__ for cls in ALL})
 
 
+def _port_modules() -> Iterator[ModuleType]:
+    for folder in (ROOT / "mesos_actor").iterdir():
+        for path in folder.rglob("*.py"):
+            if re.search(r"^ACCEPTS\b", path.read_text(), re.MULTILINE):
+                yield importlib.import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))
+
+
 def test_it_is_declared_who_may_send_each_message() -> None:
     """A handler that names no sender, or a message that nobody takes, would be a hole that nobody sees."""
-    receivers = runpy.run_path(str(Path(__file__).resolve().parents[2] / "scripts/generate/reference"))["receivers"]()
+    master_parts = (master.Master, *PARTS, *MASTER_EXTENSIONS, Mailer)
+    agent_parts = (agent.Agent, *agent.PARTS, *http_agent.PARTS, Accountant, Saver, WorkdirRelay)
+    framework_parts = (driver.FrameworkActor, *driver.PARTS, executor.ExecutorActor, SchedulerRunner, HostedScheduler)
+    gateway_parts = (gateway.MasterGateway, *gateway.PARTS, HttpFramework)
 
-    assert set(MESSAGES) - set(receivers) == set()
+    senders = dict.fromkeys(get_args(Command), Sender.PORT)  # these reach the registry inside Propose
+    for part in (*master_parts, *agent_parts, *framework_parts, *gateway_parts):
+        for _, method in marked(part):
+            for kind in getattr(method, "__handles__", ()):
+                senders[kind] = method.__sender__
+    for port in _port_modules():
+        senders.update(port.ACCEPTS)
+
+    assert [name for name, kind in MESSAGES.items() if not isinstance(senders.get(kind), Sender)] == []
 
 
 def test_a_new_leader_takes_in_every_kind_of_record() -> None:

@@ -13,7 +13,8 @@ from types import ModuleType
 
 import pytest
 
-from scripts.generate.pages.python_api import SECTION, SUBJECTS, entry, undescribed
+from docs.autodoc_lists import NAME_LIST, names_in
+from tests.python_api import PACKAGES, SECTION, entry, undescribed
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -35,10 +36,11 @@ def test_every_path_in_the_guide_for_contributors_exists() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("package", SUBJECTS, ids=lambda package: package.__name__)
+@pytest.mark.parametrize("package", PACKAGES, ids=lambda package: package.__name__)
 def test_every_public_name_and_method_is_listed_once_and_has_a_text(package: ModuleType) -> None:
-    listed = " ".join(SUBJECTS[package].values()).split()
-    assert sorted(listed) == sorted(package.__all__), "list it in scripts/generate/pages/python_api.py"
+    lists = NAME_LIST.finditer((ROOT / "docs/reference/python-api.md").read_text())
+    listed = [name for found in lists if found["package"] == package.__name__ for name in names_in(found)]
+    assert sorted(listed) == sorted(package.__all__), "list it in docs/reference/python-api.md"
 
     entries = [entry(package, name) for name in listed]
 
@@ -46,7 +48,7 @@ def test_every_public_name_and_method_is_listed_once_and_has_a_text(package: Mod
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("package", SUBJECTS, ids=lambda package: package.__name__)
+@pytest.mark.parametrize("package", PACKAGES, ids=lambda package: package.__name__)
 def test_every_field_and_parameter_is_described_and_every_function_has_an_example(package: ModuleType) -> None:
     missing = []
     for name in package.__all__:

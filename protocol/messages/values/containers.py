@@ -107,7 +107,7 @@ class RLimit(Value, frozen=True):
     RLimitInfo.RLimit)"""
 
     kind: str
-    """A getrlimit(2) name in lower case, without RLIMIT_; see validation/rlimits.py."""
+    """A getrlimit(2) name in lower case, without `RLIMIT_`; see validation/rlimits.py."""
     soft: int
     """In the kind's own unit; UNLIMITED: none."""
     hard: int

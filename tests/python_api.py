@@ -1,4 +1,4 @@
-"""docs/reference/python-api.md: the public names of `mesos_actor` and `mesos_actor.testing`, from their source."""
+"""Reads the public names from their source, for the checks of their docstrings and of their compatibility."""
 
 from __future__ import annotations
 
@@ -8,60 +8,16 @@ import importlib
 import inspect
 import re
 import sys
-import textwrap
-from collections.abc import Iterator
 from concurrent import futures
 from types import ModuleType
 from typing import Any, NamedTuple
 
 import mesos_actor
+from docs.autodoc_lists import DRIVERS, GIVEN
 from mesos_actor import testing
+from scripts.generate.pages.source import Field, assignments, fields_of, tree
 
-from .source import NOTE, Field, assignments, fields_of, table, tree
-
-SUBJECTS = {
-    mesos_actor: {
-        "Calling functions": "ClusterExecutor WorkerLost",
-        "Running commands": (
-            "Commands CommandHandle CommandResult CommandState CommandLocation CommandFailed DetachedCommands"
-        ),
-        "Actors": "Actor Cluster InProcessCluster BaseCluster Ref Answer Group ActorInfo DeadLetter ActorError "
-        "SpawnOptions ActorCrashed NotDelivered OutcomeUnknown Rejected",
-        "Writing schedulers": "Framework run running Session command_task Offer Demand Launch KnownTask Placement "
-        "site_of Instruction OperationResult FrameworkActor",
-        "Writing executors": "Executor run_executor executor_task ExecutorInfo ExecutorActor",
-        "Describing tasks": "Task Command Uri ContainerSpec Volume GroupVolume PortMapping Check Discovery "
-        "NamedPort TaskLimits HugePages RLimit OutputLimit UNLIMITED",
-        "States of tasks": "Status TaskState is_terminal is_lost Reason Source CheckStatus Statistics",
-        "Resources and volumes": "Resources Resource Attributes ResourceOperation reserve unreserve create_volume "
-        "resize_volume destroy_volume VolumeMount mount_of",
-        "Errors": "MesosActorError InvalidInput ConfigError Unavailable LocalError PeerError",
-        "Ids and the version": "TaskId FrameworkId AgentId ExecutorId OfferId Role __version__",
-    },
-    testing: {
-        "Test clusters": "cluster SimCluster SimFramework SimProgram SimAgent SimMaster Run run_of LocalCluster",
-        "Faults in tests": "Faults Plan SeededPlan Chances faults Key Fate NORMAL",
-        "Invariants": "ClusterInvariant Watch Invariant InvariantViolation NotReached ActorFailed NondeterminismError",
-        "Promises": "BrokenPromise Breach",
-        "Random tests": "Trial Shape Machine draw_trial play workload workloads fault_plans ClusterMachine "
-        "SIM_SETTINGS",
-        "The simulated world": "World Host Event WorldSettings NetworkSettings NodeSettings Timing MemoryLog "
-        "MemoryStore SECOND_US START_US",
-    },
-}
-DRIVERS = ("FrameworkActor", "ExecutorActor")
-"""Their methods are called by the runtime alone, and are not listed."""
-GIVEN = (
-    "CommandHandle",
-    "Group",
-    "Host",
-    "Ref",
-    "SimAgent",
-    "SimFramework",
-    "SimMaster",
-    "SimProgram",
-)
-"""Users get these from methods, so their constructors are not shown."""
+PACKAGES = (mesos_actor, testing)
 SECTION = re.compile(r"^(Examples?|Args|Returns|Yields|Raises):\n((?:    .*\n?|\n)+)", re.MULTILINE)
 """A section of a docstring in Google's style: its title, and its indented lines."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -160,7 +116,7 @@ def entry(package: ModuleType, name: str) -> Entry:
     if inspect.ismodule(value):
         return _module(name, value)
     if inspect.isclass(value):
-        return _class(name, value, {id(getattr(one, other)) for one in SUBJECTS for other in one.__all__})
+        return _class(name, value, {id(getattr(one, other)) for one in PACKAGES for other in one.__all__})
     if inspect.isfunction(value):
         node = _functions(tree(sys.modules[value.__module__]).body)[name]
         return Entry(name, _signature(node, name), ast.get_docstring(node) or "")
@@ -168,7 +124,7 @@ def entry(package: ModuleType, name: str) -> Entry:
 
 
 def parameters(described: Entry) -> list[str]:
-    """The names of the parameters that the page shows for a function, a method or a constructor."""
+    """The names of the public parameters of a function, a method or a constructor."""
     signature = described.declaration.splitlines()[-1].removeprefix("async ")
     if not re.match(r"\w+\(", signature):
         return []
@@ -183,72 +139,3 @@ def undescribed(described: Entry) -> list[str]:
     listed = re.findall(r"^    \**(\w+):", described.text, re.MULTILINE)
     as_code = re.findall(r"\w+", " ".join(re.findall(r"`([^`]+)`", described.text)))
     return [name for name in parameters(described) if name not in (*listed, *as_code)]
-
-
-def _markdown(docstring: str) -> Iterator[str]:
-    start = 0
-    for section in SECTION.finditer(docstring):
-        yield from _prose(docstring[start : section.start()])
-        yield _docstring_section(section[1], textwrap.dedent(section[2]).strip())
-        start = section.end()
-    yield from _prose(docstring[start:])
-
-
-def _docstring_section(title: str, body: str) -> str:
-    if title.startswith("Example"):
-        return f"```python\n{body}\n```"
-    if title in ("Returns", "Yields"):
-        return f"{title}: {' '.join(body.split())}"
-
-    rows = []
-    for item in re.split(r"\n(?=\S)", body):
-        name, _, text = item.partition(":")
-        rows.append((f"`{name}`", " ".join(text.split())))
-    headings = ("argument", "meaning") if title == "Args" else ("raises", "when")
-    return "\n".join(table(headings, *rows)).strip()
-
-
-def _prose(docstring: str) -> Iterator[str]:
-    """Indented lines of a docstring are code, or a table made of blanks."""
-    for block in re.split(r"\n\n(?=\S)|\n\n(?= )(?<=[.:]\n\n)", docstring.rstrip()):
-        if block.startswith(" ") or re.search(r"\S {3,}\S", block):
-            yield f"```text\n{textwrap.dedent(block)}\n```"
-        elif block:
-            yield block
-
-
-def _wrapped(declaration: str) -> str:
-    """Break long signatures between their parameters."""
-    lines = (
-        re.sub(r"(?<!,) |, (?![\w*]+[:,)]|\*)", lambda found: found[0].replace(" ", "\0"), line)
-        for line in declaration.split("\n")
-    )
-    return "\n".join(
-        textwrap.fill(line, 88, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False)
-        for line in lines
-    ).replace("\0", " ")
-
-
-def _section(one: Entry) -> Iterator[str]:
-    yield f"### `{one.name}`"
-    yield f"```python\n{_wrapped(one.declaration)}\n```"
-    yield from _markdown(one.text)
-    if one.fields:
-        rows = [(f"`{f.name}{f.type and ': '}{f.type}{f.default and ' = '}{f.default}`", f.text) for f in one.fields]
-        yield "\n".join(table(("attribute", "meaning"), *rows)).strip()
-    for member in one.members:
-        name, rest = re.match(r"((?:async )?\w+)(.*)", member.declaration).groups()  # type: ignore[union-attr]
-        yield f"- **`{name}`**`{rest}`\n\n" + textwrap.indent("\n\n".join(_markdown(member.text)), "  ")
-
-
-def page() -> str:
-    blocks = [
-        NOTE.strip(),
-        "# Python API",
-        "Every public name. Import it from `mesos_actor`, unless its section says otherwise.",
-    ]
-    for package, subjects in SUBJECTS.items():
-        for subject, names in subjects.items():
-            blocks += [f"## {subject}", *([f"From `{package.__name__}`."] if package is testing else [])]
-            blocks += (block for name in names.split() for block in _section(entry(package, name)))
-    return "\n\n".join(blocks) + "\n"

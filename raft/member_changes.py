@@ -15,7 +15,7 @@ from ..protocol.errors import InvalidInput
 from ..protocol.ids import OperationId, Term
 from ..protocol.messages.base import Message
 from ..protocol.messages.raft import CHANGING, MAX_REPLICAS, UNCHANGED, WAITING, Origin
-from ..protocol.messages.registry import FIRST_VERSION, ChangeMembers
+from ..protocol.messages.registry import BASE_VERSION, ChangeMembers
 from .log import ALONE, Journal
 from .membership import Membership
 from .progress import EncodedSnapshot, FollowerProgress
@@ -169,8 +169,6 @@ class MemberChanges:
             raise InvalidInput(f"a cluster has at most {MAX_REPLICAS} masters; remove one first")
         if replication.replacing:
             raise InvalidInput(f"the disk of {replication.replacing} is being replaced; wait for that, or stop it")
-        if not replica.members.may_read(after, FIRST_VERSION[ChangeMembers]):
-            raise InvalidInput("this needs this release on every master; upgrade them, and unset max_registry_version")
         self._change = _Change(name, replication.round + 1, replica.now_s, replica.now_s, self.begin_copy_check())
         replication.broadcast()
 
@@ -259,7 +257,6 @@ class MemberChanges:
         replica = self._replica
         self._change = None
         command = ChangeMembers(tuple(sorted(disks.items())), replica.now_us)
-        version = FIRST_VERSION[ChangeMembers]
         replica.submit(
-            encode_proposal(Proposal(OperationId("members"), Term(replica.engine.term), command, version=version))
+            encode_proposal(Proposal(OperationId("members"), Term(replica.engine.term), command, version=BASE_VERSION))
         )

@@ -31,6 +31,7 @@ import msgspec
 from ..protocol.errors import StorageError
 from ..protocol.ids import ClusterId, Term
 from ..protocol.messages.raft import Hello, Origin
+from ..protocol.messages.registry import BASE_VERSION
 from .log import ALONE, Identity
 from .state_machine import FORMAT_VERSION, NamedDisks, RegistryStateMachine, disks_named_in
 
@@ -260,16 +261,12 @@ class Membership:
         if peer in self.others:
             self._versions[peer] = origin.version
 
-    def may_read(self, names: list[str], version: int) -> bool:
-        """Whether neither this master nor any of `names` is known to lack `version`."""
-        return min(self._versions.get(name, self.max_version) for name in names) >= version <= self.max_version
-
     @property
     def version(self) -> int:
         """The format version to write as leader: the newest that every master can read. A master that has sent nothing
-        since this process started may run any release."""
-        known = min((self._versions.get(name, 1) for name in self.others), default=self.max_version)
-        return max(self.machine.state.version, min(known, self.max_version))
+        since this process started may be held at the previous release's version."""
+        known = min((self._versions.get(name, BASE_VERSION) for name in self.others), default=self.max_version)
+        return max(BASE_VERSION, self.machine.state.version, min(known, self.max_version))
 
     # -- Hello messages -----------------------------------------------------------------------------------------------
 

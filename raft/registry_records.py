@@ -45,12 +45,10 @@ from ..protocol.validation.access import make_teams
 from .accounts import Accounts, RegistryUsage, size_of
 
 VERSION = 8
-"""The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer
-may change anything, and ids are sequential. 2: clients may change only their own records, framework ids are
-unguessable, and each principal's frameworks are limited. 3: cordons, maintenance, jobs and the event journal. 4
-and 5: see docs/internals/registry.md. 6: a job may reserve numbers, and small passed variables count less. 7: past use,
-dormant jobs; batches and passed variables have limits of their own. 8: files of teams, `:own`, limits for each user,
-HTTP secrets, keys that expire."""
+"""The version of the rules for applying commands; all masters apply a command with the same version.
+
+The rules below BASE_VERSION serve only to replay a log of 0.4.0, which began at version 1 again after each restore.
+Other rules would give the jobs in such a log other ids."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, the longest unreachable one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000

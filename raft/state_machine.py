@@ -116,10 +116,15 @@ _VERSIONS = msgspec.msgpack.Decoder(msgspec.defstruct("Versioned", [("version", 
 
 def proposal_of(message: Propose, readable_version: int) -> Proposal:
     """The log entry for `message`, if every master can read `readable_version`."""
-    audit = message.audit if message.audit and needed_version(message.audit) <= readable_version else None
-    version = min(readable_version, max(needed_version(message.command), needed_version(audit) if audit else 1))
+    version = min(readable_version, needed_version(message.command))
     return Proposal(
-        message.operation_id, message.term, message.command, message.request_id, version, message.principal, audit
+        message.operation_id,
+        message.term,
+        message.command,
+        message.request_id,
+        version,
+        message.principal,
+        message.audit,
     )
 
 

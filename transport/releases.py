@@ -6,10 +6,6 @@
 3. The listener answers each message on such a connection with `Refused`, which the peer shows to its user or logs.
 4. A process inside a task is not refused, because a task outlives an upgrade of its host, and so does the code that the
    task has loaded.
-
-Release 0.3.0 names no release, and its listener knows none of these rules. That listener cannot read the first frame,
-and so ends the connection at the second frame, with the notice `UNNAMED_LISTENER`. The dialling process then says the
-sentence itself.
 """
 
 from __future__ import annotations
@@ -26,10 +22,6 @@ from .codec import Batch, Frame, Unreadable
 
 OTHER_RELEASE = "other-release"
 """The reason of the refusal."""
-UNNAMED_RELEASE = "0.3.0"
-"""The release of a peer that names none."""
-UNNAMED_LISTENER = "not-first"
-"""The notice with which a listener of that release ends our connection. Later releases never send this notice."""
 MAX_RELEASE_CHARS = 40
 MAX_ANSWERS = 16
 """So many messages of one frame are answered. One answer is enough to tell the peer."""
@@ -38,7 +30,7 @@ MAX_ANSWERS = 16
 def release_of(version: int | str) -> str:
     """Return the release of a dialling peer, given the `version` of its first frame."""
     if isinstance(version, int):
-        return UNNAMED_RELEASE
+        return "an unknown release"
     return "".join(filter(str.isprintable, version[:MAX_RELEASE_CHARS]))
 
 

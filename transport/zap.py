@@ -218,7 +218,7 @@ def read_user_id(user_id: str) -> tuple[Principal, bytes]:
 def _stamp(directory: Path) -> int:
     """Changes with every key file that is added, removed, replaced or edited in place."""
     try:
-        suffixes = (".pub", AGENT_SUFFIX, ".http", ".sasl")
+        suffixes = (".pub", AGENT_SUFFIX)
         entries = [entry for entry in os.scandir(directory) if entry.name.endswith(suffixes)]
         # A broken link must not hide the changes of other files.
         files = [(entry.name, entry.stat(follow_symlinks=os.path.exists(entry))) for entry in entries]  # noqa: PTH110

@@ -81,8 +81,6 @@ SEARCH_PAUSES_S = (0, 1, 2)
 """The pauses before each search for another route to a peer that takes no connection."""
 _REKEY_RETRY_S = 1.0
 _CLAIMS_APART_S = 120.0
-_OLD_LISTENER_S = 5.0
-"""A client answers for a listener of release 0.3.0 for so long. Then it dials again, to notice an upgrade."""
 _PROBE_AFTER_US = 100_000  # by then ZeroMQ knows whether the connection of a first frame is still open
 
 
@@ -143,8 +141,6 @@ class ZmqTransport:
         self._dialled: dict[Node, PeerLink] = {}
         self._first_dialled = Node("")
         self._dirty: list[PeerLink] = []
-        #: In a client: the listeners of release 0.3.0, each with the sentence that says so.
-        self._old_listeners: dict[Node, str] = {}
         #: Connections on which no frame was sent yet; see `_sweep`.
         self._unprobed: list[Connection] = []
         self._sweep_timer: asyncio.TimerHandle | None = None
@@ -297,10 +293,6 @@ class ZmqTransport:
             self._state.count("dropped.closed", to=to)
             return
         node, _, actor = to.rpartition("/")
-        if node in self._old_listeners:
-            refusal = releases.answer_to(message, releases.refusal_of(self.node, self._old_listeners[Node(node)]))
-            self._loop.call_soon(self._deliver_local, sender, to, cause, refusal)
-            return
         link = self._links.get(Node(node)) or self._open(Node(node))
         if link is None:
             if node in ("", self.node):
@@ -385,20 +377,9 @@ class ZmqTransport:
             pause_s = self._loop.time() - self._last_claimed_s
             self._last_claimed_s = self._loop.time()
             self.claimed_s = self.claimed_s + pause_s if pause_s < _CLAIMS_APART_S else 0.0
-        if reason == f"peer:{releases.UNNAMED_LISTENER}":
-            self._note_old_listener(link.node)
-        elif reason not in _ORDINARY_ENDS:
+        if reason not in _ORDINARY_ENDS:
             self._state.count("link_ended", node=link.node, reason=reason)
         self._receiver.report_link_lost(link.node, link.account)
-
-    def _note_old_listener(self, node: Node) -> None:
-        """A daemon logs that `node` runs release 0.3.0. A client gives the answers that `node` cannot give."""
-        text = releases.describe_mismatch(node, releases.UNNAMED_RELEASE, self.node, __version__)
-        if self._state.listener is not None:
-            self._state.count(f"refused.{releases.OTHER_RELEASE}", node=node, text=text)
-            return
-        self._old_listeners[node] = text
-        self._loop.call_later(_OLD_LISTENER_S, self._old_listeners.pop, node, None)
 
     def _close_dialled(self, link: PeerLink, linger_ms: int) -> None:
         self._dialled.pop(link.node, None)

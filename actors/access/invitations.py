@@ -33,10 +33,6 @@ from .job_keys import JobKeys
 from .logins import Logins
 
 NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rotate the cluster's key, and try again"
-FILES_STILL_COUNT = (
-    "the upgrade is not finished (see max_registry_version), so a secret in another master's files works again once "
-    "that master leads; delete this user's authorized/NAME.http and NAME.sasl on every master"
-)
 
 
 class Invitations(TermPart):
@@ -155,7 +151,6 @@ class Invitations(TermPart):
 
     @handles(RevokeKeys, sender=Sender.OPERATOR)
     def on_revoke_keys(self, ctx: Context, sender: Address, message: RevokeKeys) -> None:
-        self.logins.finish_takeover(ctx)
         for public, user in self.table.files.authorized.items():
             if key_id(public.decode()) == message.name and not user.startswith(AGENT_PRINCIPAL):
                 self._propose(ctx, sender, message, BanKey(public.decode(), user))
@@ -173,8 +168,4 @@ class Invitations(TermPart):
     def revoked(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         self._apply(committed)
         self.logins.publish(ctx)
-        caveat = b"" if self.table.has_taken_files else FILES_STILL_COUNT.encode()
-        for request in operation.requests:
-            assert isinstance(request.message, RevokeKeys)
-            if request.message.operation_id:
-                ctx.send(request.sender, OperationResult(request.message.operation_id, ok=True, data=caveat))
+        self.registry.answer_done(ctx, operation)

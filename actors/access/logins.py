@@ -81,8 +81,8 @@ class Logins(TermPart):
         self.table.put_secret(record)
 
     @recovers(SecretFilesRecord)
-    def recover_takeover(self, _ctx: Context, record: SecretFilesRecord) -> None:
-        self.table.put_secret(record)
+    def skip_secret_files(self, _ctx: Context, _record: SecretFilesRecord) -> None:
+        """Only a leader of 0.4.0 needs this record, after an operator has gone back to that release."""
 
     def publish(self, ctx: Context) -> None:
         """Tell the agents and the gateways, and plan the next expiry. Call it after each change of the table."""
@@ -95,8 +95,6 @@ class Logins(TermPart):
             self._published = secrets
             self.cluster.changes.note(("master",))
 
-        if self.table.secrets_in_files:
-            self.timers.arm(ctx, "secret-files", 0)
         if ends_us := self._ends_us():
             self.timers.reset(ctx, "key-expiry", max(0, min(ends_us.values()) - ctx.now_us))
 
@@ -130,7 +128,7 @@ class Logins(TermPart):
             # During a rotation both keys have one principal, so the sender may hold only the previous key.
             record = msgspec.structs.replace(record, cluster_key_id=key_ids[-1])
         link = message.link if isinstance(message, SignIn) else ""
-        command = AddHttpSecrets(self._from_files(ctx), record, link)
+        command = AddHttpSecrets((), record, link)
         # Without the id, a delayed duplicate could bring back what was spent or revoked.
         request_id = f"{ctx.principal} {secret.kind} {record.key_id}"
         self.registry.propose(ctx, (ctx.principal, message), command, request_of(ctx, sender, message), request_id)
@@ -140,26 +138,10 @@ class Logins(TermPart):
         keys = self.cluster.secrets.keys()
         return [hashlib.blake2b(digest_size=8, key=key, person=b"session").hexdigest() for key in keys]
 
-    def _from_files(self, ctx: Context) -> tuple[HttpSecretRecord, ...]:
-        secrets = self.table.secrets_in_files
-        return tuple(HttpSecretRecord(key_id(secret.digest), secret, "", ctx.now_us) for secret in secrets)
-
-    @timer("secret-files")
-    def take_over_files(self, ctx: Context, _rest: str) -> None:
-        """The registry refuses this for as long as the operator keeps the way back to the previous release open."""
-        if records := self._from_files(ctx):
-            self.registry.propose(ctx, "secret-files", AddHttpSecrets(records))
-            self.timers.arm(ctx, "secret-files", RETRY_US)
-
-    def finish_takeover(self, ctx: Context) -> None:
-        """Call this before a revocation. Otherwise a later leader would take over its files, with a revoked secret."""
-        if not self.table.has_taken_files:
-            self.registry.propose(ctx, "secret-files", AddHttpSecrets(self._from_files(ctx)))
-
     @after_commit(AddHttpSecrets)
     def added(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         for record in committed.records:
-            if isinstance(record, HttpSecretRecord | SecretFilesRecord):
+            if isinstance(record, HttpSecretRecord):
                 self.table.put_secret(record)
         self.publish(ctx)
 

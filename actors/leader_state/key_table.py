@@ -13,7 +13,7 @@ from ...protocol.ids import Principal, Term
 from ...protocol.keys import key_id
 from ...protocol.messages.access import HttpSecret, PublishedKeys
 from ...protocol.messages.agents import UpdateKeys
-from ...protocol.messages.registry import HttpSecretRecord, InvitationRecord, KeyRecord, SecretFilesRecord
+from ...protocol.messages.registry import HttpSecretRecord, InvitationRecord, KeyRecord
 from ...protocol.ownership import AGENT_PRINCIPAL, BANNED, TRUSTED
 
 
@@ -22,8 +22,6 @@ class KeyFiles(NamedTuple):
 
     published: PublishedKeys = PublishedKeys()
     authorized: Mapping[bytes, Principal] = {}
-    http_secrets: tuple[HttpSecret, ...] = ()
-    """Those in the files of 0.3.0."""
 
 
 class KeyTable:
@@ -36,8 +34,6 @@ class KeyTable:
         """The keys of gone agents, also before the registry has retired them. They register no agent."""
         self.files = KeyFiles()
         self.secrets: dict[str, HttpSecretRecord] = {}
-        self.has_taken_files = False
-        """Whether the registry has replaced the secrets in all masters' files."""
         self._banned: set[str] = set()
 
     def put(self, record: KeyRecord | InvitationRecord) -> None:
@@ -50,11 +46,8 @@ class KeyTable:
         if record.user:
             self._changed()
 
-    def put_secret(self, record: HttpSecretRecord | SecretFilesRecord) -> None:
-        if isinstance(record, SecretFilesRecord):
-            self.has_taken_files = True
-        else:
-            self.secrets[record.key_id] = record
+    def put_secret(self, record: HttpSecretRecord) -> None:
+        self.secrets[record.key_id] = record
         self._changed()
 
     def ban(self, public: str) -> None:
@@ -78,14 +71,9 @@ class KeyTable:
         vars(self).pop("for_agents", None)
 
     @property
-    def secrets_in_files(self) -> tuple[HttpSecret, ...]:
-        """The secrets that the registry has yet to take over. They count meanwhile, so an upgrade locks nobody out."""
-        return () if self.has_taken_files else self.files.http_secrets
-
-    @property
     def http_secrets(self) -> tuple[HttpSecret, ...]:
         """What gateways must know."""
-        return (*self.secrets_in_files, *(self.secrets[name].secret for name in sorted(self.secrets)))
+        return tuple(self.secrets[name].secret for name in sorted(self.secrets))
 
     def key_holders(self) -> set[str]:
         """Return the principals that can connect as clients."""
@@ -135,13 +123,9 @@ class KeyTable:
         yield from self._secret_rows()
 
     def _secret_rows(self) -> Iterator[dict[str, Any]]:
-        def row_of(secret: HttpSecret) -> dict[str, Any]:
-            return {"key_id": key_id(secret.digest), "kind": secret.kind, "name": secret.user}
-
-        for secret in self.secrets_in_files:
-            yield row_of(secret) | {"invited_by": "", "source": "file"}
         for record in self.secrets.values():
-            row = row_of(record.secret) | {"invited_by": record.made_by, "source": "made", "since_us": record.since_us}
+            row: dict[str, Any] = {"key_id": record.key_id, "kind": record.secret.kind, "name": record.secret.user}
+            row |= {"invited_by": record.made_by, "source": "made", "since_us": record.since_us}
             if record.expires_us:
                 row["expires_us"] = record.expires_us
             yield row

@@ -4,7 +4,7 @@ A task may use an address for as long as it runs, also while the service is stop
 a stranger:
 
 - An agent hears of a port only when the registry has both, in the service's record. So the next leader keeps the port
-  too, even if it never hears from that agent. Until an upgrade from 0.3.0 is finished, only the leader's memory has it.
+  too, even if it never hears from that agent.
 - The scheduler core offers the ports in a record only to that service.
 - In each **round**, the leader asks the record's agents which of its ports they still know. An answer says nothing
   about what was told in the same round or later, and the agent ignores what arrives late from earlier rounds.
@@ -37,8 +37,6 @@ from .offers import Offers
 
 ROUND_US = 5 * SECOND_US
 """A port is freed a round after the last answer without it, which gives a proxy time to read its new file."""
-UPGRADE_RETRY_ROUNDS = 60
-"""Each refused write is a warning in the log, so a held registry is asked only rarely."""
 MAX_ADDRESSES = 20_000
 """The ports that are kept for one service, whose record must fit into a message."""
 
@@ -54,8 +52,6 @@ class _Service(msgspec.Struct):
     """What the registry has, whether or not the write that is under way succeeds."""
     is_changed: bool = False
     """Whether another write is needed."""
-    retry_round: int = 0
-    """When to repeat a write that the registry's version has refused."""
 
 
 class _Answer(NamedTuple):
@@ -159,7 +155,6 @@ class GivenPorts(TermPart):
         self._unsent = {}  # the agents would ignore these, and ask again anyway
         for owner, service in list(self._services.items()):
             self._free_unknown(ctx, owner, service)
-            service.is_changed |= service.retry_round == self._round
             self._write(ctx, owner)
 
             question = AskKnownPorts(self.term.number, self._round, owner, tuple(sorted(service.addresses)))
@@ -213,9 +208,7 @@ class GivenPorts(TermPart):
     @after_commit(SetGivenPorts)
     def written(self, ctx: Context, operation: Operation, _committed: Committed) -> None:
         assert isinstance(operation.command, SetGivenPorts)
-        self._note_stored(ctx, operation.command.record)
-
-    def _note_stored(self, ctx: Context, record: GivenPortsRecord) -> None:
+        record = operation.command.record
         service = self._services[record.owner]
         if not record.addresses and not service.is_changed:
             del self._services[record.owner]
@@ -228,15 +221,10 @@ class GivenPorts(TermPart):
             self._send_if_stored(ctx, agent_id, question)
 
     @after_refusal(SetGivenPorts)
-    def refused(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
+    def refused(self, _ctx: Context, operation: Operation, _refused: ProposalRefused) -> bool:
         """A later round tries again."""
         assert isinstance(operation.command, SetGivenPorts)
-        record = operation.command.record
-        if refused.reason == "invalid":  # the registry is held at an older version, perhaps for weeks
-            self._services[record.owner].retry_round = self._round + UPGRADE_RETRY_ROUNDS
-            self._note_stored(ctx, record)
-        else:
-            self._services[record.owner].is_changed = True
+        self._services[operation.command.record.owner].is_changed = True
         return True
 
 

@@ -21,7 +21,6 @@ from ...actors.metrics.series import Histogram
 from ...actors.scheduling import Allocation, SchedulerCore
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.gateway.metrics.metered_master import MeteredMaster
-from ...features.gateway.shell.credentials import read_secret_files
 from ...features.gateway.shell.port_sharing.relay_port import RelayPort
 from ...features.history.shell.database import FileDatabase
 from ...features.history.shell.port import HistoryPort, NoHistoryPort, Retention
@@ -218,8 +217,7 @@ class MasterAssembly:
         if keys is None or authenticator is None:
             return KeyFiles()
         published = PublishedKeys(published_text(keys).decode(), (keys.agents_secret or b"").decode())
-        secrets = () if keys.authorized is None else read_secret_files(keys.authorized)
-        return KeyFiles(published, authenticator.authorized, secrets)
+        return KeyFiles(published, authenticator.authorized)
 
     def _registry_port(self, reserve: Reserve) -> RegistryPort:
         is_alone = self._part.role == "both"

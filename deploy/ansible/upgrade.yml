@@ -14,21 +14,11 @@
   any_errors_fatal: true
   become: true
   gather_facts: false
-  vars:
-    mesos_actor_masters_are_stopped: true
   roles: [mesos_actor]
 
 # All at once: masters of two releases do not talk to each other, so the first one alone would find no majority.
 - name: Upgrade and start the masters
   hosts: mesos_actor_masters
-  become: true
-  gather_facts: false
-  roles: [mesos_actor]
-
-- name: Invite the agents that still have the cluster's key
-  hosts: mesos_actor_agents:!mesos_actor_masters
-  serial: [1, 25%]
-  any_errors_fatal: true
   become: true
   gather_facts: false
   roles: [mesos_actor]

@@ -66,7 +66,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     segment: int = 0
     """`LaunchContainer.segment`; applies only if it is routed."""
     public_ports: Ranges = ((1, MAX_PORT),)
-    """The ports that answer at every address, unless their mapping names one. In a record of 0.3.0, these are all."""
+    """The ports that answer at every address, unless their mapping names one."""
 
     @property
     def is_routed(self) -> bool:

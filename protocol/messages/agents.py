@@ -6,9 +6,6 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from ..upgrades import replaced_release as replaced_release  # for its effect, before any other module of ours
-
-# isort: split
 from ..ids import (
     AgentId,
     ClusterId,

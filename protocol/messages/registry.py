@@ -259,8 +259,7 @@ class HttpSecretRecord(Record, frozen=True):
 
 
 class SecretFilesRecord(Record, frozen=True):
-    """Key `secret-files`: the HTTP secrets that 0.3.0 kept in files have been taken over. No file is taken again, so
-    none can bring back a revoked secret."""
+    """Key `secret-files`: tells a leader of 0.4.0 to take no HTTP secrets from files. This release never does."""
 
 
 class ClientKeysRecord(Record, frozen=True):
@@ -388,7 +387,7 @@ class AdmitAgent(Message, frozen=True):
     key_id: str = ""
     """As in AgentRecord. Stored from version 7 on."""
     inherits_cordon: bool = False
-    """Whether it gets the cordon of another agent with its host name. False in the logs of earlier releases."""
+    """Whether it gets the cordon of another agent with its host name. False in entries that 0.4.0 has inherited."""
 
 
 class UpdateAgent(Message, frozen=True):
@@ -424,7 +423,7 @@ class ForgetAgents(Message, frozen=True):
     keys_until_us: int
     records_until_us: int
     retires_keys: bool = False
-    """Whether a revoked key stays in the registry as a retired one. False in the logs of release 0.3.0."""
+    """Whether a revoked key stays in the registry as a retired one. False in entries that 0.4.0 has inherited."""
 
 
 class AdmitFramework(Message, frozen=True):
@@ -652,7 +651,7 @@ class AddJobKey(Message, frozen=True):
 
 
 class AddHttpSecrets(Message, frozen=True):
-    """Takes over `from_files`, if this is the first such command, and then registers `new`."""
+    """Registers `new`. Only 0.4.0 wrote `from_files`, which are registered if this is the first such command."""
 
     from_files: tuple[HttpSecretRecord, ...]
     new: HttpSecretRecord | None = None
@@ -723,36 +722,10 @@ Command = (
     | SetPastUse
     | SetGivenPorts
 )
-FIRST_VERSION: dict[type[Message], int] = {
-    SetCordon: 3,
-    SetMaintenance: 3,
-    AppendEvents: 3,
-    CreateJob: 3,
-    AppendToJob: 3,
-    SetQuotas: 4,
-    SetAccess: 4,
-    SetSecret: 4,
-    AppendAudit: 4,
-    AddInvitation: 5,
-    RedeemInvitation: 5,
-    RemoveKeys: 5,
-    AddJobKey: 5,
-    AddHttpSecrets: 8,
-    ExpireKeys: 8,
-    BanKey: 8,
-    ChangeMembers: 5,
-    ForgetAgents: 7,
-    SetPastUse: 7,
-    SetJobWait: 7,
-    TransferJob: 7,
-    PutTimeLimit: 7,
-    PutPool: 7,
-    DropPool: 7,
-    SetPoolState: 7,
-    SetGivenPorts: 8,
-    SetTeams: 8,
-}
-"""The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
+BASE_VERSION = 8
+"""The previous release's version of the rules. Every master can read this version, so no leader writes an older one."""
+FIRST_VERSION: dict[type[Message], int] = {}
+"""The version that introduced each command since then. A leader refuses the command until all masters can read it."""
 NEW_WORK = (
     AdmitAgent,
     AdmitFramework,
@@ -777,7 +750,7 @@ class Propose(Message, frozen=True):
     """Commit `command` if `term` is still the leader's. `operation_id` makes retries harmless. `request_id` identifies
     the original request across masters, so it is applied once even if a copy reaches a later leader. The registry
     authorizes the change for `principal`: the requester, or `local` for the master itself. `audit` is the line of the
-    order that asks for the change. One log entry holds both, unless a master cannot read version 4."""
+    order that asks for the change. One log entry holds both."""
 
     operation_id: OperationId
     term: Term

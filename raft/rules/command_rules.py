@@ -7,11 +7,12 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from ...protocol.access import ORDER_RIGHTS, OWN_USER
+from ...protocol.access import ORDER_RIGHTS
 from ...protocol.ids import Principal, dns_name, id_number, qualified_name
 from ...protocol.keys import PAGE_KINDS
 from ...protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
 from ...protocol.messages.registry import (
+    BASE_VERSION,
     FIRST_VERSION,
     AddHttpSecrets,
     AddInvitation,
@@ -27,14 +28,12 @@ from ...protocol.messages.registry import (
     ForgetAgents,
     FrameworkRecord,
     KeyRecord,
-    MarkUnreachable,
     PutPool,
     RedeemInvitation,
     RemoveFramework,
     RemoveKeys,
     SetAccess,
     SetPoolState,
-    SetQuotas,
     SetSecret,
     SetTeams,
     TransferJob,
@@ -59,31 +58,15 @@ MAX_RETIRED_KEYS = 2_000
 
 def needed_version(command: Command) -> int:
     """The version to write the command with. Later versions only add commands: a downgrade works until one is used."""
-    if isinstance(command, MarkUnreachable) and command.volumes != ():
-        return 4
-    return max(2, _first_version(command))
-
-
-def _first_version(command: Command) -> int:
-    """The first version of the rules that can apply the command."""
-    version = FIRST_VERSION.get(type(command), 1)
-    if isinstance(command, AddInvitation) and command.key_valid_ms:
-        return FIRST_VERSION[ExpireKeys]
-    if isinstance(command, RemoveKeys) and command.spares_hosts:
-        return FIRST_VERSION[SetTeams]
     if isinstance(command, CreateJob):
-        return max(version, command.job.properties.registry_version)
-    if isinstance(command, SetQuotas) and any(quota.user_limits for quota in command.quotas):
-        return FIRST_VERSION[SetTeams]
-    if isinstance(command, SetAccess) and any(OWN_USER in rule.users for rule in command.rules):
-        return FIRST_VERSION[SetTeams]
-    return version
+        return max(BASE_VERSION, command.job.properties.registry_version)
+    return FIRST_VERSION.get(type(command), BASE_VERSION)
 
 
 def entry_error(command: Command, version: int, size_bytes: int) -> str | None:
     """Why the command must not enter a log whose readers know the rules up to `version`, or None."""
     kind = type(command).__name__
-    if _first_version(command) > version:
+    if needed_version(command) > version:
         return f"{kind} needs this release on every master: upgrade or start the others, and unset max_registry_version"
     if size_bytes > MAX_COMMAND_BYTES:
         return f"{kind} has {size_bytes} bytes; at most {MAX_COMMAND_BYTES} can be kept"

@@ -16,10 +16,8 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.containers import FileData, FileList, LaunchContainer, ListFiles, ReadFile
 from ...protocol.messages.registry import (
-    FIRST_VERSION,
     AccessRecord,
     AgentRecord,
-    AppendAudit,
     AuditRecord,
     Committed,
     DropPool,
@@ -224,8 +222,7 @@ class OrdersAreAuthorizedAndAudited(KnowsTheRules):
         if isinstance(message, Propose) and self.sim.is_master(event.host) and event.sender == "/master":
             if message.request_id or (message.principal != LOCAL and isinstance(message.command, ORDERED)):
                 master = next(master for master in self.sim.masters if master.name == event.host)
-                is_auditable = master.up and master.replica.members.version >= FIRST_VERSION[AppendAudit]
-                is_auditable = is_auditable and master.actor.settings.event_write_delay_ms > 0
+                is_auditable = master.up and master.actor.settings.event_write_delay_ms > 0
                 self._proposals.setdefault(message.operation_id, (message, master, is_auditable))
         elif isinstance(message, ProposalRefused):
             self._proposals.pop(message.operation_id, None)

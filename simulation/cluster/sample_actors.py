@@ -21,7 +21,7 @@ from .workload import UseActors
 PACE_US = SECOND_US // 2
 PATIENCE_S = 3_600.0
 """Longer than any trial, so that an order without an answer shows as a lack of progress."""
-PASSING_REFUSALS = ("needs this release on every master", "master takes nothing new", "master can keep nothing now")
+PASSING_REFUSALS = ("master takes nothing new", "master can keep nothing now")
 """A new cluster's leader has not heard from every master yet, or its disk is full."""
 
 

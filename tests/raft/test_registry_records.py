@@ -16,6 +16,7 @@ from mesos_actor.protocol.messages.hosts import Pool, PoolState
 from mesos_actor.protocol.messages.jobs import Job, JobWait, Progress
 from mesos_actor.protocol.messages.quotas import TimeLimit
 from mesos_actor.protocol.messages.registry import (
+    BASE_VERSION,
     AddHttpSecrets,
     AddInvitation,
     AddJobKey,
@@ -585,9 +586,13 @@ def test_the_journal_is_bounded_and_takes_no_event_twice() -> None:
     assert done(apply(s, AppendEvents("tasks", events[-9:]))).events == events[5:]
 
 
-def test_a_new_command_waits_until_every_master_can_read_it() -> None:
-    assert "upgrade" in str(entry_error(SetCordon(S0, None), 2, 10))
-    assert entry_error(SetCordon(S0, None), 3, 10) is entry_error(MarkGone(S0, 1), 1, 10) is None
+def test_a_new_command_waits_until_every_master_can_read_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mesos_actor.raft.rules.command_rules.FIRST_VERSION", {SetCordon: BASE_VERSION + 1})
+
+    assert "upgrade" in str(entry_error(SetCordon(S0, None), BASE_VERSION, 10))
+    assert (
+        entry_error(SetCordon(S0, None), BASE_VERSION + 1, 10) is entry_error(MarkGone(S0, 1), BASE_VERSION, 10) is None
+    )
 
 
 @pytest.mark.parametrize(("version", "numbers"), [(5, [0, 1, 2]), (6, [1, 4, 5])])

@@ -77,6 +77,7 @@ def test_job_files_and_settings_are_accepted() -> None:
             read(as_read(data))
     settings = load_config({}, {}, FROZEN / "settings.toml")
     assert (len(settings.masters), settings.master.offer_timeout_ms) == (3, 30_000)
+    assert "max_registry_version counts as 8" in settings.retirement_warnings()[0]
 
 
 def _struct(*fields: Any, **options: Any) -> Any:

@@ -33,7 +33,7 @@ from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, 
 from tests.cluster.real_cluster import LIMIT_S, until
 from tests.release.building import ROOT, UV, build, output_of
 
-BASE = "86cb0898"
+BASE = "33b780c3"
 """The previous release: its tag or commit."""
 PATIENCE_S = 4 * LIMIT_S
 SMALL = ("--cpus", "0.1", "--mem", "32", "--shell")

@@ -21,7 +21,7 @@ KEY_US = SECOND_US
 RECORD_US = 60 * SECOND_US
 """For this long the agent is listed as gone, for those who watch it leave."""
 REFUSED_US = 600 * SECOND_US
-"""The registry refuses until all masters are upgraded."""
+"""The pause after the registry has refused, since each refusal is a warning in the log."""
 
 
 class Removals(TermPart):

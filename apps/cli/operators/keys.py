@@ -32,7 +32,7 @@ from ..output import Column, fail, note, print_rows
 
 PROBES_AT_ONCE = 100
 MAX_LISTED = 20
-SUFFIXES = {"user": ".pub", "agent": AGENT_SUFFIX, "http": ".http", "sasl": ".sasl"}
+SUFFIXES = {"user": ".pub", "agent": AGENT_SUFFIX}
 
 
 def _state(row: Mapping[str, Any]) -> str:
@@ -210,7 +210,7 @@ def _ban(cluster: SecureConnection, row: Mapping[str, Any]) -> bool:
         return False
     try:
         cluster.order(RevokeKeys(new_id(), row["key_id"]))
-    except InvalidInput as error:  # as during an upgrade
+    except InvalidInput as error:
         note(f"mesos-actor: {error}")
         return False
     return True
@@ -260,9 +260,7 @@ def revoke_in_cluster(cluster: SecureConnection, name: str, *, spares_hosts: boo
     in_files = [row for row in named if row["source"] == "file"]
     has_invited = any(row["source"] == "invitation" and row["invited_by"] == name for row in known)
     if not in_files or in_files != named or has_invited:
-        caveat = cluster.order(RevokeKeys(new_id(), name, spares_hosts)).data
-        if caveat and any(row["kind"] != "agent" for row in named):
-            note(f"warning: {caveat.decode()}")
+        cluster.order(RevokeKeys(new_id(), name, spares_hosts))
 
     files = [row for row in in_files if not _ban(cluster, row)]
     if not files:

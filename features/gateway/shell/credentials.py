@@ -14,14 +14,13 @@ import ipaddress
 import os
 import re
 import secrets
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ....protocol.errors import ConfigError, SecurityError
 from ....protocol.ids import Principal
-from ....protocol.keys import NAME_ADVICE, SECRET_DIGEST, is_http_user, secret_digest
+from ....protocol.keys import NAME_ADVICE, is_http_user, secret_digest
 from ....protocol.messages.access import HttpSecret
 from ....transport.security import ANONYMOUS
 
@@ -30,10 +29,9 @@ if TYPE_CHECKING:
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
-SUFFIX = ".http"
 SASL_SUFFIX = ".sasl"
 SECRET_BYTES = 32
-MAX_DIGEST_BYTES = 256
+MAX_SASL_FILE_BYTES = 256
 NOBODY = Principal("")
 PROXY_HEADERS = frozenset({"forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"})
 """Headers which show that the connection's source address is a proxy's and not the client's."""
@@ -55,22 +53,6 @@ def store_sasl_secret(authorized: Path, name: str, secret: str) -> None:
             file.write(f"{secret}\n")
     except OSError as error:
         raise SecurityError(f"{path} cannot be written: {error.strerror}") from error
-
-
-def read_secret_files(authorized: Path) -> tuple[HttpSecret, ...]:
-    """Return the secrets that 0.3.0 would admit by this directory. It admitted nobody by an unreadable file."""
-    files = Credentials(authorized)
-    found = []
-    for path in sorted(authorized.glob(f"*{SUFFIX}")):
-        if SECRET_DIGEST.fullmatch(digest := files.stored(path.stem, SUFFIX)):
-            found.append(HttpSecret(digest, Principal(path.stem), "http"))
-    for path in sorted(authorized.glob(f"*{SASL_SUFFIX}")):
-        if secret := files.stored(path.stem, SASL_SUFFIX):
-            found.append(HttpSecret(secret_digest(secret), Principal(path.stem), "sasl"))
-
-    # A file that was copied to another name admitted nobody under that name, but a digest does not show which is which.
-    copies = Counter(secret.digest for secret in found)
-    return tuple(secret for secret in found if copies[secret.digest] == 1)
 
 
 def parse_trust(where: str, rule: str) -> tuple[Principal, Network]:
@@ -138,7 +120,7 @@ class Credentials:
 
     def sasl_secret(self, name: str) -> bytes:
         """Return the principal's SASL secret; empty unless it is both in its file and registered."""
-        secret = self.stored(name, SASL_SUFFIX)
+        secret = self._read_sasl_file(name)
         known = self._find(secret)
         return secret.encode() if known is not None and (known.user, known.kind) == (name, "sasl") else b""
 
@@ -146,16 +128,16 @@ class Credentials:
         """Return whether any principal has a SASL secret."""
         return self._authorized is not None and any(self._authorized.glob(f"*{SASL_SUFFIX}"))
 
-    def stored(self, name: str, suffix: str) -> str:
-        """Return the contents of the principal's file with this suffix; empty if there is none."""
+    def _read_sasl_file(self, name: str) -> str:
+        """Return the contents of the principal's SASL file; empty if there is none."""
         if self._authorized is None or not is_http_user(name):
             return ""
-        name += suffix
+        name += SASL_SUFFIX
         try:
             # Read every time, so that a new connection cannot use a replaced or deleted secret.
             descriptor = os.open(f"{self._authorized}/{name}", os.O_RDONLY)
             try:
-                self._contents[name] = os.read(descriptor, MAX_DIGEST_BYTES).strip()
+                self._contents[name] = os.read(descriptor, MAX_SASL_FILE_BYTES).strip()
             finally:
                 os.close(descriptor)
         except OSError as error:

@@ -28,7 +28,7 @@ from .requests import Jobs
 MAX_WRITES = 32
 """Waits that are being written at one time."""
 RETRY_US = 60 * SECOND_US
-"""The pause after the registry has refused a wait, as it does until all masters are upgraded."""
+"""The pause after the registry has refused a wait, as it does when it is full."""
 MAX_TIMER_US = 30 * 86_400 * SECOND_US
 """A job with a later start time is woken in between."""
 

@@ -33,11 +33,9 @@ CLIENTS: dict[str, dict[str, Any]] = {
 class Scene:
     """`prod` runs on the first host, and its client `worker` on the second."""
 
-    def __init__(self, client: str = "variable", ports: object = 1, max_version: int = 0) -> None:
-        master = {"reregister_window_ms": 10_000, "max_registry_version": max_version}
-        self.sim = cluster(
-            2, resources="cpus:4;mem:2048;ports:[100-199]", master=master, masters=3 if max_version else 1
-        )
+    def __init__(self, client: str = "variable", ports: object = 1) -> None:
+        master = {"reregister_window_ms": 10_000}
+        self.sim = cluster(2, resources="cpus:4;mem:2048;ports:[100-199]", master=master)
         self.prod = self.serve("prod", ports=ports)
         self.worker = self.serve("worker", constraints=["hostname==host1"], **CLIENTS[client])
 
@@ -115,13 +113,6 @@ def test_a_role_keeps_only_so_many_ports_from_others(role: str, port: int, monke
     monkeypatch.setattr(host, "MAX_CLOSED_PORTS", 2)
 
     assert Scene(ports=3).ports_of_a_stranger(role=role) == [port]
-
-
-def test_tasks_get_addresses_while_the_registry_is_held_at_the_last_release() -> None:
-    scene = Scene(max_version=7)
-
-    assert scene.sim.agents[1].running()
-    assert scene.ports_of_a_stranger() == [101]
 
 
 def test_no_task_gets_an_address_before_the_registry_has_it(monkeypatch: pytest.MonkeyPatch) -> None:

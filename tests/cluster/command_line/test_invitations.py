@@ -103,9 +103,7 @@ def test_an_agent_exchanges_the_clusters_key_for_its_own_and_keeps_its_task(bare
 
 
 def test_operators_hear_what_a_revocation_leaves_open(bare: Cluster) -> None:
-    config = bare.directory / "master.toml"
-    config.write_text("[master]\nmax_registry_version = 7")
-    bare.start_master(env={"MESOS_ACTOR_CONFIG": str(config)})
+    bare.start_master()
     bare.start_agent("h1")
     assert bare.cli(*bare.ok("invite", "user", "ann").split()[1:], env=UNSET).status == 0
     assert bare.cli("submit", "--credential", "--", "sleep", "999", env=UNSET).status == 0
@@ -116,7 +114,6 @@ def test_operators_hear_what_a_revocation_leaves_open(bare: Cluster) -> None:
 
     warnings = bare.cli("keys", "revoke", "ann").err
     assert advice in warnings
-    assert "NAME.sasl on every master" in warnings
     assert advice in bare.cli("invite", "user", "ann").err
 
     bare.ok(*advice.split()[1:])

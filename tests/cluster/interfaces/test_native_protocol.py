@@ -51,7 +51,7 @@ def driver(master: str) -> Iterator[Peer]:
 @pytest.fixture
 def secret(master: str, cluster_keys: Path) -> Iterator[str]:
     yield register_secret(Connection(master, cluster_keys, timeout_s=LIMIT_S), "marathon", "sasl")
-    (cluster_keys / "authorized" / "marathon.sasl").unlink(missing_ok=True)  # later clusters would take it over
+    (cluster_keys / "authorized" / "marathon.sasl").unlink(missing_ok=True)  # later clusters share this directory
 
 
 def authenticate(driver: Peer, name: str, secret: str) -> str:

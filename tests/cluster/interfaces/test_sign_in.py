@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.protocol.keys import secret_digest
 from mesos_actor.runtime.local_processes import free_ports
 from tests.cluster.real_cluster import LIMIT_S, ROOT, Cluster, until
 
@@ -102,25 +101,21 @@ def test_a_link_signs_one_browser_in_behind_nginx_until_the_revocation(bare: Clu
     assert link.partition("=")[2] not in (bare.directory / "access.log").read_text() + bare.logs()
 
 
-def test_a_secret_of_the_previous_release_works_everywhere_until_it_is_revoked(
-    bare: Cluster, request: pytest.FixtureRequest
-) -> None:
-    file = bare.key_dir / "authorized" / "old.http"
-    file.write_text(secret_digest("old.secret") + "\n")
-    request.addfinalizer(file.unlink)
+def test_a_secret_works_everywhere_until_it_is_revoked(bare: Cluster) -> None:
     bare.start_master(env={"MESOS_ACTOR_HTTP": "on"})
     bare.start_agent("h1", "--http", "on", "--agent-http-port", "0")
     servers = (bare.masters, bare.ready("h1")["agent_http"])
-    until(lambda: all(status_at(server, "old.secret") == 200 for server in servers), "both admit the secret")
-    until(lambda: re.search(r"http +old +made", bare.ok("keys", "list")), "the registry has the secret")
+    secret = bare.ok("init", "--http", "robot").strip()
+    until(lambda: all(status_at(server, secret) == 200 for server in servers), "both admit the secret")
+    until(lambda: re.search(r"http +robot +made", bare.ok("keys", "list")), "the registry has the secret")
 
     with contextlib.closing(HTTPConnection(bare.masters, timeout=LIMIT_S)) as connection:
-        connection.request("GET", "/page/stream?view=overview", headers={"Authorization": "Bearer old.secret"})
+        connection.request("GET", "/page/stream?view=overview", headers={"Authorization": f"Bearer {secret}"})
         stream = connection.getresponse()
-        bare.ok("keys", "revoke", "old")
+        bare.ok("keys", "revoke", "robot")
         with pytest.raises((IncompleteRead, ConnectionError)):
             until(lambda: not stream.read1(), "the stream ends")
-    until(lambda: all(status_at(server, "old.secret") == 401 for server in servers), "both refuse the secret")
+    until(lambda: all(status_at(server, secret) == 401 for server in servers), "both refuse the secret")
 
 
 LOGIN_HOST = """

@@ -68,7 +68,7 @@ def test_me_is_the_key_inside_a_job_and_under_a_shared_login(run: Run) -> None:
     assert run(ME) == ["child:alice", "parent:alice", "other:bob"]
 
 
-def test_a_request_has_the_login_name_by_which_the_previous_release_finds_it(run: Run) -> None:
+def test_a_request_has_the_login_name_and_its_job_the_name_of_the_key(run: Run) -> None:
     command = "echo $SLURM_JOB_USER:$SLURM_JOB_ACCOUNT; printenv MESOS_ACTOR_SLURM_REQUEST"
     names, request = run(f"LOGNAME=ubuntu run --wrap '{command}'")
 

@@ -15,7 +15,7 @@ from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.questions import Refused
-from mesos_actor.testing import NodeSettings, SimCluster, cluster
+from mesos_actor.testing import SimCluster, cluster
 from tests.features.user_actors.samples import Ledger
 
 
@@ -252,11 +252,6 @@ def test_actors_share_a_worker_on_reserved_resources() -> None:
     process = actors.worker_of(one)
 
     assert actors.worker_of(actors.spawn(Ledger, shared=True)) is process
-
-
-def test_masters_that_must_stay_readable_for_an_older_release_refuse_actors() -> None:
-    with pytest.raises(InvalidInput, match="needs this release on every master"):
-        cluster(registry=NodeSettings(max_version=3)).actors().spawn(Ledger)
 
 
 def test_the_audit_log_omits_only_an_owners_lookups() -> None:

@@ -151,16 +151,13 @@ def test_a_launcher_gets_no_field_that_it_does_not_know(tmp_path: Path) -> None:
     assert [message["id"] for message in said(client)] == ["ordinary"]
 
 
-def test_a_launcher_of_the_previous_release_gets_no_umask(client: LauncherClient) -> None:
+def test_a_launcher_that_names_no_fields_gets_no_launch(client: LauncherClient) -> None:
     client._loop = Mock()
-    client._on_message({"k": "welcome", "version": 1, "pid": 77, "damage": "", "revision": 1})
+    client._on_message({"k": "welcome", "version": 1, "pid": 77, "damage": ""})
     client._on_all_listed()
 
-    client.launch("ordinary", TRUE)
-    with pytest.raises(ValueError, match=r"^umask: .* earlier release"):
-        client.launch("new", TRUE._replace(umask=0o027))
-
-    assert said(client) == [{"k": "launch", "id": "ordinary", "argv": ["true"], "env": {}, "cwd": "/"}]
+    with pytest.raises(ValueError, match=r"earlier release .* drain the host"):
+        client.launch("ordinary", TRUE)
 
 
 def test_a_launcher_that_does_not_answer_is_told_and_its_launches_go_elsewhere(tmp_path: Path) -> None:

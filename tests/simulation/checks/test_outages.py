@@ -282,7 +282,7 @@ def test_a_host_that_dies_with_the_leader_is_missed_in_the_usual_time(work: str,
 
 def test_a_new_leader_waits_longer_for_an_agent_that_is_not_upgraded_yet() -> None:
     sim = hosts()
-    sim.add_agent("cpus:1;mem:1024", settings={"version": "0.3.0"})
+    sim.add_agent("cpus:1;mem:1024", settings={"version": "0.4.0"})
     sim.play([WORK["long task"], workload.AddAgent(5 * SECOND_US)])
     sim.faults.crash("agent0", at_s=CUT_S, restart_after_s=200)
     sim.faults.crash("master-0", at_s=CUT_S, restart_after_s=1)

@@ -11,7 +11,7 @@ from mesos_actor.actors.leader_state.key_table import KeyFiles
 from mesos_actor.actors.problems import members
 from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.keys import LINK_VALID_MS, key_id, secret_digest
-from mesos_actor.protocol.messages.access import HttpSecret, Invite, Join, RevokeKeys, SetHttpSecret, SignIn
+from mesos_actor.protocol.messages.access import Invite, Join, RevokeKeys, SetHttpSecret, SignIn
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.ownership import BANNED
@@ -160,24 +160,6 @@ def test_a_key_expires_under_the_next_leader_with_its_sessions_but_not_its_jobs(
     assert listed(sim) == ["user job", "user joined"]
 
 
-@pytest.mark.parametrize(("max_version", "source"), [(0, "made"), (7, "file")])
-def test_the_files_of_the_previous_release_are_taken_over_once(max_version: int, source: str) -> None:
-    sim = cluster(1, masters=3, agent={"has_keys": True}, master={"max_registry_version": max_version})
-    sim.run(3)
-    old = (HttpSecret(secret_digest("ann.old"), ANN, "http"),)
-    for master in sim.masters:
-        master.actor.key_files = lambda: KeyFiles(http_secrets=old)
-    change_leader(sim)
-    sim.run(15)
-    assert listed(sim) == [f"http {source}"]
-    assert sim.agents[0].actor.keys.http_secrets == old
-
-    if source == "made":
-        assert ask(sim, "cluster", RevokeKeys(new_id(sim), ANN)).ok
-        change_leader(sim)
-        assert listed(sim) == []
-
-
 def test_a_revoked_key_of_a_file_stays_out_under_the_next_leader(sim: SimCluster) -> None:
     public = "f" * 40
     for master in sim.masters:
@@ -190,19 +172,6 @@ def test_a_revoked_key_of_a_file_stays_out_under_the_next_leader(sim: SimCluster
     assert listed(sim) == []
     assert sim.leader.cluster.keys.for_agents.clients == ((public, BANNED),)
     assert "in use" in ask(sim, "cluster", Invite(new_id(sim), public, "eve", 1, 60_000)).text
-
-
-def test_a_secret_that_only_a_follower_has_does_not_bring_a_revoked_user_back(sim: SimCluster) -> None:
-    old = (HttpSecret(secret_digest("ann.old"), ANN, "http"),)
-    for master in sim.masters:
-        if not master.leads:
-            master.actor.key_files = lambda: KeyFiles(http_secrets=old)
-    join(sim, ANN)
-
-    revoked = ask(sim, "cluster", RevokeKeys(new_id(sim), ANN))
-    assert revoked.ok and not revoked.data
-    change_leader(sim)
-    assert listed(sim) == []
 
 
 def test_operators_hear_of_a_credential_that_outlasts_its_owners_key(

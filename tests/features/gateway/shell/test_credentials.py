@@ -11,7 +11,7 @@ import pytest
 
 from mesos_actor.apps.daemon.config import load_config
 from mesos_actor.apps.daemon.reload import shown_value
-from mesos_actor.features.gateway.shell.credentials import Credentials, new_secret, read_secret_files
+from mesos_actor.features.gateway.shell.credentials import Credentials, new_secret
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.keys import secret_digest
@@ -43,15 +43,6 @@ def test_a_secret_is_valid_for_its_principal_while_it_is_registered(tmp_path: Pa
 def test_which_kinds_are_bearer_tokens(tmp_path: Path, kind: Any, admitted: str) -> None:
     credentials = Credentials(tmp_path, registered=lambda: (HttpSecret(secret_digest("a.x"), Principal("a"), kind),))
     assert principal(credentials, authorization="Bearer a.x") == admitted
-
-
-def test_only_files_that_admitted_somebody_are_taken_over(tmp_path: Path) -> None:
-    files = {"a.b.http": secret_digest("a.b.x"), "m.sasl": "m.y", "local.http": "0" * 64, "bad.http": "?", "e.sasl": ""}
-    for name, text in files.items():
-        (tmp_path / name).write_text(f"{text}\n")
-
-    found = [(secret.user, secret.kind, secret.digest) for secret in read_secret_files(tmp_path)]
-    assert found == [("a.b", "http", secret_digest("a.b.x")), ("m", "sasl", secret_digest("m.y"))]
 
 
 @pytest.mark.parametrize(

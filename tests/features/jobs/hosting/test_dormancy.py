@@ -17,8 +17,10 @@ from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.jobs import ReadJob
+from mesos_actor.protocol.messages.registry import SetJobWait
 from mesos_actor.protocol.messages.scheduler import Decline, Teardown
-from mesos_actor.raft.node_settings import NodeSettings
+from mesos_actor.raft import registry_state
+from mesos_actor.raft.registry_records import NotApplied
 from mesos_actor.simulation.world.containers import run_of
 from mesos_actor.testing import InvariantViolation, Run, cluster
 from tests.features.jobs.job_cluster import ask, instruct, outcome, processes, rows, submission, submit
@@ -231,8 +233,9 @@ def test_a_change_of_a_dormant_job_replaces_its_stored_wait() -> None:
     assert outcome(queue.sim, held) == "finished"
 
 
-def test_jobs_are_dormant_also_while_the_registry_cannot_store_that() -> None:
-    queue = Queue(registry=NodeSettings(max_version=6))
+def test_jobs_are_dormant_also_while_the_registry_cannot_store_that(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(registry_state._APPLY, SetJobWait, lambda *_: NotApplied("full", "no room"))
+    queue = Queue()
     jobs = [queue.submit(seconds=15), queue.submit(), queue.submit()]
     assert queue.with_scheduler() == jobs[:1]
     stored = queue.sim.masters[0].replica.machine.state.frameworks[jobs[1]].job

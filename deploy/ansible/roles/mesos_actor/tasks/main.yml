@@ -43,13 +43,6 @@
   ansible.builtin.include_tasks: join.yml
   when: mesos_actor_has_own_key | bool and not mesos_actor_agent_key.stat.exists
 
-# An agent with http_tls does not start without these files. No other agent gets them, since they may be the masters' too.
-- name: Keep the agent's certificate from the key directory of 0.3.0
-  ansible.builtin.command:
-    cmd: cp -a /etc/mesos-actor/keys/tls.crt /etc/mesos-actor/keys/tls.key {{ mesos_actor_agent_keys }}/
-    removes: /etc/mesos-actor/keys/tls.key
-  when: mesos_actor_has_own_key | bool and "http_tls" in mesos_actor_agent_settings
-
 - name: Run the services with these settings
   ansible.builtin.systemd_service:
     name: mesos-actor-{{ item.item }}
@@ -58,11 +51,6 @@
   loop: "{{ mesos_actor_files.results }}"
   loop_control:
     label: "{{ item.item }}"
-
-- name: Remove the copy of the cluster's key that the role of 0.3.0 has made
-  ansible.builtin.file:
-    path: /etc/mesos-actor/{{ "keys" if mesos_actor_has_own_key | bool else "master-keys" }}
-    state: absent
 
 # The play goes on to the next master only after this. A new cluster has no leader until its last master runs.
 - name: Wait until all masters vote

@@ -1,8 +1,3 @@
-- name: Keep what was added by hand to the second key directory of 0.3.0, such as certificates
-  ansible.builtin.command:
-    cmd: cp -a /etc/mesos-actor/master-keys/. /etc/mesos-actor/keys/
-    removes: /etc/mesos-actor/master-keys
-
 - name: Copy the keys for the master's user
   ansible.builtin.copy:
     src: "{{ mesos_actor_key_dir }}/"

@@ -1,1 +1,0 @@
-"""What a running process of the previous release needs from this release's files."""

@@ -19,7 +19,8 @@ MAX_OWN_LINES = 2_000
 """Lines of one principal, so that no principal can evict those of another."""
 MAX_REFUSED_LINES = 200
 """Refused orders among them, so that a principal cannot evict its own effective orders with refused ones."""
-ROUTINE_VERBS = (("Subscribe ", "SubmitJob "), ("StartExec ", "AttachContainer ", "StartForward ", "SignalContainer "))
+SUBMISSION_VERBS = ("Subscribe ", "SubmitJob ")
+CONTAINER_ENTRY_VERBS = ("StartExec ", "AttachContainer ", "StartForward ", "SignalContainer ")
 MAX_ROUTINE_LINES = 500
 """Submissions among them, and separately requests to containers, so that daily work evicts no order."""
 MAX_CHARS = 400
@@ -43,7 +44,7 @@ def merged(before: Iterable[AuditLine], new: Collection[AuditLine]) -> tuple[Aud
         refused = [at for at, line in enumerate(lines) if line.answer not in ("", OK)]
         for at in reversed(refused[:-MAX_REFUSED_LINES]):
             del lines[at]
-    for verbs in ROUTINE_VERBS:
+    for verbs in (SUBMISSION_VERBS, CONTAINER_ENTRY_VERBS):
         if any(line.order.startswith(verbs) for line in new):
             routine = [at for at, line in enumerate(lines) if line.order.startswith(verbs)]
             for at in reversed(routine[:-MAX_ROUTINE_LINES]):

@@ -14,7 +14,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from ...protocol.access import NOTHING
-from ...protocol.audit import OK, ROUTINE_VERBS, shortened
+from ...protocol.audit import CONTAINER_ENTRY_VERBS, OK, shortened
 from ...protocol.ids import Address, Node, OperationId
 from ...protocol.messages.access import AuditLine, ContainersEntered, OrderServed
 from ...protocol.messages.base import Message
@@ -94,7 +94,7 @@ class Auditor(TermPart):
     def on_entered(self, ctx: Context, agent: AgentEntry, message: ContainersEntered) -> None:
         """Add an agent's lines. It can write no other kind, so a stolen agent key cannot forge or evict orders."""
         for request in message.requests:
-            if request.order.startswith(ROUTINE_VERBS[1]) and (
+            if request.order.startswith(CONTAINER_ENTRY_VERBS) and (
                 request.principal in TRUSTED or self._is_named(request.principal)
             ):
                 verb, _, rest = request.order.partition(" ")

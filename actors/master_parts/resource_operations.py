@@ -259,10 +259,14 @@ class ResourceOperations(TermPart):
         if self.answer_repeat(ctx, sender, agent, message.operation_id):
             return
         self.cluster.flush()
-        reason = "invalid"
+
         try:
             self._check(agent, ctx.principal, message.operation_id, message.operations)
-            reason = "conflict"
+        except InvalidInput as error:
+            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=str(error)))
+            return
+
+        try:
             total = agent.total
             free = total.without(self.cluster.in_use(agent))
             for operation in message.operations:
@@ -271,8 +275,9 @@ class ResourceOperations(TermPart):
             if message.operations[0].kind == "RESERVE" and not self.cluster.access.has(ctx.principal, "roles"):
                 self._check_team_reservation(agent, message.operations[0])
         except InvalidInput as error:
-            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=str(error)))
+            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="conflict", text=str(error)))
             return
+
         self._rescind(ctx, agent, agent.total.without(total))
         status = OperationStatus(message.operation_id, "PENDING", agent_id=agent.agent_id, principal=ctx.principal)
         self._send(ctx, agent, total, status, message.operations, agent.moves).asker = sender

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Annotated, Any
@@ -20,6 +19,7 @@ from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import id_number
 from ...runtime.client import Client
 from ...runtime.connection import Connection
+from ...runtime.moments import parse_moment
 from ..terminal.style import PLAIN, Style, colour_of
 from ..terminal.table import INDENT
 from .names import job_id
@@ -112,15 +112,11 @@ def period_us(since: str, until: str, now: datetime) -> tuple[int, float]:
 
 
 def _moment(option: str, text: str, now: datetime, after: datetime | None = None) -> datetime:
+    moment = parse_moment(text, after or now, "next" if after else "last")
+    if moment is not None:
+        return moment
+
     try:
-        if re.fullmatch(r"\d\d?:\d\d(:\d\d)?", text):
-            hour, minute, second, *_ = map(int, f"{text}:0".split(":"))
-            base = after or now
-            moment = base.replace(hour=hour, minute=minute, second=second, microsecond=0)
-            return moment + timedelta(days=(moment < base) if after else -(moment > base))
-        if re.match(r"(19[7-9]|2\d\d)\d-", text):
-            moment = datetime.fromisoformat(text)
-            return moment.replace(tzinfo=moment.tzinfo or now.tzinfo)
         return datetime.fromtimestamp(now.timestamp() - duration_ms(text, option) / 1_000, now.tzinfo)
     except (ValueError, OverflowError, InvalidInput):
         raise InvalidInput(f"{option}: {text!r} is not a time; write 10m, 03:05 or 2026-12-24T03:05") from None

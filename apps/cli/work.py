@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, BadParameter, Option
 
-from ...features.jobs.shell.orders import move_to_top, unix_time_s
+from ...features.jobs.shell.orders import move_to_top
 from ...features.jobs.summary import away_s, away_text, has_ended, is_over, kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
@@ -23,6 +23,7 @@ from ...protocol.messages.scheduler import Teardown
 from ...protocol.task_state import CANCELLED
 from ...runtime.client import Client
 from ...runtime.connection import Connection, new_id
+from ...runtime.moments import unix_time_s
 from ...runtime.progress import Activity, activity
 from ...runtime.standard_streams import say
 from .exit_status import Exit

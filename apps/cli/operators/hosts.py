@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, Option
 
-from ....features.jobs.shell.orders import unix_time_s
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
@@ -28,6 +27,7 @@ from ....protocol.messages.hosts import (
 from ....protocol.messages.values import Unavailability
 from ....protocol.validation.hosts import check_maintenance, is_ip, removal_error
 from ....runtime.connection import Connection, new_id
+from ....runtime.moments import unix_time_s
 from ...terminal.listing import listing
 from ..events import holder_text, local_time, poll
 from ..names import agents_named

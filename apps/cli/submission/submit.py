@@ -12,7 +12,6 @@ from typer import Argument, BadParameter, Context, Option
 from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
-from ....features.jobs.shell.orders import unix_time_s
 from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ....features.jobs.specs.fields import index_texts, workdirs_in
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
@@ -224,6 +223,8 @@ def _start_conditions(
     if hold:
         keys["hold"] = True
     if start_at:
+        from ....runtime.moments import unix_time_s
+
         keys["start_at"] = unix_time_s(start_at, "--start-at")
     if nice is not None:
         keys["nice"] = nice

@@ -255,11 +255,13 @@ def unix_time_s(text: str, is_future: bool = False) -> int:
         if unit in _UNITS_S:
             return int(now.timestamp()) + int(offset or 0) * _UNITS_S[unit]
 
+    from ....runtime.moments import parse_moment
     from .moments import to_iso  # `squeue` reads no times
 
-    moment_s = orders.moment_s(to_iso(text, now.date(), is_future=is_future), is_future)
-    if moment_s is not None:
-        return moment_s
+    iso = to_iso(text, now.date(), is_future=is_future)
+    moment = parse_moment(iso, now, "next" if is_future else "today")
+    if moment is not None:
+        return int(moment.timestamp())
     raise BadOption(f"Invalid time specification {text!r}; write 2030-01-31[T22:00[:00]], 22:00 or now+2hours")
 
 

@@ -43,7 +43,9 @@ def test_only_a_terminal_gets_a_long_run_of_events_summed_up() -> None:
 
     first, more, last, gone = event_texts(rows, Style(100), {}, sums_up=True)
 
-    assert ("h0" in first, "h8" in last, "agent-gone" in gone) == (True, True, True)
+    assert "h0" in first
+    assert "h8" in last
+    assert "agent-gone" in gone
     assert more.strip() == "... 7 more; see: mesos-actor events --kind agent-added"
     assert len(list(event_texts(rows, PLAIN, {}, True))) == len(list(event_texts(rows, Style(100), {}, False))) == 10
 

@@ -183,7 +183,8 @@ def shut_down(client: Client, executor_id: str) -> tuple[str, list[str]]:
 
 def test_the_default_executor_ends_after_its_last_task_and_shutdown_ends_every_kind_of_executor() -> None:
     client = launch_group("true", "sleep 999")
-    assert ("TASK_FINISHED" in client.all("UPDATE", "state"), client.all("FAILURE")) == (True, [])
+    assert "TASK_FINISHED" in client.all("UPDATE", "state")
+    assert client.all("FAILURE") == []
     assert set(client.all("UPDATE", "executor_id")) == {"{'value': 'e'}"}
     custom = {"executor_id": {"value": "c"}, "command": {"value": "silent"}}
 

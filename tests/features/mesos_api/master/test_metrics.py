@@ -81,7 +81,8 @@ def test_a_silent_leader_delays_the_other_metrics_by_six_seconds() -> None:
     cluster.advance(6_000)
 
     (response,) = map(repr, cluster.to_http)
-    assert ("master/cpus_total" in response, "master/messages_" in response) == (True, False)
+    assert "master/cpus_total" in response
+    assert "master/messages_" not in response
 
 
 def test_relayed_messages_count_as_valid_or_invalid_and_the_registry_has_a_size() -> None:

@@ -1,0 +1,47 @@
+"""Reads the points in time that people type: a date, a time of day, or a delay. Durations are protocol/durations.py."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime, time, timedelta
+from typing import Literal
+
+from ..protocol.durations import duration_ms
+from ..protocol.errors import InvalidInput
+
+
+def parse_moment(text: str, now: datetime, day: Literal["next", "last", "today"]) -> datetime | None:
+    """Return the moment of an ISO 8601 date from 1970 to 2999, or of a time of day. None for any other text.
+
+    `day` chooses among the days that have such a time, seen from `now`. A text without a zone is in that of `now`.
+    """
+    try:
+        if re.match(r"(19[7-9]|2\d\d)\d-", text):
+            moment = datetime.fromisoformat(text)
+            return moment.replace(tzinfo=moment.tzinfo or now.tzinfo)
+        if not re.match(r"\d\d?:", text):
+            return None
+        hour, _, rest = text.partition(":")
+        clock = time.fromisoformat(f"{hour.zfill(2)}:{rest}")
+    except ValueError:
+        return None
+
+    moment = datetime.combine(now.date(), clock, clock.tzinfo or now.tzinfo)
+    ahead_s = moment.timestamp() - int(now.timestamp())
+    if day == "next" and ahead_s < 0:
+        return moment + timedelta(days=1)
+    if day == "last" and ahead_s > 0:
+        return moment - timedelta(days=1)
+    return moment
+
+
+def unix_time_s(text: str, option: str) -> int:
+    """Return the time that a date, the next such time of day, or a delay names. Raises InvalidInput."""
+    now = datetime.now()
+    if "-" not in text and ":" not in text:
+        return int(now.timestamp()) + duration_ms(text, option) // 1_000
+
+    moment = parse_moment(text, now, "next")
+    if moment is None:
+        raise InvalidInput(f"{option}: cannot read {text!r}; write 2030-01-31T22:00, 22:00, or a delay such as 2h")
+    return int(moment.timestamp())

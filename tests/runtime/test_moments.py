@@ -1,0 +1,35 @@
+"""All commands read a point in time by the same rules."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Literal
+
+import pytest
+
+from mesos_actor.runtime.moments import parse_moment
+
+NOON = datetime(2030, 6, 15, 12, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    ("text", "day", "expected"),
+    [
+        ("9:30", "next", "2030-06-16T09:30Z"),
+        ("9:30:05", "last", "2030-06-15T09:30:05Z"),
+        ("9:30", "today", "2030-06-15T09:30Z"),
+        ("22:00", "last", "2030-06-14T22:00Z"),
+        ("12:00", "next", "2030-06-15T12:00Z"),
+        ("13:00+02:00", "next", "2030-06-16T11:00Z"),
+        ("2029-01-31T22:00", "next", "2029-01-31T22:00Z"),
+    ],
+)
+def test_a_time_is_on_the_day_that_was_asked_for(
+    text: str, day: Literal["next", "last", "today"], expected: str
+) -> None:
+    assert parse_moment(text, NOON, day) == datetime.fromisoformat(expected)
+
+
+@pytest.mark.parametrize("text", ["", "2h", "25:00", "2030-13-01", "0001-01-01", "9999-12-31T23:59"])
+def test_other_texts_are_no_moments(text: str) -> None:
+    assert parse_moment(text, NOON, "next") is None

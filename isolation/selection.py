@@ -1,7 +1,8 @@
 """Selects an agent's isolation mode from its configuration and the host's capabilities, and finds what the host lacks.
 
 The default is `cgroups`. If the host lacks support, a cluster agent refuses to start and lists the unmet requirements,
-because users would otherwise rely on unenforced limits. A single-host trial falls back to `process` and warns once.
+because users would otherwise rely on unenforced limits. A one-host cluster and an ordinary user's agent fall back to
+`process`, and warn.
 """
 
 from __future__ import annotations
@@ -57,9 +58,9 @@ class Choice(msgspec.Struct, frozen=True):
             )
 
 
-def choose(asked: Isolation | None, *, trial: bool, missing: Sequence[Missing]) -> Choice:
-    """Select the isolation mode. `asked`: the configured mode, if any. `trial`: a single-host cluster. `missing`: the
-    unmet requirements from cgroups.host.find.
+def choose(asked: Isolation | None, *, may_fall_back: bool, missing: Sequence[Missing]) -> Choice:
+    """Select the isolation mode. `asked`: the configured mode, if any. `may_fall_back`: without `asked`, a host
+    without cgroups only gets a warning. `missing`: the unmet requirements from cgroups.host.find.
 
     Raises ConfigError listing the unmet requirements and their fixes.
     """
@@ -68,7 +69,7 @@ def choose(asked: Isolation | None, *, trial: bool, missing: Sequence[Missing]) 
     if not missing:
         return Choice("cgroups")
     what = "; ".join(str(entry) for entry in missing)
-    if asked is None and trial:
+    if asked is None and may_fall_back:
         return Choice("process", NOT_APART, what)
     fix = (
         ""
@@ -80,4 +81,4 @@ def choose(asked: Isolation | None, *, trial: bool, missing: Sequence[Missing]) 
 
 def possible_here() -> Choice:
     """For programs that start local clusters: `cgroups` if supported, else `process` with the reason."""
-    return choose(None, trial=True, missing=find().missing)
+    return choose(None, may_fall_back=True, missing=find().missing)

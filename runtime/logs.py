@@ -23,6 +23,7 @@ from msgspec import Struct
 from ..protocol.errors import ConfigError
 
 Level = Literal["debug", "info", "warning", "error"]
+LogStyle = Literal["text", "json", "sentences"]
 
 BURST = 5
 """Identical events printed per window. The rest are counted and reported when the window ends."""
@@ -172,6 +173,41 @@ class Log:
             stream.flush()
         except (OSError, ValueError):  # a full disk, a closed pipe, a closed stream
             self.lost += 1
+
+
+_SENTENCES = {
+    "registered": "connected: this host takes tasks from the cluster",
+    "master_lost": "the master does not answer; tasks keep running, and this host keeps trying",
+}
+"""Event -> what a person at the terminal is told, for the few routine events that such a person waits for."""
+
+
+class SentenceLog(Log):
+    """For a person at a terminal: the errors, the warnings that have a `text`, and the events of `_SENTENCES`."""
+
+    def _write(self, now_s: float, level: str, event: str, actor: str, cause: str, fields: Mapping[str, Any]) -> None:
+        if event in _SENTENCES:
+            sentence = _SENTENCES[event]
+        elif event == "condition_over":
+            sentence = f"the trouble {fields['kind']!r} is over"
+        elif level in ("warning", "error") and fields.get("text") and "error" not in fields:
+            sentence = f"{level}: {_escaped(str(fields['text']))}"
+        elif level == "error":
+            sentence = f"error: {_message(event, cause, fields)}"
+        else:
+            return
+
+        try:
+            print(sentence, file=self._stream or sys.stderr, flush=True)
+        except (OSError, ValueError):  # the terminal has closed
+            self.lost += 1
+
+
+def make_log(style: LogStyle, level: str) -> Log:
+    """Return a daemon's log, which writes to standard error. Raises ConfigError for a level that does not exist."""
+    if style == "sentences":
+        return SentenceLog(level=level)
+    return Log(json=style == "json", level=level)
 
 
 class ProgramLog(Log):

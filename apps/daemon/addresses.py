@@ -28,10 +28,12 @@ _ELSEWHERE = ("192.0.2.1", "2001:db8::1")
 
 def first_address(masters: tuple[str, ...]) -> str:
     """Return `own_address` for masters given as `host:port`. Waits for the name server. Raises ConfigError."""
+    if not masters:
+        return outward_address() or "127.0.0.1"
     if found := own_address(ip for master in masters for ip in resolved(host_and_port("masters", master)[0])):
         return found
     raise ConfigError(
-        f"advertise: no route to any of {', '.join(masters) or 'no masters'} tells under which address others reach "
+        f"advertise: no route to any of {', '.join(masters)} tells under which address others reach "
         "this host; give it with --advertise"
     )
 
@@ -47,7 +49,12 @@ def own_address(master_ips: Iterable[str]) -> str:
         if not is_loopback(source):
             return source
         loopback = source
-    return loopback and next(filter(None, _outward_addresses()), loopback)
+    return loopback and (outward_address() or loopback)
+
+
+def outward_address() -> str:
+    """Return the address at which other hosts most likely reach this one; empty if it has only loopback."""
+    return next(filter(None, _outward_addresses()), "")
 
 
 def _outward_addresses() -> Iterator[str]:

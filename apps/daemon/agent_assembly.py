@@ -119,7 +119,9 @@ def isolation_of(config: StartConfig, has_master: bool) -> Choice:
     from ...isolation.cgroups.host import find
 
     missing = () if config.isolation == "process" else find(config.cgroup_root).missing
-    choice = choose(config.isolation, trial=has_master, missing=missing)
+    # An ordinary user rarely has a cgroup to manage. Root, or whoever names a cgroup, expects limits.
+    is_personal = os.geteuid() != 0 and not config.cgroup_root
+    choice = choose(config.isolation, may_fall_back=has_master or is_personal, missing=missing)
     if config.confine_all:
         choice.require_confinement()
     return choice

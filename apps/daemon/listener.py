@@ -181,8 +181,8 @@ class Listener:
 
 
 def creates_key(config: StartConfig, role: str) -> bool:
-    """Whether a missing key is created: only for a new cluster on loopback, in this user's own directory."""
-    return config.key_dir is None and config.on_loopback and (role == "both" or config.initialize)
+    """Whether a missing key is created: in this user's own directory, if no master on another host needs the same."""
+    return config.key_dir is None and (role == "both" or (config.initialize and config.on_loopback))
 
 
 def keys_of(config: StartConfig, role: str) -> Keys:

@@ -164,7 +164,7 @@ class MasterAssembly:
             self._transport, lambda: self._registry.member_names, self._registry.leader, self._part.role == "both"
         )
         runtime.add_port("relay", self.relay)
-        schedulers = SchedulersPort(f"{__package__}.schedulers", zygote, self._transport, self.config.log_json)
+        schedulers = SchedulersPort(f"{__package__}.schedulers", zygote, self._transport, self.config.log_style())
         runtime.add_port("schedulers", schedulers)
         runtime.add_port("providers", ProvidersPort(lambda: self._transport().keys, self._master_addresses))
         if self.config.mail_program:
@@ -282,7 +282,7 @@ class MasterAssembly:
             attributes=config.attributes,
             trust=config.http_trust,
             tls=config.http_tls,
-            log_json=config.log_json,
+            log_style=config.log_style(),
             log_level=config.log_level,
         )
         return contextlib.aclosing(GatewaySupervisor(settings, config.announce, log))

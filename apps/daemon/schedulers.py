@@ -22,7 +22,7 @@ from ...features.jobs.shell.port import ProcessConfig
 from ...features.optional import load_schedulers
 from ...isolation import zygote
 from ...isolation.portable_calls import pidfd_open
-from ...runtime.logs import Log
+from ...runtime.logs import Log, make_log
 from ...runtime.loop import Runtime, RuntimeSettings
 from ...runtime.session import dialling
 from ...runtime.supervisor import Supervisor
@@ -114,7 +114,7 @@ def main(control: socket.socket) -> None:
     with connection.makefile("rb") as lines:
         config = msgspec.json.decode(lines.readline(), type=ProcessConfig)
     _show_as(f"{__package__}.schedulers", config.kind, config.principal)
-    log = Log(json=config.log_json, level="warning")
+    log = make_log(config.log_style, "warning")
     try:
         Path("/proc/self/oom_score_adj").write_text(str(OOM_SCORE_ADJ), encoding="ascii")
     except OSError as error:

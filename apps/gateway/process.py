@@ -24,7 +24,7 @@ from ...features.page.shell.files import page_files
 from ...protocol.errors import MesosActorError
 from ...protocol.known_masters import KnownMasters
 from ...runtime.config_values import host_and_port, master_addresses
-from ...runtime.logs import Log
+from ...runtime.logs import Log, make_log
 from ...runtime.loop import Runtime
 from ...runtime.session import dialling
 from ...runtime.supervisor import Supervisor
@@ -128,7 +128,7 @@ def main() -> int:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     config = msgspec.json.decode(sys.argv[1], type=GatewayConfig)
-    log = Log(json=config.log_json, level=config.log_level)
+    log = make_log(config.log_style, config.log_level)
     gc.freeze()
     gc.set_threshold(GC_AFTER)
     try:

@@ -16,7 +16,7 @@ import time
 import msgspec
 
 from ...protocol.resources.bundle import Attributes
-from ...runtime.logs import Log
+from ...runtime.logs import Log, LogStyle
 
 RESTART_INTERVAL_S = 2.0
 """Minimum interval between two starts."""
@@ -37,7 +37,7 @@ class GatewayConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The directory `authorized` within the key directory; empty in a cluster without keys."""
     hostname: str
     trust: tuple[str, ...]
-    log_json: bool
+    log_style: LogStyle
     log_level: str
     attributes: Attributes = Attributes()
     tls: str = "off"

@@ -14,22 +14,22 @@ MISSING = (Missing("this host has no cgroup v2", "boot another kernel"), Missing
 Asked = Literal["cgroups", "process"] | None
 
 
-@pytest.mark.parametrize("trial", [True, False])
+@pytest.mark.parametrize("may_fall_back", [True, False])
 @pytest.mark.parametrize("asked", ["cgroups", None])
-def test_cgroups_are_the_default_where_the_host_can(asked: Asked, trial: bool) -> None:
-    assert choose(asked, trial=trial, missing=()) == Choice("cgroups")
+def test_cgroups_are_the_default_where_the_host_can(asked: Asked, may_fall_back: bool) -> None:
+    assert choose(asked, may_fall_back=may_fall_back, missing=()) == Choice("cgroups")
 
 
-@pytest.mark.parametrize("trial", [True, False])
+@pytest.mark.parametrize("may_fall_back", [True, False])
 @pytest.mark.parametrize("missing", [(), MISSING])
-def test_explicit_process_isolation_gives_no_warning(trial: bool, missing: tuple[Missing, ...]) -> None:
-    assert choose("process", trial=trial, missing=missing) == Choice("process")
+def test_explicit_process_isolation_gives_no_warning(may_fall_back: bool, missing: tuple[Missing, ...]) -> None:
+    assert choose("process", may_fall_back=may_fall_back, missing=missing) == Choice("process")
 
 
-@pytest.mark.parametrize(("asked", "trial"), [("cgroups", True), ("cgroups", False), (None, False)])
-def test_a_host_without_cgroups_is_refused_with_all_causes(asked: Asked, trial: bool) -> None:
+@pytest.mark.parametrize(("asked", "may_fall_back"), [("cgroups", True), ("cgroups", False), (None, False)])
+def test_a_host_without_cgroups_is_refused_with_all_causes(asked: Asked, may_fall_back: bool) -> None:
     with pytest.raises(ConfigError) as caught:
-        choose(asked, trial=trial, missing=MISSING)
+        choose(asked, may_fall_back=may_fall_back, missing=MISSING)
     assert str(caught.value) == (
         "isolation: cgroups cannot be used on this host: this host has no cgroup v2: boot another kernel; x cannot be "
         "written: be root; or start the agent with --isolation process, which enforces no limits"
@@ -37,7 +37,7 @@ def test_a_host_without_cgroups_is_refused_with_all_causes(asked: Asked, trial: 
 
 
 def test_a_one_host_cluster_runs_without_cgroups_and_warns() -> None:
-    choice = choose(None, trial=True, missing=MISSING)
+    choice = choose(None, may_fall_back=True, missing=MISSING)
 
     assert choice.name == "process"
     assert choice.warning.startswith("tasks are not kept apart") and len(choice.warning) < 120
@@ -47,4 +47,4 @@ def test_a_one_host_cluster_runs_without_cgroups_and_warns() -> None:
 def test_confinement_is_refused_where_it_would_have_no_effect() -> None:
     Choice("cgroups").require_confinement()
     with pytest.raises(ConfigError, match="confines no task"):
-        choose(None, trial=True, missing=MISSING).require_confinement()
+        choose(None, may_fall_back=True, missing=MISSING).require_confinement()

@@ -24,6 +24,7 @@ from ....runtime.client import Client, new_id
 from ....runtime.config_values import host_and_port, master_addresses, name_of
 from ....runtime.work_directory import check_use
 from ....transport.invitations import Joining, Token
+from ...daemon.addresses import outward_address
 from ...daemon.config import AGENT_KEYS, load_config
 from ...daemon.start_config import StartConfig
 from ...terminal.signatures import keyword, parameters_of, set_parameters
@@ -90,7 +91,8 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
 
     where = f"Send this to {name}" if name else "Run this on the new host"
     if not _for_others(token.masters.split(",")):
-        where = "This cluster listens on loopback, so this works only on this host"
+        note(_how_to_open())
+        where = "Until then, this works only on this host"
     times = "once" if uses == 1 else f"{uses} times"
     print(
         f"{where}. Keep the token secret: whoever has it can join {times} until it expires.",
@@ -98,6 +100,14 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
         flush=True,
     )
     print(f"mesos-actor join {token}")
+
+
+def _how_to_open() -> str:
+    address = outward_address().strip("[]") or "ADDRESS"
+    return (
+        "This cluster listens on loopback, so no other host can reach it. To open it, press Ctrl-C where it runs, "
+        f"start it again with `mesos-actor start --advertise {address}`, and invite again. Its jobs and tasks go on."
+    )
 
 
 def _for_others(masters: list[str]) -> list[str]:
@@ -228,7 +238,8 @@ def _check_host(config: StartConfig, *, is_service: bool = False, is_started_lat
 
     findings = check(config, ProcessRole("agent", config.port or 0), without)
     for finding in findings:
-        if finding.result == "warning":
+        # The agent itself says at its start, and more briefly, that it has no cgroups.
+        if finding.result == "warning" and finding.subject != "isolation":
             note(f"mesos-actor: {finding.subject}: {finding.text}")
 
     errors = [finding for finding in findings if finding.result == "error"]

@@ -26,7 +26,7 @@ START_OPTIONS = {
     ),
     "port": (NUMBER, "The port to listen on; 0: any free port."),
     "bind": ("HOST", "The local address to listen on."),
-    "advertise": ("HOST", "The address by which other hosts reach this host."),
+    "advertise": ("HOST", "The address by which other hosts reach this host. It opens a one-host cluster to them."),
     "http": ("on|off", "Serve the HTTP APIs of Apache Mesos. Default: off."),
     "agent-http-port": ("PORT", "An agent's HTTP port. Default: 5051, or any free one with --port 0."),
     "hostname": ("", "The name people know this host by."),
@@ -105,7 +105,7 @@ START_OPTIONS = {
     "log-json": (SWITCH, "Write the log as one JSON object per line."),
     "log-level": (
         "debug|info|warning|error",
-        "What to log. Default: info; warning for a one-host cluster on a terminal.",
+        "Write log lines from this level on. Default: info; a terminal gets only a few plain sentences.",
     ),
     "ready-file": (
         "FILE",
@@ -132,6 +132,7 @@ def start(**options: Any) -> None:
     \b
     Examples:
       mesos-actor start
+      mesos-actor start --advertise 10.0.0.1        other hosts can join; see: mesos-actor invite agent
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --initialize
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --resources 'cpus:8;mem:16GiB' --attributes rack:r1
     """

@@ -23,6 +23,7 @@ from ....protocol.messages.base import Message
 from ....protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
 from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
+from ....runtime.logs import LogStyle
 from ....transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartSchedulers, StopSchedulers), Sender.PORT)
@@ -37,7 +38,7 @@ class ProcessConfig(msgspec.Struct, frozen=True):
     principal: str
     keys: tuple[bytes, bytes, bytes] | None
     """The cluster's public key, and the process's public and secret keys; None in a cluster without keys."""
-    log_json: bool
+    log_style: LogStyle
     published: str = ""
     """The master's `cluster.pub`, which names the key that it listens with after a rotation."""
 
@@ -52,13 +53,13 @@ class SchedulersPort:
     `python -m program` becomes the next. `transport` returns the master's open transport."""
 
     def __init__(
-        self, program: str, zygote: socket.socket | None, transport: Callable[[], ZmqTransport], log_json: bool
+        self, program: str, zygote: socket.socket | None, transport: Callable[[], ZmqTransport], log_style: LogStyle
     ) -> None:
         self._program = program
         self._zygote = zygote
         self._executed: subprocess.Popen[bytes] | None = None
         self._transport = transport
-        self._log_json = log_json
+        self._log_style = log_style
         self._children: dict[str, _Child] = {}
 
     def start(self, outlet: Outlet) -> None:
@@ -92,7 +93,7 @@ class SchedulersPort:
             if master_keys.directory:
                 published = str(master_keys.directory / "cluster.pub")
 
-        config = ProcessConfig(master, message.token, message.kind, message.principal, keys, self._log_json, published)
+        config = ProcessConfig(master, message.token, message.kind, message.principal, keys, self._log_style, published)
         connection = self._fork()
         self._transport().set_temporary_key(public, message.principal)
         self._children[message.token] = _Child(connection, public)

@@ -173,9 +173,14 @@ def test_a_master_that_does_not_know_us_is_explained_at_once(tmp_path: Path) -> 
 
 
 @pytest.mark.skipif(possible_here().name == "cgroups", reason="not applicable: this host can do cgroups")
-def test_an_agent_of_a_cluster_refuses_a_host_that_cannot_keep_limits(tmp_path: Path) -> None:
+def test_only_an_ordinary_users_agent_runs_without_limits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     process = host(tmp_path, masters="127.0.0.1:5050", role_as="agent")
+    process.log = MemoryLog()
 
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    assert "are not kept apart" in isolation_of(process).warning
+
+    monkeypatch.setattr("os.geteuid", lambda: 0)
     with pytest.raises(ConfigError, match=r"isolation: cgroups cannot be used on this host: .*--isolation process"):
         isolation_of(process)
 

@@ -1,0 +1,98 @@
+"""What a starting daemon tells the person who has started it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+from pathlib import Path
+
+from ...protocol.validation.network import is_loopback
+from ...runtime.config_values import host_and_port, join_host_port
+from ...runtime.credentials import DEFAULT_MASTERS, LOCAL_CONTEXT, current_context
+from ...runtime.logs import Log
+from ...runtime.storage.reserve import Reserve
+from .start_config import KINDS, StartConfig
+
+OPENED_FILE = "opened"
+"""In the work directory of a one-host cluster: the host at which other hosts could last reach the cluster."""
+PROBE_S = 5.0
+
+
+def greeting(config: StartConfig, role: str, where: str, *, may_give_orders: bool) -> list[str]:
+    """Return the lines that say what listens at `where` (`host:port`), what to type next, and how to end it."""
+    # An agent accepts connections now, but joins the cluster only when a master admits it, which is logged.
+    looking = ", looking for a master" if role == "agent" else ""
+    is_open = role == "both" and not config.on_loopback
+    kind = "a cluster" if is_open else KINDS[role]
+    lines = [f"ready: {kind} at {where}{looking}"]
+
+    options = _connection_options(config, role, where)
+    if config.join:
+        words = ["masters", "add", where, *options]
+    elif role == "both":
+        words = ["run", *options, "--", "echo", "hello"]
+    else:
+        words = ["status", *options]
+    if may_give_orders:
+        lines.append(f"next, in another terminal: mesos-actor {shlex.join(words)}")
+    if is_open and not config.insecure:
+        lines.append(f"to add a host: mesos-actor {shlex.join(['invite', 'agent', *options])}")
+
+    what = "it" if role == "master" else "it with its tasks"
+    how = config.stop_command() if config.lifetime is None else f"kill {os.getpid()}"
+    return [*lines, f"to end {what}: {how}"]
+
+
+def _connection_options(config: StartConfig, role: str, where: str) -> list[str]:
+    """Return the options with which a command on this host reaches the cluster."""
+    if role != "both":
+        masters = ",".join(config.masters) or where
+    elif config.bind:
+        masters = where
+    else:
+        masters = join_host_port("127.0.0.1", host_and_port("masters", where)[1])
+
+    options = [] if masters == DEFAULT_MASTERS else ["--masters", masters]
+    if config.insecure:
+        options.append("--insecure")
+    elif config.key_dir:
+        options += ["--key-dir", str(config.key_dir)]
+    elif current_context() != LOCAL_CONTEXT:
+        options += ["--context", LOCAL_CONTEXT]
+    return options
+
+
+def warn_if_closed_again(config: StartConfig, where: str, reserve: Reserve, log: Log) -> None:
+    """Remember that a one-host cluster is open to the network, and warn if a later start forgets to open it."""
+    path = Path(config.work_dir, OPENED_FILE)
+    host, _ = host_and_port("masters", where)
+    if not is_loopback(host):
+        reserve.write(path, host)
+    elif config.advertise or config.bind:
+        path.unlink(missing_ok=True)
+    elif path.exists():
+        earlier = path.read_text(errors="replace").strip()
+        text = (
+            f"other hosts could reach this cluster before, and now they cannot; press Ctrl-C, and start it with "
+            f"--advertise {earlier}. To keep it closed without this warning, give --advertise 127.0.0.1 once"
+        )
+        log.event("warning", "closed_again", {"text": text})
+
+
+async def warn_if_unreachable(where: str, log: Log) -> None:
+    """Warn if a master cannot connect to its own announced `host:port`, as the schedulers of its jobs must.
+
+    A foreign address is not refused at the start, because it may be that of a NAT which leads back here.
+    """
+    try:
+        async with asyncio.timeout(PROBE_S):
+            _, writer = await asyncio.open_connection(*host_and_port("masters", where))
+    except OSError:
+        text = (
+            f"this host cannot reach itself at {where}, so no batch or service can "
+            "start; give --advertise an address of this host, and no other address to --bind"
+        )
+        log.event("error", "unreachable_address", {"text": text})
+    else:
+        writer.close()

@@ -1,6 +1,6 @@
 """Starts, kills, restarts and reliably cleans up the processes of a cluster on this host, through the command line.
 
-`LocalCluster` and the chaos test are built on it. All processes of one cluster share a unique HOME. It identifies
+`LocalCluster` and the tests are built on it. All processes of one cluster share a unique HOME. It identifies
 launchers and tasks, which outlive their agents, regardless of their parent, and ensures that only these and their
 descendants are killed.
 """
@@ -172,13 +172,11 @@ class LocalProcess:
         """Its standard error so far."""
         return self.log.read_text(errors="replace")
 
-    def tail(self, from_bytes: int = 0) -> str:
-        """The end of the log, excluding anything before offset `from_bytes`."""
+    def tail(self) -> str:
+        """The end of the log."""
         if not self.log.exists():
             return ""
-        with open(self.log, "rb") as log:
-            log.seek(from_bytes)
-            return log.read().decode(errors="replace")[-TAIL_CHARS:]
+        return self.log.read_bytes().decode(errors="replace")[-TAIL_CHARS:]
 
 
 class ClusterProcesses:

@@ -118,7 +118,6 @@ SECTIONS = {
         "offers": CommandEntry("show.offers", "List the offers that are not answered yet."),
         "sim": CommandEntry("simulate.sim", "Run simulated clusters with random faults."),
         "replay": CommandEntry("simulate.replay", "Run a failed simulation again."),
-        "chaos": CommandEntry("chaos.chaos", "Inject faults into a real cluster of local processes."),
     },
 }
 """Every command, under its heading in `--help`. A command cannot exist without being listed there."""

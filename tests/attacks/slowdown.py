@@ -28,7 +28,6 @@ from pathlib import Path
 from subprocess import DEVNULL
 
 from benchmarks.measuring import fresh_cluster, memory_mib, pids_of, quiet
-from mesos_actor.apps.chaos import flood
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.config_values import master_addresses
@@ -36,6 +35,7 @@ from mesos_actor.testing import LocalCluster
 from mesos_actor.transport import descriptors
 from mesos_actor.transport.security import load_keys
 from tests.attacks.costly_clients import COSTLY
+from tests.rig.programs import flood
 
 AGENT = "cpus:4;mem:4096;disk:4096"
 ASK_EVERY_S = 0.02

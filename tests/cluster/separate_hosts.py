@@ -25,7 +25,7 @@ hostname "$1"; cd "$2/$1"
 mount --bind .boot_id /proc/sys/kernel/random/boot_id; mount --bind .hosts /etc/hosts
 [ ! -e /etc/machine-id ] || mount --bind .machine-id /etc/machine-id
 for place in /run /dev/shm; do mount -t tmpfs none $place; done
-mount --bind . "$2"
+mount --rbind . "$2"
 """
 _NAT = """
 table ip nat {

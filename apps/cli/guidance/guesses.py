@@ -123,6 +123,7 @@ _OF_THE_PREVIOUS_RELEASE = (
     Guess("undo a reservation", "reservation remove HOST --role ROLE", "unreserve"),
     Guess("list the reservations", "reservation list", "reservations"),
     Guess("list the roles with their weights and shares", "shares", "roles"),
+    Guess("try a simulated cluster under faults", "sim", "chaos"),
 )
 
 GUESSES = (*_OF_OTHER_PROGRAMS, *_OF_THE_PREVIOUS_RELEASE)

@@ -19,7 +19,7 @@ from mesos_actor.protocol.messages.values import Command, ContainerSpec, Volume
 
 COMMANDS = (
     *("start", "init", "run", "submit", "wait", "kill", "cancel", "logs", "status", "agents", "frameworks"),
-    *("tasks", "offers", "shares", "why", "top", "weight", "gone", "completion", "service", "chaos"),
+    *("tasks", "offers", "shares", "why", "top", "weight", "gone", "completion", "service"),
 )
 
 

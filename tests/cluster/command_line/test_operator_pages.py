@@ -30,10 +30,9 @@ OPERATE = (
 )
 PAGES = (DOCS / "work/page.md", *(DOCS / f"operate/{name}.md" for name in OPERATE))
 """The commands of maintenance.md stop an agent, so they come last. test_teams.py follows teams.md."""
-NAMES = ("run", "exec", "kill", "cancel", "gone", "init", "start", "chaos", "why")
+NAMES = ("run", "exec", "kill", "cancel", "gone", "init", "start", "why")
 """Commands that the pages only name, without the arguments that they need."""
 ELSEWHERE = (
-    "chaos --",  # starts a cluster of its own: test_chaos.py
     "start --http on --containerizers docker",  # needs Docker Engine
     "keys rotate",  # needs a restart of every process: test_key_rotation.py
     "keys retire",

@@ -13,7 +13,6 @@ import pytest
 
 from mesos_actor.apps.daemon.addresses import own_address
 from tests.cluster import gangs
-from tests.cluster.ledger import audit
 from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until, why_impossible
 
 AGENT = ("start", "--as", "agent", "--work-dir", "work", "--isolation", "process", "--resources", "cpus:4;mem:4GiB")
@@ -152,23 +151,6 @@ def test_of_two_interfaces_the_one_towards_the_masters_is_announced(network: Net
     found = host.run(sys.executable, "-c", program).splitlines()
 
     assert found == ["10.77.0.11", "10.88.0.11", "[fd77::11]", "10.88.0.11", "10.77.0.11", ""]
-
-
-@pytest.mark.parametrize(
-    ("entry", "effects", "verdicts"),
-    [
-        ("run 1 ok", "run 1", {"acknowledged"}),
-        ("write 1 ok", "", {"acknowledged", "lost"}),
-        ("batch 1 ok", "batch 1.0\nbatch 1.2", {"acknowledged", "lost"}),
-        ("call 1 ok", "call 1\ncall 1", {"acknowledged", "doubled"}),
-        ("command 1 failed LOST", "command 1", {"lost"}),
-        ("command 1 failed LOST", "", {"refused"}),
-        ("run 1 wrong '1 3'", "run 1", {"wrong"}),
-        ("call 1 asked", "", {"hanging"}),
-    ],
-)
-def test_the_audit_of_the_ledger_finds_each_kind_of_loss(entry: str, effects: str, verdicts: set[str]) -> None:
-    assert set(audit(entry, effects)[0][entry.split()[0]]) == {"asked", *verdicts}
 
 
 @pytest.mark.thorough

@@ -19,7 +19,7 @@ from typing import Any
 STUBS = {"os": "os/__init__", "socket": "_socket"} | {
     name: name for name in ("select", "signal", "fcntl", "resource", "time", "mmap", "errno", "termios")
 }
-FOR_HOSTS = {"start", "stop", "chaos"}
+FOR_HOSTS = {"start", "stop"}
 """The commands that run daemons."""
 ONLY_LINUX = (
     "mesos_actor.isolation.confinement",

@@ -1,0 +1,151 @@
+"""Injects faults into a real cluster on separate hosts, and judges what its tasks wrote to the ledger.
+
+Needs root. tests/rig/README.md describes the scenarios.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import ctypes
+import os
+import pickle
+import random
+import shutil
+import subprocess
+import sys
+import tempfile
+import traceback
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+from mesos_actor.simulation.judge.record import (
+    NEVER,
+)
+from tests.cluster.separate_hosts import Network, wait_until, why_impossible
+from tests.rig.checks import Claim, check_cluster, check_promises, complete_record
+from tests.rig.premises import Premises
+from tests.rig.scenarios import SCENARIOS, Scenario
+from tests.rig.schedules import overlapping
+
+CANNOT_RUN_HERE = 3
+CLONE_NEWNS = 0x20000
+
+
+def play(premises: Premises, scenario: Scenario, plants_loss: bool) -> Iterator[Claim]:
+    premises.set_up()
+    running = [begin(premises) for begin in scenario.work]
+    if plants_loss:
+        wait_until(lambda: " end 0" in premises.ledger.read_text(), "a task has succeeded")
+        premises.ledger.write_text("")
+
+    scenario.schedule(premises, scenario.faults, 60 * scenario.minutes)
+    injected = Counter(mark.name for mark in premises.marks)
+    counts = ", ".join(f"{name} {count}" for name, count in sorted(injected.items()))
+    yield Claim(set(injected) == {fault.name for fault in scenario.faults}, f"{injected.total()} faults: {counts}")
+
+    premises.say("no more faults; the open work ends")
+    premises.begin_evening()
+    for work in running:
+        yield from work.finish()
+    yield from check_cluster(premises)
+    yield from check_promises(complete_record(premises))
+
+
+def keep_records(premises: Premises, output: Path, has_passed: bool) -> None:
+    """Keep what is needed to look into a failure without another run."""
+    (output / "record.pickle").write_bytes(pickle.dumps(premises.record))
+    for host in premises.network.hosts.values():
+        shutil.copy(host.log, output / f"{host.name}.log")
+    for result in premises.shared.glob("results/[!.]*"):
+        shutil.copyfile(result, output / result.name)
+    if has_passed:
+        return
+
+    for listing in ("status", "jobs --all", "tasks", "history --limit 0"):
+        ended = premises.operator.attempt(f"mesos-actor {listing}")
+        (output / f"{listing.split()[0]}.txt").write_text(ended.stdout + ended.stderr)
+    # tar fails when a daemon writes meanwhile, but the archive is of use all the same.
+    archive = ["tar", "--warning=none", "--exclude=sandboxes", "-czf", str(output / "disks.tar.gz")]
+    subprocess.run([*archive, "-C", premises.network.directory, "."], check=False)
+
+
+def make_mounts_private() -> None:
+    """Give this process mounts of its own, which go with it however it ends."""
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS):
+        raise OSError(ctypes.get_errno(), "no mount namespace")
+    subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+
+
+def run(scenario: Scenario, options: argparse.Namespace) -> list[Claim]:
+    claims: list[Claim] = []
+    with (
+        tempfile.TemporaryDirectory(prefix="rig-", dir="/var/cache") as shared,  # a team's task has its own /tmp
+        Network() as network,
+        contextlib.ExitStack() as mounts,
+    ):
+        premises = Premises(scenario.layout, network, Path(shared), mounts, options.seed)
+        try:
+            claims.extend(play(premises, scenario, options.plant_loss))
+        except (Exception, KeyboardInterrupt):  # noqa: BLE001 the claims so far and the logs help to explain it
+            claims.append(Claim(holds=False, text=f"the run broke off: {traceback.format_exc()}"))
+        premises.begin_evening()
+        premises.is_over.set()
+        keep_records(premises, options.output, all(claim.holds for claim in claims))
+    return claims
+
+
+def choose_scenario(options: argparse.Namespace) -> Scenario:
+    """Raises ValueError, which names the option that does not fit."""
+    scenario = SCENARIOS[options.scenario]
+    if options.minutes is not None:
+        if not 0 <= options.minutes < NEVER:
+            raise ValueError("--minutes: give 0 or more")
+        scenario = scenario._replace(minutes=options.minutes)
+
+    if options.faults:
+        known = {fault.name for fault in scenario.faults}
+        if not known.issuperset(options.faults):
+            raise ValueError(f"--faults: {options.scenario} has only {' '.join(sorted(known))}")
+        scenario = scenario._replace(faults=[fault for fault in scenario.faults if fault.name in options.faults])
+
+    if (options.masters or options.agents) and scenario.schedule is not overlapping:
+        raise ValueError(f"--masters and --agents: the faults of {options.scenario} need that scenario's own hosts")
+    layout = scenario.layout
+    layout = layout._replace(masters=options.masters or layout.masters, agents=options.agents or layout.agents)
+    return scenario._replace(layout=layout)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.rig", description=__doc__)
+    parser.add_argument("scenario", choices=SCENARIOS)
+    parser.add_argument("--minutes", type=float, help="go on for at least this long; with 0, each fault occurs once")
+    parser.add_argument("--faults", nargs="+", metavar="NAME", help="only these of the scenario's faults")
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="draws the faults (a random one)")
+    parser.add_argument("--masters", type=int, choices=range(1, 10, 2), help="for short and storm (3)")
+    parser.add_argument("--agents", type=int, choices=range(2, 51), metavar="2..50", help="for short and storm (3)")
+    parser.add_argument("--output", type=Path, help="for the ledger and the logs (build/rig/SCENARIO)")
+    parser.add_argument("--plant-loss", action="store_true", help="erase the first tasks' work, to see the checks fail")
+    options = parser.parse_args()
+    try:
+        scenario = choose_scenario(options)
+    except ValueError as error:
+        parser.error(str(error))
+    if reason := why_impossible():
+        parser.exit(CANNOT_RUN_HERE, f"{reason}\n")
+
+    os.umask(0o022)
+    make_mounts_private()
+    options.output = options.output or Path("build/rig", options.scenario)
+    options.output.mkdir(parents=True, exist_ok=True)
+    print(f"seed {options.seed}; starting the hosts, whose logs go to {options.output}", flush=True)
+    claims = run(scenario, options)
+
+    for claim in sorted(claims, key=lambda claim: not claim.holds):
+        print(f"{'correct' if claim.holds else 'WRONG'}: {claim.text}")
+    return 0 if all(claim.holds for claim in claims) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,88 @@
+"""A lab's day: six members of two teams keep the hosts full with every kind of work.
+
+Results must be right, and the teams must get their shares. The tasks mostly sleep, since all hosts share this machine.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from mesos_actor.simulation.judge.record import (
+    Problem,
+    StatusAnswer,
+)
+from tests.rig.checks import Claim
+from tests.rig.lab.layout import TEAMS
+from tests.rig.lab.pool import open_pool, serve_pool
+from tests.rig.lab.routines import ROUTINES, Shop, open_workplace
+from tests.rig.lab.shares import Sample, judge_shares
+from tests.rig.premises import HOST_CPUS, Premises
+from tests.rig.work.routines import Routine, Routines
+
+HERE = Path(__file__).resolve().parent
+EXAMPLES = HERE.parents[2] / "examples"
+SAMPLE_S = 5
+MIN_WEB_COPIES = 2
+"""As in shop.toml. One more may be a replacement, and says nothing about scaling."""
+
+
+def _fill_shared_directory(directory: Path) -> None:
+    shutil.copytree(HERE / "files", directory, dirs_exist_ok=True)
+    shutil.copy(EXAMPLES / "data/sum_clicks.py", directory)
+    (directory / "nfs").mkdir()
+    subprocess.run(["mpicc", "-o", "sum_ranks", "sum_ranks.c"], cwd=directory, check=True)
+
+
+class Day:
+    def __init__(self, premises: Premises) -> None:
+        self._premises = premises
+        self._samples: list[Sample] = []
+        _fill_shared_directory(premises.shared)
+        premises.operator.run("mesos-actor slurm install bin")
+        open_pool(premises)
+        self._provider = premises.threads.submit(serve_pool, premises)
+
+        self._shop = Shop(premises.members["finn"])
+        self._shop.open()
+        open_workplace(premises.members["cy"])
+        orders = Routine("finn", "orders", self._shop.place_order, pause_s=5, is_request=True)
+        self._routines = Routines(premises, (*ROUTINES, orders))
+        self._sampler = premises.threads.submit(self._sample_shares)
+
+    def _sample_shares(self) -> None:
+        operator = self._premises.operator
+        while not self._premises.is_evening.wait(SAMPLE_S):
+            shares = operator.rows("shares")
+            cpus = {row["principal"]: float(row["held"].get("cpus", 0)) for row in shares if row["principal"]}
+            waiting = {row["role"] for row in shares if row["waiting"]}
+            do_all_wait = all(team.name in waiting for team in TEAMS)
+
+            total_cpus = HOST_CPUS * sum("unreachable" not in row["state"] for row in operator.rows("agents"))
+            self._samples.append(Sample(self._premises.now_s(), total_cpus, cpus, do_all_wait))
+
+            status = operator.attempt("mesos-actor status --json --timeout 3m")  # which fails if there are problems
+            problems = msgspec.convert(json.loads(status.stdout)["problems"], tuple[Problem, ...])
+            self._premises.record.answers.append(StatusAnswer(self._premises.now_s(), problems))
+
+    def finish(self) -> Iterator[Claim]:
+        from tests.rig.lab.picture import Diary, draw  # only the day's environment has matplotlib
+
+        premises = self._premises
+        yield from self._routines.finish()
+        self._sampler.result()
+        if self._provider.done():  # before the run is over, only an error ends it
+            self._provider.result()
+        draw(Diary(self._samples, self._routines.outcomes, premises.marks), premises.shared / "results/day.png")
+
+        lost_orders = self._shop.count_lost_orders()
+        copies = sorted(self._shop.copies_seen)
+        yield from judge_shares(self._samples)
+        yield Claim(lost_orders == 0, f"{lost_orders} orders lost")
+        yield Claim(copies[-1] > MIN_WEB_COPIES + 1, f"{copies[0]} to {copies[-1]} web copies")
+        yield Claim(bool(premises.rented_names), f"{len(premises.rented_names)} hosts rented")

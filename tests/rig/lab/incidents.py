@@ -1,0 +1,75 @@
+"""What goes wrong during the day, with the faults that only the lab's own jobs can have."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Generator
+
+from mesos_actor.simulation.judge.record import (
+    MoveOrder,
+)
+from tests.cluster.separate_hosts import Host, wait_until
+from tests.rig.faults import links, operators, processes, victims
+from tests.rig.lab.layout import DRAINED_HOST, STEADY_HOST, VANISHING_HOST
+from tests.rig.premises import Premises
+from tests.rig.schedules import Fault
+
+
+def _find_host_of(premises: Premises, service: str) -> Host:
+    (row,) = premises.members["finn"].rows(f"endpoints {service}")
+    return next(host for host in premises.network.hosts.values() if row["address"].startswith(f"{host.ip}:"))
+
+
+@contextlib.contextmanager
+def crash_databases(premises: Premises) -> Generator[None]:
+    """The queue is waiting for their cpus."""
+    _find_host_of(premises, "db").run("pkill", "-KILL", "--exact", "postgres")
+    _find_host_of(premises, "cache").run("pkill", "-KILL", "--full", "^redis-server")
+    yield
+
+
+@contextlib.contextmanager
+def hang_a_mount(premises: Premises) -> Generator[None]:
+    """A file server dies, and a job needs it. That excuses nothing, so the judge is not told."""
+    path = premises.shared / "nfs"
+    mount = f"mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0,allow_other none {path}"
+    wait = "touch hangs; while [ -e hangs ]; do sleep 1; done"
+    hang = f"exec 3<>/dev/fuse; {mount}; {wait}; exec 3>&-; umount -lc {path}"
+    hosts = [agent.host for agent in premises.list_nodes("agent")]
+    for host in hosts:
+        host.spawn("sh", "-ec", hang)
+        wait_until((host.disk / "hangs").exists, f"the mount hangs on {host.name}")
+
+    member = premises.members["eve"]
+    job = member.run(f"mesos-actor submit --constraint hostname==a2 --mem 64 --cwd {path}/project -- true")
+    wait_until(lambda: str(path) in member.attempt("mesos-actor status").stdout, "status names the mount", 180, 5)
+    yield
+    member.run(f"mesos-actor cancel {job}")
+    for host in hosts:
+        (host.disk / "hangs").unlink()
+
+
+@contextlib.contextmanager
+def move_volume(premises: Premises) -> Generator[None]:
+    target = "a3" if _find_host_of(premises, "db").name == "a2" else "a2"
+    order = MoveOrder(sent_s=premises.now_s(), volume="bio/db.data.0")
+    premises.record.moves.append(order)
+    premises.members["finn"].run(f"mesos-actor volume move db.data.0 --to {target}")
+    order.done_s = premises.now_s()
+    yield
+
+
+INCIDENTS = (
+    Fault("kill-leader", processes.kill, victims.leader),
+    Fault("crash-databases", crash_databases, interrupts=("orders",)),
+    Fault("kill-agent", processes.kill, victims.named("a2")),
+    Fault("cut-all-links", links.cut_all_links, lasts_s=(50, 50), interrupts=("orders", "ssh")),
+    Fault("hang-mount", hang_a_mount),
+    Fault("drain", operators.drain_and_reboot, victims.named(DRAINED_HOST)),
+    Fault("power-off-leader", processes.cut_power, victims.leader, (15, 15)),
+    Fault("move-volume", move_volume, interrupts=("orders",)),
+    Fault("reboot-agents", operators.reboot_in_turn, victims.all_agents, interrupts=("orders", "ssh")),
+    Fault("kill-agent", processes.kill, victims.named(STEADY_HOST), interrupts=("ssh",)),
+    Fault("lose-host", operators.lose_host, victims.named(VANISHING_HOST)),
+    Fault("kill-leader", processes.kill, victims.leader),
+)

@@ -1,0 +1,158 @@
+"""What the members do, again and again. Each function runs one job or request with a new `name`.
+
+The judge decides when and how often a task may run. The functions assert only what no ledger shows: the results.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+import tomllib
+
+from tests.cluster.separate_hosts import wait_until
+from tests.rig.lab.layout import STEADY_HOST, VANISHING_HOST
+from tests.rig.premises import Person
+from tests.rig.work.job_files import make_batch, run_batch
+from tests.rig.work.routines import Routine
+
+INSTANCES = 40
+RESULTS_LOST = 74
+SPARK_PARTS = 12
+MPI_RANKS = 6
+CALLS = 60
+WAVE_S = 480
+SESSION_S = 90
+
+
+def run_array_with_files(member: Person, name: str) -> None:
+    """Its files come back to the laptop. Those that a vanished host had are made again."""
+    numbers = [str(number) for number in range(1, INSTANCES + 1)]
+    file = make_batch(name, "sleep 8; echo $(({} * {})) >{}.txt", each=numbers, output_files=["{}.txt"])
+    batch = member.apply(file, f"~/{name}")
+    job = batch.ids[0]
+
+    ended = member.wait(batch, f"~/{name}")
+    if ended.returncode == RESULTS_LOST:
+        _check_only_vanished_files_are_missing(member, name, job)
+        member.run(f"while mesos-actor hosts | grep -qw {VANISHING_HOST}; do sleep 5; done")
+        ended = member.attempt(f"cd ~/{name}; mesos-actor wait $(mesos-actor submit --again {job})")
+    assert ended.returncode == 0, f"status {ended.returncode}: {ended.stderr}"
+
+    squares = {int(path.stem): int(path.read_text()) for path in (member.host.disk / name).glob("*.txt")}
+    assert squares == {number: number**2 for number in range(1, INSTANCES + 1)}, squares
+
+
+def _check_only_vanished_files_are_missing(member: Person, name: str, job: str) -> None:
+    for task in member.rows(f"history --limit 0 --framework {job}"):
+        number = int(task["task_id"].split(".")[1]) + 1
+        if task["state"] == "FINISHED" and not (member.host.disk / name / f"{number}.txt").exists():
+            assert task["hostname"] == VANISHING_HOST, f"{number}.txt from {task['hostname']} is lost"
+
+
+def run_array(member: Person, name: str) -> None:
+    run_batch(member, make_batch(name, "exec sleep $((MESOS_ACTOR_INDEX % 3 * 8))", instances=INSTANCES))
+
+
+def run_training(member: Person, name: str) -> None:
+    """A gang that runs for so long that it meets every incident."""
+    run_batch(member, make_batch(name, "exec sleep 150", instances=2, gang=True, time_limit="3m"))
+
+
+def open_workplace(member: Person) -> None:
+    """Submit the jobs that `hold_session` and `list_queue` rely on."""
+    member.run("sbatch --hold -J held --wrap true")
+    member.run("mesos-actor ssh-config >~/ssh_config")
+    member.apply(make_batch("dev", "exec sleep infinity", time_limit="2h", constraints=[f"hostname=={STEADY_HOST}"]))
+
+
+def hold_session(member: Person, _name: str) -> None:
+    """Types a line every second into a session, and must get each back."""
+    typing = f"for line in $(seq {SESSION_S}); do echo $line; sleep 1; done"
+    output = member.run(f"{typing} | ssh -F ~/ssh_config dev.mesos cat")
+    assert output.split() == [str(line) for line in range(1, SESSION_S + 1)], output
+
+
+def list_queue(member: Person, _name: str) -> None:
+    output = member.run("squeue --noheader --format %j")
+    assert "held" in output.split(), output
+
+
+def run_mpi(member: Person, name: str) -> None:
+    """It needs most of two hosts at once, among tasks that need one cpu."""
+    options = f"-J {name} -N 2 -n {MPI_RANKS} -t 2 --mem 1G -o results/{name}"
+    member.run(f"sbatch --wait {options} --wrap 'srun ./sum_ranks'")
+
+    output = (member.directory / "results" / name).read_text()
+    assert output == f"{MPI_RANKS} ranks add up to {sum(range(MPI_RANKS))}\n", output
+
+
+def run_spark(member: Person, name: str) -> None:
+    options = f"--name {name} --properties-file spark.conf --driver-constraint hostname=={STEADY_HOST}"
+    output = member.run(f"mesos-actor-spark-submit {options} --max-executors 2 sum_clicks.py {SPARK_PARTS}")
+
+    expected = [[key, sum(range(key, 1000 * SPARK_PARTS, 97))] for key in range(97)]
+    assert json.loads(output.rpartition("\n")[2]) == expected, output
+
+
+def run_calls(member: Person, name: str) -> None:
+    output = member.run(f"python3 cubes.py {name} {CALLS}")
+    assert json.loads(output) == [number**3 for number in range(CALLS)], output
+
+
+ROUTINES = (
+    Routine("ada", "files", run_array_with_files, at_once=3),
+    Routine("ben", "mpi", run_mpi, pause_s=20),
+    Routine("cy", "spark", run_spark, pause_s=90),
+    Routine("dee", "array", run_array, at_once=3),
+    Routine("eve", "calls", run_calls, pause_s=15),
+    Routine("eve", "training", run_training),
+    Routine("cy", "squeue", list_queue, pause_s=2, is_request=True),
+    Routine("cy", "ssh", hold_session, is_request=True),
+)
+
+
+class Shop:
+    """PostgreSQL behind a web service, whose copies follow a wave of visitors."""
+
+    def __init__(self, owner: Person) -> None:
+        self.orders: list[str] = []
+        """The ids that the web service has acknowledged."""
+        self.copies_seen: set[int] = set()
+        self._owner = owner
+        self._opened_s = time.monotonic()
+
+    def open(self) -> None:
+        self._set_visitors()
+        self._owner.run("head -c 18 /dev/urandom | base64 -w0 | mesos-actor secret set db-password")
+        directory = self._owner.directory
+        text = (directory / "shop.toml").read_text().replace("SHARED", str(directory))
+        for file in tomllib.loads(text)["service"]:
+            self._owner.apply(file)
+        wait_until(
+            lambda: self._owner.attempt("mesos-actor endpoints web | grep :3").stdout, "the shop is open", 180, 2
+        )
+
+    def _set_visitors(self) -> None:
+        phase = math.tau * (time.monotonic() - self._opened_s) / WAVE_S
+        draft = self._owner.directory / "visitors.draft"
+        draft.write_text(str(round(350 - 250 * math.cos(phase))))
+        draft.rename(draft.with_suffix(""))
+
+    def place_order(self, customer: Person, _name: str) -> None:
+        """Like a proxy, it goes on to the next copy if one does not answer."""
+        self._set_visitors()
+        addresses = [row["address"] for row in customer.rows("endpoints web")]
+        self.copies_seen.add(len(addresses))
+
+        for address in addresses:
+            answer = customer.attempt(f"curl --fail --silent --max-time 10 --data '' {address}")
+            if answer.returncode == 0:
+                self.orders.append(answer.stdout.split()[-1])
+                return
+        raise AssertionError(f"no answer from {addresses}")
+
+    def count_lost_orders(self) -> int:
+        query = "psql -XAt -h 127.0.0.1 -U shop postgres -c 'SELECT id FROM orders'"
+        stored = self._owner.run(f"mesos-actor exec db.0 -- {query}").split()
+        return len(self.orders) - len(set(self.orders).intersection(stored))

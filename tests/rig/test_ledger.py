@@ -1,0 +1,65 @@
+"""The judge finds broken promises in a ledger of real tasks."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.simulation.judge.files import read_file
+from mesos_actor.simulation.judge.record import Host, Job, Record, Trouble, TroubleKind, Version
+from mesos_actor.simulation.judge.verdict import judge
+from tests.rig.ledger import read_ledger
+
+FIRST = "1 c1 start a1 job t.0 0"
+SECOND = ["30 c2 start a1 job t.0 0", "39 c2 end 0"]
+
+
+def one_batch(ended_s: float = 40) -> Record:
+    version = Version(sent_s=0, done_s=0, file=read_file({"name": "b", "task": [{"name": "t"}]}))
+    job = Job(ids=["job"], user="ada", versions=[version], ended_s=ended_s, outcome="finished")
+    return Record(end_s=200, hosts=[Host(name="a1", amounts={"cpus": 1_000, "mem": 128_000})], jobs=[job])
+
+
+def broken_promises(lines: list[str], record: Record) -> list[str]:
+    record.processes = read_ledger(lines, record)
+    return [breach.promise for breach in judge(record)]
+
+
+@pytest.mark.parametrize(
+    ("lines", "promises"),
+    [
+        ([FIRST, "9 c1 end 0"], []),
+        ([FIRST, "9 c1 end 0", *SECOND], ["success-counts-once"]),
+        ([FIRST, "9 c1 end 1"], ["outcomes-are-true"]),
+        ([FIRST, "9 c1 signal", "9 c1 end -15", *SECOND], ["kills-have-causes"]),
+        ([FIRST, "9 c1 alive", *SECOND], ["kills-have-causes"]),
+    ],
+)
+def test_the_judge_reads_the_witnesses_lines(lines: list[str], promises: list[str]) -> None:
+    assert broken_promises(lines, one_batch()) == promises
+
+
+def test_a_task_must_not_wait_beside_free_room() -> None:
+    assert broken_promises(["150 c1 start a1 job t.0 0", "159 c1 end 0"], one_batch(160)) == ["work-starts"]
+
+
+def test_a_power_cut_explains_a_silent_witness() -> None:
+    record = one_batch()
+    record.troubles.append(Trouble(TroubleKind.AWAY, "a1", 9.5, 20, is_power_cut=True))
+
+    assert broken_promises([FIRST, "9 c1 alive", *SECOND], record) == []
+
+
+def test_a_witness_records_a_signal_and_passes_it_on(tmp_path: Path) -> None:
+    ledger = tmp_path / "ledger"
+    env = {"MESOS_CONTAINER_ID": "c", "MESOS_FRAMEWORK_ID": "job", "MESOS_TASK_ID": "t.0", "MESOS_ACTOR_INDEX": "0"}
+    witness = (sys.executable, Path(__file__).with_name("programs") / "witness.py", ledger)
+
+    ended = subprocess.run([*witness, "sh", "-c", "kill $PPID; exec sleep 99"], env=os.environ | env, check=False)
+
+    (process,) = read_ledger(ledger.read_text().splitlines(), one_batch())
+    assert ended.returncode == 143 and process.start_s <= process.signalled_s <= process.end_s

@@ -8,7 +8,6 @@ from typing import Annotated
 from typer import BadParameter, Option
 
 from ...features.gateway.shell.credentials import new_secret
-from ...features.page.shell.process import serve
 from ...protocol.keys import LINK_VALID_MS, SESSION_VALID_MS, secret_digest
 from ...protocol.messages.access import SignIn
 from ...runtime.connection import Connection, new_id
@@ -39,6 +38,9 @@ def page(
             )
         _print_link(cluster)
         return
+
+    # Imported here, since --help and --link load this module too, and need no aiohttp.
+    from ...features.page.shell.process import serve
 
     def show(address: str) -> None:
         print(address, flush=True)

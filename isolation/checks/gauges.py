@@ -5,14 +5,17 @@ The task chooses the answer and the agent's own process parses it, so every step
 
 from __future__ import annotations
 
+import contextlib
+import io
 import math
 import re
 import socket
 from collections import deque
 from collections.abc import Generator, Iterator
 from fnmatch import fnmatchcase
+from http.client import HTTPException, HTTPResponse, IncompleteRead
+from typing import cast
 
-import httptools
 import msgspec
 
 from ...protocol.errors import InvalidInput
@@ -28,7 +31,13 @@ from .probers import MAX_READS, WOULD_BLOCK, CommandProber, NetworkProber, follo
 MAX_ANSWER_BYTES = 1 << 20
 MAX_VALUES = 20_000
 """Values of a JSON document, or series of one metric, that are looked at."""
+MAX_LINES = 20_000
+"""Header lines and chunks that are parsed for one HTTP response."""
+MAX_HEAD_BYTES = 64 << 10
 READ_BYTES = 16 << 10
+_HEAD = re.compile(rb"(?:HTTP/1\.\d 1.*\n(?:[^\r\n].*\n)*+\r?\n)*+((?:[^\r\n].*\n)++\r?\n)")
+"""Skips interim responses, and captures the status line and headers of the final one."""
+_CUT_SHORT = "the connection was closed before the answer's end"
 _TOO_LONG = f"the answer has more than {MAX_ANSWER_BYTES >> 20} MiB"
 _TOO_MANY = f"the answer has more than {MAX_VALUES:,} values"
 
@@ -123,24 +132,54 @@ class CommandGauge(CommandProber):
         return read_number(bytes(output), self._gauge)
 
 
-class _Response:
-    """Collects what httptools parses."""
+class _Received(io.BytesIO):
+    """What has arrived of a response. It stands in for the socket of http.client, which would block on a real one."""
 
-    def __init__(self) -> None:
-        self.parser = httptools.HttpResponseParser(self)
-        self.body = bytearray()
-        self.is_complete = False
-        self.ends_at_close = True
+    lines = 0
+    has_ended = False
+    _is_reset = False
 
-    def on_header(self, name: bytes, _value: bytes) -> None:
-        if name.lower() in (b"content-length", b"transfer-encoding"):
-            self.ends_at_close = False
+    def receive(self, connection: socket.socket) -> Generator[bool, None, bytes]:
+        """Wait for more input or for its end, and return all input so far. Raises InvalidInput."""
+        if self.has_ended or self._is_reset:
+            raise InvalidInput(_CUT_SHORT)
+        known_bytes = self.seek(0, io.SEEK_END)
+        while self.tell() == known_bytes and not self.has_ended and not self._is_reset:
+            yield True
+            for _ in range(MAX_READS):
+                try:
+                    data = connection.recv(READ_BYTES)
+                except WOULD_BLOCK:
+                    break
+                except ConnectionResetError:
+                    self._is_reset = True  # the whole answer may have arrived before
+                    break
+                if not data:
+                    self.has_ended = True
+                    break
+                self.write(data)
+        if self.tell() > MAX_ANSWER_BYTES:
+            raise InvalidInput(_TOO_LONG)
+        return self.getvalue()
 
-    def on_body(self, data: bytes) -> None:
-        self.body += data
+    def parse_head(self, offset: int) -> HTTPResponse:
+        """Return the response that starts at `offset`. Raises HTTPException."""
+        self.seek(offset)
+        response = HTTPResponse(cast(socket.socket, self))
+        response.begin()
+        return response
 
-    def on_message_complete(self) -> None:
-        self.is_complete = self.parser.get_status_code() >= 200
+    def makefile(self, _mode: str) -> _Received:
+        return self
+
+    def readline(self, size: int | None = -1, /) -> bytes:
+        self.lines += 1
+        if self.lines > MAX_LINES:
+            raise HTTPException("too many chunks")
+        return super().readline(size)
+
+    def close(self) -> None:
+        """Stay open: http.client closes its file after an incomplete body, whose rest may still arrive."""
 
 
 class HttpGauge(NetworkProber):
@@ -157,35 +196,33 @@ class HttpGauge(NetworkProber):
 
     def _read_response(self, connection: socket.socket) -> Probe:
         try:
-            response = yield from _receive(connection)
-        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
-            return None, "the answer is not HTTP"
+            body = yield from _receive_body(connection)
         except InvalidInput as error:
             return None, str(error)
-
-        status = response.parser.get_status_code()
-        if status != 200:
-            return None, f"HTTP status {status}"
-        return read_number(bytes(response.body), self._gauge)
+        except (HTTPException, OverflowError):
+            return None, "the answer is not HTTP, or has too many headers or chunks"
+        return read_number(body, self._gauge)
 
 
-def _receive(connection: socket.socket) -> Generator[bool, None, _Response]:
-    response = _Response()
-    size_bytes = 0
+def _receive_body(connection: socket.socket) -> Generator[bool, None, bytes]:
+    """Raises InvalidInput, and the errors of http.client."""
+    received = _Received()
+    data = b""
+    while not (head := _HEAD.match(data, 0, MAX_HEAD_BYTES)):
+        if len(data) > MAX_HEAD_BYTES or not b"HTTP/".startswith(data[:5]):
+            raise InvalidInput("the answer is not HTTP")
+        data = yield from received.receive(connection)
+
+    response = received.parse_head(head.start(1))
+    if response.status != 200:
+        raise InvalidInput(f"HTTP status {response.status}")
+
     while True:
-        yield True
-        for _ in range(MAX_READS):
-            try:
-                data = connection.recv(READ_BYTES)
-            except WOULD_BLOCK:
-                break
-
-            size_bytes += len(data)
-            if size_bytes > MAX_ANSWER_BYTES:
-                raise InvalidInput(_TOO_LONG)
-            if not data and not (size_bytes and response.ends_at_close):
-                raise InvalidInput("the connection was closed before the answer's end")
-
-            response.parser.feed_data(data)
-            if response.is_complete or not data:
-                return response
+        if response.chunked:
+            may_be_whole = data.endswith(b"\r\n\r\n")
+        else:
+            may_be_whole = response.length is not None and len(data) >= head.end() + response.length
+        if may_be_whole or received.has_ended:
+            with contextlib.suppress(IncompleteRead):
+                return received.parse_head(head.start(1)).read()
+        data = yield from received.receive(connection)

@@ -17,7 +17,8 @@ from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
 from ....transport.security import Keys
 from .fair_queue import FairQueue
-from .http_connection import HttpConnection, PartialRequest
+from .http_connection import HttpConnection
+from .http_exchange import Exchange
 from .http_server import Authenticate, HttpServer
 from .socket_holders import SocketHolders
 from .tls import NEEDS_TLS_TEXT, FirstBytes, Tls
@@ -29,11 +30,7 @@ SEARCH_PAUSE_S = 0.2
 """A native driver registers only once, perhaps before the agent knows its process id. So its search is repeated."""
 
 
-class _PacedConnection(HttpConnection):
-    streams_past_queue = True
-    is_full = False
-    on_drained: Callable[[], None] | None = None
-
+class _AgentConnection(HttpConnection):
     holders: SocketHolders | None = None
     """Set until the first bytes arrive, which wait for a search unless they carry credentials."""
 
@@ -56,18 +53,6 @@ class _PacedConnection(HttpConnection):
             self.release("search")
             self.data_received(data)
 
-    def pause_writing(self) -> None:
-        self.is_full = True
-
-    def resume_writing(self) -> None:
-        self.is_full = False
-        self.report_drain()
-
-    def report_drain(self) -> None:
-        if self.on_drained is not None and not self.is_full:
-            self.on_drained()
-            self.on_drained = None
-
 
 class AgentServer(HttpServer):
     """The port `http` of an agent. Requests go to the actor `agent`. `holders` is None in a cluster without keys.
@@ -85,6 +70,7 @@ class AgentServer(HttpServer):
         queue: FairQueue | None = None,
     ) -> None:
         super().__init__(host, port, authenticate, queue)
+        self.streams_requests = True
         self._tls = tls
         self._first_bytes: FirstBytes | None = None
         self._holders = holders
@@ -108,18 +94,18 @@ class AgentServer(HttpServer):
             self._first_bytes = None
         super().close()
 
-    def dispatch(self, exchange: int, connection: HttpConnection, request: PartialRequest) -> None:
+    def dispatch(self, exchange: Exchange) -> None:
         needs_tls = (
-            self._tls is not None and self._tls.required and not request.principal.startswith(EXECUTOR_PRINCIPAL)
+            self._tls is not None and self._tls.required and not exchange.principal.startswith(EXECUTOR_PRINCIPAL)
         )
-        if needs_tls and connection.transport.get_extra_info("ssl_object") is None:
-            refusal = HttpResponse(exchange, 400, body=NEEDS_TLS_TEXT)
+        if needs_tls and not exchange.connection.has_tls:
+            refusal = HttpResponse(exchange.id, 400, body=NEEDS_TLS_TEXT)
             asyncio.get_running_loop().call_soon(self.on_message, self.actor, "", LOCAL, refusal)
         else:
-            super().dispatch(exchange, connection, request)
+            super().dispatch(exchange)
 
     def _connection(self) -> HttpConnection:
-        connection = _PacedConnection(self, self._today, self._turns, self._queue)
+        connection = _AgentConnection(self, self._turns)
         connection.holders = self._holders
         return connection
 
@@ -134,20 +120,20 @@ class AgentServer(HttpServer):
         ):
             super().on_message(sender, cause, principal, message)
             return
-        connection = self._connections.get(message.exchange)
-        if not isinstance(connection, _PacedConnection):
+        exchange = self._exchanges.get(message.exchange)
+        if exchange is None:
             return
         if isinstance(message, AwaitDrain):
-            connection.on_drained = functools.partial(self._outlet.send, sender, HttpDrained(message.exchange))
-            connection.report_drain()
+            exchange.call_when_drained(functools.partial(self._outlet.send, sender, HttpDrained(exchange.id)))
         elif isinstance(message, ResumeBody):
-            connection.release("body")
+            exchange.connection.release("body")
         else:
-            connection.close()
+            # The exchange first writes what the actor has sent before.
+            asyncio.get_running_loop().call_soon(exchange.connection.close)
 
     def body(self, exchange: int, data: bytes, last: bool) -> None:
-        if exchange in self._connections:
-            self._connections[exchange].hold("body")
+        if exchange in self._exchanges:
+            self._exchanges[exchange].connection.hold("body")
             super().body(exchange, data, last)
 
     def disconnect_clients(self) -> None:

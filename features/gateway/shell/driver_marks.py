@@ -53,7 +53,7 @@ class DriverMarks:
         if driver.rpartition("@")[2].rpartition(":")[0].strip("[]") != connection.peer[0]:
             return
         if connection not in self._of_connection:
-            self._of_connection[connection] = first_mark(connection.transport.get_extra_info("socket"))
+            self._of_connection[connection] = first_mark(connection.socket)
         self._of_driver.pop(driver, None)
         self._of_driver[driver] = self._of_connection[connection]
         if len(self._of_driver) > MAX_DRIVERS:

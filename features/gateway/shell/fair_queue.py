@@ -14,7 +14,7 @@ from ....protocol.ids import Principal
 from .cpu_time import work_ns
 
 QUANTUM_S = 0.005
-"""CPU time for which one connection's pipelined requests are served in a row. A longer service is expensive."""
+"""A request that takes more CPU time is expensive."""
 ACTIVE_S = 1.0
 """How long an account counts as active after it was served."""
 
@@ -43,12 +43,9 @@ class FairQueue:
 
     def add(self, principal: Principal, serve: Serve) -> None:
         """Call `serve` when `principal` is next, which may be immediately."""
-        if serve == self._serving and self._cpu_s() - self._started_cpu_s < QUANTUM_S:
-            serve()
-        else:
-            account = self._accounts.setdefault(serve, principal)
-            self._waiting.setdefault(account, {})[serve] = None
-            self._serve_next()
+        account = self._accounts.setdefault(serve, principal)
+        self._waiting.setdefault(account, {})[serve] = None
+        self._serve_next()
 
     def discard(self, serve: Serve) -> None:
         """Remove the entry of a closed connection, if it has one."""

@@ -8,9 +8,10 @@ import resource
 import socket
 from collections import Counter
 from collections.abc import Callable, Mapping
-from email.utils import formatdate
 from ssl import SSLContext
 from typing import Any
+
+from aiohttp import web
 
 from ....protocol.errors import ConfigError
 from ....protocol.ids import Address, Principal, local
@@ -24,7 +25,8 @@ from ....transport.zmq_sockets import limit_unsent
 from .cpu_time import exclude_collections
 from .driver_marks import save_first_packets
 from .fair_queue import FairQueue
-from .http_connection import HttpConnection, PartialRequest
+from .http_connection import HttpConnection
+from .http_exchange import Exchange
 from .origins import ByOrigin
 from .paced_input import InputTurns
 from .tls import Handshakes
@@ -48,11 +50,14 @@ class HttpServer:
     """The actor that receives the requests."""
 
     def __init__(self, host: str, port: int, authenticate: Authenticate, queue: FairQueue | None = None) -> None:
-        self._queue = queue
+        self.queue = queue
+        """Where each complete request waits for its turn."""
+        self.streams_requests = queue is None
+        """Whether a body of records is passed on as it arrives. Such a request bypasses the queue."""
         self._place = (host, port)
         self._authenticate = authenticate
-        self._exchanges = itertools.count(1)
-        self._connections: dict[int, HttpConnection] = {}
+        self._exchange_ids = itertools.count(1)
+        self._exchanges: dict[int, Exchange] = {}
         self._accounts = Accounts(self._count_closed)
         self._turns = InputTurns(lambda connection: not self._accounts.principals.get(connection))
         #: The headers of each connection's latest authenticated request.
@@ -65,7 +70,6 @@ class HttpServer:
         self._listening: socket.socket | None = None
         self._server: asyncio.Task[asyncio.Server] | None = None
         self._handshakes = Handshakes(self._connect)
-        self._date = (-1, "")
 
     @property
     def port(self) -> int:
@@ -116,19 +120,19 @@ class HttpServer:
     @property
     def waiting_requests(self) -> int:
         """The number of requests that wait in the fair queue."""
-        return 0 if self._queue is None else self._queue.waiting
+        return 0 if self.queue is None else self.queue.waiting
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
-        elif isinstance(message, HttpResponse) and (connection := self._connections.get(message.exchange)):
+        elif isinstance(message, HttpResponse) and (exchange := self._exchanges.get(message.exchange)):
             if not message.more:
-                del self._connections[message.exchange]
-            connection.respond(message.status, message.headers, message.body, message.more)
-        elif isinstance(message, HttpChunks) and (connection := self._connections.get(message.exchange)):
+                del self._exchanges[message.exchange]
+            exchange.respond(message)
+        elif isinstance(message, HttpChunks) and (exchange := self._exchanges.get(message.exchange)):
             if message.last:
-                del self._connections[message.exchange]
-            connection.write(message.chunks, message.last)
+                del self._exchanges[message.exchange]
+            exchange.write(message)
 
     def close(self) -> None:
         self._handshakes.close()
@@ -146,13 +150,7 @@ class HttpServer:
     # -- connections --------------------------------------------------------------------------------------------------
 
     def _connection(self) -> HttpConnection:
-        return HttpConnection(self, self._today, self._turns, self._queue)
-
-    def _today(self) -> str:
-        second = self._outlet.now_us() // 1_000_000
-        if second != self._date[0]:
-            self._date = (second, formatdate(second, usegmt=True))
-        return self._date[1]
+        return HttpConnection(self, self._turns)
 
     def opened(self, connection: HttpConnection) -> None:
         self._accounts.assign(connection, Principal(""))
@@ -163,11 +161,16 @@ class HttpServer:
         self._credentials.pop(connection, None)
         self._verified_headers.pop(connection, None)
 
-    def identify(self, connection: HttpConnection, request: PartialRequest) -> Principal:
-        header = request.headers.get("authorization")
+    def make_exchange(self, connection: HttpConnection, request: web.BaseRequest) -> Exchange:
+        return Exchange(self, connection, request)
+
+    def identify(self, exchange: Exchange) -> Principal:
+        """Authenticate a request whose headers are complete. May abort the connection."""
+        connection = exchange.connection
+        header = exchange.headers.get("authorization")
         known, principal = self._verified_headers.get(connection, ("", Principal("")))
         if not header or header != known:
-            principal = self._authenticate(request.headers, connection)
+            principal = self._authenticate(exchange.headers, connection)
             if header and principal:
                 self._verified_headers[connection] = (header, principal)
         if principal:
@@ -175,6 +178,7 @@ class HttpServer:
         return principal
 
     def grown(self, connection: HttpConnection) -> None:
+        """Handle an increase of `buffered_bytes`. May abort the connection."""
         self._accounts.measure(connection)
 
     def _count_closed(self, principal: Principal, cause: str) -> None:
@@ -197,29 +201,29 @@ class HttpServer:
         self._next_review = None
         self._schedule_review()
 
-    def begin(self, connection: HttpConnection, request: PartialRequest) -> int:
-        exchange = next(self._exchanges)
-        self._connections[exchange] = connection
-        if request.principal:
-            self._credentials[connection] = request.headers
-        self.dispatch(exchange, connection, request)
-        return exchange
+    def begin(self, exchange: Exchange) -> None:
+        """Give an id to a request, or to the head of a streamed one, and pass it on."""
+        exchange.id = next(self._exchange_ids)
+        self._exchanges[exchange.id] = exchange
+        if exchange.principal:
+            self._credentials[exchange.connection] = exchange.headers
+        self.dispatch(exchange)
 
-    def dispatch(self, exchange: int, connection: HttpConnection, request: PartialRequest) -> None:
+    def dispatch(self, exchange: Exchange) -> None:
         """Send the request to the actor."""
         self._outlet.send(
             self.actor,
             HttpRequest(
-                exchange,
-                request.method,
-                request.path,
-                request.query,
-                request.headers,
-                bytes(request.body),
-                request.more,
-                request.principal,
-                connection.here,
-                connection.peer[0],
+                exchange.id,
+                exchange.method,
+                exchange.path,
+                exchange.query,
+                exchange.headers,
+                bytes(exchange.body),
+                exchange.more,
+                exchange.principal,
+                exchange.connection.here,
+                exchange.connection.peer[0],
             ),
         )
 
@@ -227,7 +231,7 @@ class HttpServer:
         self._outlet.send(self.actor, HttpBody(exchange, data, last))
 
     def gone(self, exchange: int) -> None:
-        if self._connections.pop(exchange, None) is not None:
+        if self._exchanges.pop(exchange, None) is not None:
             self._outlet.send(self.actor, HttpGone(exchange))
 
 

@@ -87,13 +87,18 @@ class InputTurns:
 
 
 class PacedInput(asyncio.BufferedProtocol, ABC):
-    """A connection whose input goes to `parse` as `turns` allows. The subclass sets `transport`."""
+    """A connection whose input goes to `parse` as `turns` allows, one slice for each `ask_for_input`.
+
+    The subclass sets `transport` and `is_closed`.
+    """
 
     def __init__(self, turns: InputTurns) -> None:
         self.transport: asyncio.Transport = cast(asyncio.Transport, None)
         self.unparsed = bytearray()
-        self._turns = turns
+        self.turns = turns
         self._holds: set[str] = set()
+        self.is_closed = False
+        self.wants_input = True
         self._is_new = True
         self._read_since_ns = 0
 
@@ -116,41 +121,50 @@ class PacedInput(asyncio.BufferedProtocol, ABC):
 
     def get_buffer(self, sizehint: int) -> memoryview:
         self._read_since_ns = work_ns()  # TLS decrypts into the buffer
-        return self._turns.buffer if self._turns.is_free(self) else self._turns.buffer[:SHORT_READ_BYTES]
+        return self.turns.buffer if self.turns.is_free(self) else self.turns.buffer[:SHORT_READ_BYTES]
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._turns.charge(self, self._read_since_ns)
-        self.data_received(bytes(self._turns.buffer[:nbytes]))
+        self.turns.charge(self, self._read_since_ns)
+        self.data_received(bytes(self.turns.buffer[:nbytes]))
 
     def data_received(self, data: bytes) -> None:
         """Parse `data` now, or in later turns."""
         self.unparsed += data
-        # The first slice has the credentials. If it waited among strangers, newer ones could displace the connection.
-        while self.unparsed and (self._is_new or self._turns.is_free(self)):
-            self._is_new = False
-            self._parse_slice()
-        if self.unparsed and "turn" not in self._holds:
-            self.hold("turn")
-            self._turns.wait(self)
+        self._offer_input()
+
+    def ask_for_input(self) -> None:
+        """Have `parse` called with the next slice, which may be immediately."""
+        self.wants_input = True
+        self._offer_input()
+
+    def _offer_input(self) -> None:
+        if self.unparsed and self.wants_input:
+            # The first slice has the credentials. If it waited, newer strangers could displace the connection.
+            if self._is_new or self.turns.is_free(self):
+                self.take_turn()
+            else:
+                self.turns.wait(self)
+        self.limit_unparsed()
 
     def take_turn(self) -> None:
-        """Parse one slice, and then wait for another turn or read again."""
-        self._parse_slice()
-        if self.unparsed:
-            self._turns.wait(self)
-        else:
-            self.release("turn")
+        """Parse one slice, if one is wanted."""
+        if self.is_closed or not self.wants_input or not self.unparsed:
+            return
+        self._is_new = False
+        self.wants_input = False
 
-    def _parse_slice(self) -> None:
-        if self.transport.is_closing():
-            self.unparsed.clear()
-            return
-        if not self._turns.is_stranger(self):
-            data, self.unparsed = self.unparsed, bytearray()
-            self.parse(data)
-            return
         since_ns = work_ns()
-        data = self.unparsed[:SLICE_BYTES]
-        del self.unparsed[:SLICE_BYTES]
+        size_bytes = SLICE_BYTES if self.turns.is_stranger(self) else READ_BYTES
+        data = self.unparsed[:size_bytes]
+        del self.unparsed[:size_bytes]
         self.parse(data)
-        self._turns.charge(self, since_ns)
+        self.turns.charge(self, since_ns)
+        self.limit_unparsed()
+
+    def limit_unparsed(self) -> None:
+        """Pause or resume reading. Call this also when the client is no longer a stranger."""
+        allowed_bytes = 0 if self.turns.is_stranger(self) else READ_BYTES
+        if len(self.unparsed) > allowed_bytes:
+            self.hold("unparsed")
+        else:
+            self.release("unparsed")

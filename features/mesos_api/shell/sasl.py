@@ -31,14 +31,15 @@ from ...gateway.answers import HTTP, CallError
 from ...gateway.shell.credentials import PROXY_HEADERS, Credentials
 from ...gateway.shell.driver_marks import DriverMarks
 from ...gateway.shell.fair_queue import FairQueue
-from ...gateway.shell.http_connection import HttpConnection, PartialRequest
+from ...gateway.shell.http_connection import HttpConnection
+from ...gateway.shell.http_exchange import Exchange
 from ...gateway.shell.http_server import HttpServer
 from ..conversion.translation import Json
 from ..encoding.codec import read_protobuf, write_protobuf
 from ..scheduler.event_channels import LIBPROCESS
 from ..scheduler.native_drivers import PEER as DRIVER
 
-PREFIX = b"/master/mesos.internal.Authenticat"
+PREFIX = "/master/mesos.internal.Authenticat"
 MECHANISM = "CRAM-MD5"
 MAX_MESSAGE_BYTES = 1 << 10
 MAX_DRIVERS = 64
@@ -49,7 +50,7 @@ each connection still has one, because other teams' tasks share a driver's addre
 PEER = re.compile(r"crammd5[-_]authenticatee\([0-9]{1,10}\)@([0-9a-fA-F.:\[\]]{2,45}):([0-9]{1,5})")
 
 
-class _Exchange(msgspec.Struct):
+class _Attempt(msgspec.Struct):
     peer: str
     challenge: bytes = b""
 
@@ -62,7 +63,7 @@ class SaslServer(HttpServer):
         self._secrets = credentials
         self.marks = DriverMarks()
         #: At most one for each connection, so the limits on connections also bound the connections to drivers.
-        self._pending: dict[HttpConnection, _Exchange] = {}
+        self._pending: dict[HttpConnection, _Attempt] = {}
         #: The principal and the secret that each connection has proved.
         self._proved: dict[HttpConnection, tuple[Principal, bytes]] = {}
         #: The drivers of each such connection, as the messages that disconnect them; and each driver's connection.
@@ -88,10 +89,10 @@ class SaslServer(HttpServer):
         name, secret = self._proved[connection]
         return name if self._secrets.sasl_secret(name) == secret else Principal("")
 
-    def identify(self, connection: HttpConnection, request: PartialRequest) -> Principal:
-        if request.target.startswith(PREFIX):
-            request.stranger_body_bytes = MAX_MESSAGE_BYTES
-        return super().identify(connection, request)
+    def identify(self, exchange: Exchange) -> Principal:
+        if exchange.path.startswith(PREFIX):
+            exchange.stranger_body_bytes = MAX_MESSAGE_BYTES
+        return super().identify(exchange)
 
     def closed(self, connection: HttpConnection) -> None:
         super().closed(connection)
@@ -114,30 +115,31 @@ class SaslServer(HttpServer):
         self._drivers.setdefault(connection, {})[gone] = None
         self._disconnect_drivers(connection, keep=MAX_DRIVERS)
 
-    def dispatch(self, exchange: int, connection: HttpConnection, request: PartialRequest) -> None:
-        if not request.target.startswith(PREFIX):
-            if request.principal and DRIVER.fullmatch(driver := request.headers.get("libprocess-from", "")):
+    def dispatch(self, exchange: Exchange) -> None:
+        connection = exchange.connection
+        if not exchange.path.startswith(PREFIX):
+            if exchange.principal and DRIVER.fullmatch(driver := exchange.headers.get("libprocess-from", "")):
                 self.marks.note(connection, driver)
                 if connection in self._proved:
-                    self._note_driver(connection, PeerGone(driver, request.principal))
-            super().dispatch(exchange, connection, request)
+                    self._note_driver(connection, PeerGone(driver, exchange.principal))
+            super().dispatch(exchange)
             return
         if not self._secrets.is_ready:  # a driver tries again after silence, but gives up after a refusal
-            self._outlet.send(HTTP, HttpResponse(exchange, 503))
+            self._outlet.send(HTTP, HttpResponse(exchange.id, 503))
             return
         try:
-            self._step(connection, request)
-            response = HttpResponse(exchange, 202)
+            self._step(connection, exchange)
+            response = HttpResponse(exchange.id, 202)
         except CallError as error:
             self._post(connection, "Failed")
             self._finish(connection)
             self._refusals[str(error)] += 1
-            response = HttpResponse(exchange, 403, body=str(error).encode())
+            response = HttpResponse(exchange.id, 403, body=str(error).encode())
         self._outlet.send(HTTP, response)
 
-    def _step(self, connection: HttpConnection, request: PartialRequest) -> None:
+    def _step(self, connection: HttpConnection, exchange: Exchange) -> None:
         """Answer one message. Raises CallError, whose text holds nothing that the client has chosen."""
-        kind = request.path.removeprefix("/master/")
+        kind = exchange.path.removeprefix("/master/")
         pending = self._pending.get(connection)
         if kind == "mesos.internal.AuthenticateMessage":
             self._finish(connection)
@@ -145,20 +147,20 @@ class SaslServer(HttpServer):
             if self._attempts[connection.peer[0]] > MAX_ATTEMPTS and connection in self._attempted:
                 raise CallError(403, "Too many SASL attempts came from this address; retry in a few seconds")
             self._attempted.add(connection)
-            driver = self._peer_of(connection, request)
+            driver = self._peer_of(connection, exchange)
             self.marks.note(connection, driver)
-            self._pending[connection] = _Exchange(driver)
+            self._pending[connection] = _Attempt(driver)
             self._post(connection, "Mechanisms", {"mechanisms": [MECHANISM]})
         elif pending is None:
             raise CallError(403, "SASL did not begin on this connection; restart the scheduler while its master runs")
         elif kind == "mesos.internal.AuthenticationStartMessage" and not pending.challenge:
-            if read_protobuf(kind, bytes(request.body[:MAX_MESSAGE_BYTES]))["mechanism"] != MECHANISM:
+            if read_protobuf(kind, bytes(exchange.body[:MAX_MESSAGE_BYTES]))["mechanism"] != MECHANISM:
                 raise CallError(403, f"The only SASL mechanism is {MECHANISM}")
             pending.challenge = f"<{secrets.token_hex(16)}@mesos-actor>".encode()
             self._post(connection, "Step", {"data": pending.challenge})
         elif kind == "mesos.internal.AuthenticationStepMessage" and pending.challenge:
-            if request.principal != ANONYMOUS:
-                response = read_protobuf(kind, bytes(request.body[:MAX_MESSAGE_BYTES]))["data"]
+            if exchange.principal != ANONYMOUS:
+                response = read_protobuf(kind, bytes(exchange.body[:MAX_MESSAGE_BYTES]))["data"]
                 proof = self._verified(pending.challenge, response)
                 if self._proved.get(connection) != proof:
                     self._disconnect_drivers(connection)  # the earlier secret is no longer reviewed
@@ -168,13 +170,13 @@ class SaslServer(HttpServer):
         else:
             raise CallError(403, "The SASL messages are out of order")
 
-    def _peer_of(self, connection: HttpConnection, request: PartialRequest) -> str:
-        if request.principal != ANONYMOUS and not self._secrets.has_sasl():
+    def _peer_of(self, connection: HttpConnection, exchange: Exchange) -> str:
+        if exchange.principal != ANONYMOUS and not self._secrets.has_sasl():
             raise CallError(403, "No principal has a SASL secret; create one with `mesos-actor init --sasl NAME`")
         # Other clients may share a proxy's connection. A driver sends an empty Host, which no browser can do.
-        if request.headers.get("host") or not PROXY_HEADERS.isdisjoint(request.headers):
+        if exchange.headers.get("host") or not PROXY_HEADERS.isdisjoint(exchange.headers):
             raise CallError(403, "SASL needs a direct connection from a native driver")
-        found = PEER.fullmatch(request.headers.get("libprocess-from", ""))
+        found = PEER.fullmatch(exchange.headers.get("libprocess-from", ""))
         if found is None or found[1].strip("[]") != connection.peer[0] or not 0 < int(found[2]) <= MAX_PORT:
             raise CallError(403, "Libprocess-From is not an authenticatee at the client's address; set LIBPROCESS_IP")
         return found[0]

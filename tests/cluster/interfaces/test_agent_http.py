@@ -232,11 +232,29 @@ def test_attach_types_into_a_tasks_terminal_and_ends_with_the_signal_that_ends_t
         assert attached.wait(LIMIT_S) == 128 + signal.SIGUSR1
 
 
+@pytest.mark.parametrize(
+    "module",
+    [
+        "apps.daemon.master_assembly",
+        "apps.daemon.schedulers",
+        "apps.cli.page",
+        "apps.cli.operators.keys",
+        "features.gateway.shell.port_sharing.process",
+        "features.gateway.shell.tls",
+        "isolation.checks.gauges",
+    ],
+)
+def test_a_process_that_serves_no_http_does_not_import_aiohttp(module: str) -> None:
+    program = f"import sys, mesos_actor.{module}; print(*sys.modules)"
+
+    assert "aiohttp" not in subprocess.check_output([sys.executable, "-c", program], text=True).split()
+
+
 def test_an_agent_without_http_imports_none_of_it() -> None:
     program = "import sys, mesos_actor.apps.daemon.process, mesos_actor.apps.daemon.agent_assembly; print(*sys.modules)"
 
     modules = subprocess.check_output([sys.executable, "-c", program], text=True)
 
-    assert re.findall(r"httptools|protocol\.mesos|actors\.(?:gateway|agent_api)|apps\.gateway", modules) == []
+    assert re.findall(r"aiohttp|protocol\.mesos|actors\.(?:gateway|agent_api)|apps\.gateway", modules) == []
     assert "importlib.metadata" not in modules.split(), "only a containerizer from a plugin needs it"
     assert "psutil" not in modules.split(), "only a measurement of usage needs it"

@@ -16,7 +16,7 @@ from tests.patience import PATIENCE_S
 
 EXECUTORS = [post("/", b"", f"User: executor:{name}", close=False) for name in "abc"]
 UPLOAD = post("/", b"x" * 10_000, "User: alice")
-TRAILER = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX: " + b"x" * (1 << 20)
+TRAILER = b"POST / HTTP/1.1\r\nHost: \r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX: " + b"x" * (1 << 20)
 
 
 async def first_closed(inputs: Sequence[bytes], revoked: str) -> set[int]:

@@ -38,13 +38,13 @@ def test_the_gateway_connects_with_the_mark_of_the_caller(name: str, sent: int, 
         client.setsockopt(socket.IPPROTO_IP, socket.IP_TOS, sent << 2)
         client.connect(listening.getsockname())
         driver = f"{name}@127.0.0.1:{listening.getsockname()[1]}"
-        target = b"/master/mesos.scheduler.Call" if name == "scheduler-1" else PREFIX + b"eMessage"
-        request = Mock(target=target, path=target.decode(), headers={"libprocess-from": driver}, body=b"")
+        target = "/master/mesos.scheduler.Call" if name == "scheduler-1" else PREFIX + "eMessage"
+        request = Mock(path=target, headers={"libprocess-from": driver}, body=b"")
         request.principal = "anonymous"
         with listening.accept()[0] as accepted:
-            connection = Mock(peer=("127.0.0.1", 1), here="m:1", transport=Mock(get_extra_info=lambda _: accepted))
+            request.connection = Mock(peer=("127.0.0.1", 1), here="m:1", socket=accepted)
             for _ in range(2):  # the kernel tells the mark only once
-                server.dispatch(1, connection, request)
+                server.dispatch(request)
 
         assert asyncio.run(asyncio.wait_for(call_back(driver, listening, server.marks), PATIENCE_S)) == returned
 
@@ -56,6 +56,5 @@ def test_a_driver_whose_mark_is_not_known_reaches_no_segment() -> None:
             if is_saved:
                 save_first_packets(listening)
             with socket.create_connection(listening.getsockname()), listening.accept()[0] as accepted:
-                transport = Mock(**{"get_extra_info.return_value": accepted})
-                marks.note(Mock(peer=("127.0.0.1", 1), transport=transport), driver)
+                marks.note(Mock(peer=("127.0.0.1", 1), socket=accepted), driver)
             assert marks.of(driver) == UNKNOWN

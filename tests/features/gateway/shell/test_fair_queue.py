@@ -49,7 +49,7 @@ def test_the_order_of_service(monkeypatch: pytest.MonkeyPatch, batches: list[str
     assert asyncio.run(served(*batches)) == order
 
 
-@pytest.mark.parametrize(("ending", "bodies"), [(b"", [b"1", b"2", b"3"]), (b"\0", [b"1"])], ids=["EOF", "no HTTP"])
+@pytest.mark.parametrize(("ending", "bodies"), [(b"", [b"1", b"2", b"3"]), (b"\0", [])], ids=["EOF", "no HTTP"])
 def test_paused_requests_survive_the_end_of_input_but_not_an_error(ending: bytes, bodies: list[bytes]) -> None:
     queue, outlet = FairQueue(itertools.count(0.0, 2 * fair_queue.QUANTUM_S).__next__), Outlet()
     outlet.server = HttpServer("127.0.0.1", 0, lambda *_: ME, queue)

@@ -7,7 +7,7 @@ import gzip
 
 import pytest
 
-from mesos_actor.features.gateway.shell import http_connection
+from mesos_actor.features.gateway.shell import http_connection, http_exchange
 from mesos_actor.features.gateway.shell.host import HostLoadPort
 from mesos_actor.protocol.ids import Address, Principal, local
 from mesos_actor.protocol.messages.http import (
@@ -30,7 +30,8 @@ def test_a_request_is_handed_over_whole_and_answered() -> None:
     assert isinstance(request, HttpRequest)
     assert (request.method, request.path, request.query) == ("POST", "/a b", "x=1")
     assert (request.headers["x-name"], request.body, request.principal) == ("one", b"hello", ME)
-    assert answer == b"HTTP/1.1 202 Accepted\r\nDate: Thu, 01 Jan 1970 00:00:00 GMT\r\nContent-Length: 0\r\n\r\n"
+    assert answer.startswith(b"HTTP/1.1 202 Accepted\r\n")
+    assert b"\r\nContent-Length: 0\r\n" in answer
 
 
 def test_pipelined_requests_are_answered_in_order() -> None:
@@ -53,7 +54,8 @@ def test_a_stream_is_chunks_of_its_own_in_one_write_and_then_closed() -> None:
     ]
     said, answer = talk(post("/", b"", close=False), outlet=outlet)
 
-    assert answer.endswith(b"Transfer-Encoding: chunked\r\n\r\n3\r\none\r\n3\r\ntwo\r\n0\r\n\r\n")
+    assert b"\r\nTransfer-Encoding: chunked\r\n" in answer
+    assert answer.endswith(b"\r\n\r\n3\r\none\r\n3\r\ntwo\r\n0\r\n\r\n")
     assert len(said) == 1
 
 
@@ -78,7 +80,7 @@ def test_a_second_request_on_a_streams_connection_ends_the_stream() -> None:
 def test_a_client_that_goes_away_is_told_of() -> None:
     outlet = Outlet()
     outlet.answers = lambda request: [HttpResponse(request.exchange, 200, more=True)]
-    _, answer = talk(post("/", b"", close=False), outlet=outlet, until=b"chunked\r\n\r\n")
+    _, answer = talk(post("/", b"", close=False), outlet=outlet, until=b"\r\n\r\n")
 
     assert answer.startswith(b"HTTP/1.1 200 OK")
     assert outlet.said[-1] == HttpGone(1)
@@ -114,7 +116,7 @@ def test_packed_bodies_are_unpacked(plain: bytes) -> None:
 
 
 def test_what_is_too_large_is_refused_before_it_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http_connection, "MAX_BODY_BYTES", 1_000)
+    monkeypatch.setattr(http_exchange, "MAX_BODY_BYTES", 1_000)
     cases = {
         "a body": post("/", b"x" * 1_001),
         "a packed body": post("/", gzip.compress(b"x" * 100_000), "Content-Encoding: gzip"),
@@ -129,8 +131,18 @@ def test_what_is_too_large_is_refused_before_it_is_kept(monkeypatch: pytest.Monk
     }
 
 
-def test_input_that_is_not_http_is_closed_without_an_answer() -> None:
-    assert talk(b"\x00\x01\x02\r\n\r\n") == ([], b"")
+@pytest.mark.parametrize(
+    "data",
+    [
+        pytest.param(b"\x00\x01\x02\r\n\r\n", id="not HTTP"),
+        pytest.param(b"GET / HTTP/1.1\r\n\r\n", id="no host"),
+        pytest.param(post("/", b"", *(f"X-{number}: 1" for number in range(100))), id="too many headers"),
+    ],
+)
+def test_a_malformed_request_is_refused_and_not_logged(data: bytes, caplog: pytest.LogCaptureFixture) -> None:
+    said, answer = talk(data)
+
+    assert (said, answer.split()[1], caplog.text) == ([], b"400", "")
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from tests.features.gateway.shell.http_bench import ALICE, outlet_of, post, talk
 from tests.patience import PATIENCE_S
 
 CHUNKS = 10_000
-HEAD = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n"
+HEAD = b"POST / HTTP/1.1\r\nHost: \r\nTransfer-Encoding: chunked\r\nConnection: close\r\n"
 BODY = b"\r\n" + b"1\r\nx\r\n" * CHUNKS + b"0\r\n\r\n"
 
 

@@ -50,7 +50,7 @@ def test_connections_that_arrive_during_a_search_share_the_next_one(monkeypatch:
         holders, done = SocketHolders(lambda: {ContainerId("e"): os.getpid()}), asyncio.Event()
         server = AgentServer("", 0, lambda *_: Principal(""), holders)
         for port in range(101):
-            connection = HttpConnection(server, str, InputTurns(lambda _: False), None)
+            connection = HttpConnection(server, InputTurns(lambda _: False))
             connection.peer, connection.here = ("127.0.0.1", port), "127.0.0.1:1"
             holders.search(connection, done.set if port else lambda: None)
             if port % 2:
@@ -75,7 +75,7 @@ def test_an_executor_on_its_teams_network_is_known_without_a_search(monkeypatch:
     async def holder(host: str) -> ContainerId | None:
         holders = SocketHolders(lambda: {ContainerId(name): os.getpid() for name in addresses}, addresses.__getitem__)
         server, done = AgentServer("", 0, lambda *_: Principal(""), holders), asyncio.Event()
-        connection = HttpConnection(server, str, InputTurns(lambda _: False), None)
+        connection = HttpConnection(server, InputTurns(lambda _: False))
         connection.peer, connection.here = (host, 1), "10.0.0.1:1"
         holders.search(connection, done.set)
         await asyncio.wait_for(done.wait(), LIMIT_S)

@@ -20,9 +20,9 @@ def test_above_the_limit_of_its_address_a_connection_has_one_attempt_until_the_n
 
     def attempt(connection: Mock) -> Any:
         address = connection.peer[0]
-        headers, target = {"libprocess-from": f"crammd5-authenticatee(1)@{address}:1"}, PREFIX + b"eMessage"
-        request = Mock(target=target, path=target.decode(), headers=headers, principal="")
-        server.dispatch(1, connection, request)
+        headers, target = {"libprocess-from": f"crammd5-authenticatee(1)@{address}:1"}, PREFIX + "eMessage"
+        request = Mock(connection=connection, path=target, headers=headers, principal="")
+        server.dispatch(request)
         return outlet.send.call_args.args[1].status
 
     def resets() -> list[bool]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
@@ -13,14 +14,13 @@ from ...actors.framework import Framework
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
 from ...protocol.message_sizes import MAX_TASKS_BYTES
-from ...protocol.messages.clients import QueryResult
+from ...protocol.messages.clients import Needs, QueryResult
 from ...protocol.messages.jobs import Fault, Pending, Progress
 from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Source, TaskState, is_terminal, must_be_killed
 from ..calls.environment import BUILDING, Environment
-from ..calls.waits import host_sizes, size_error
 from ..jobs.service.copies import is_over
 from . import frames
 from .directory import Directory, Entry
@@ -38,7 +38,7 @@ FAILOVER_TIMEOUT_S = 10 * 365 * 86_400.0
 CHECK_S = 5.0
 FIRST_LOOK_S = 2.0
 NEXT_LOOK_S = 30.0
-"""While actors wait, the sizes of the hosts are asked for after this time, and then at this interval."""
+"""While actors wait, the leader is asked whether they fit after this time, and then at this interval."""
 IDLE_S = 60.0
 """The supervisor of an empty namespace ends after this time. The next program submits it again."""
 MAX_SHAPES = 20
@@ -69,8 +69,10 @@ class ActorSupervisor(Framework):
         self._declared: list[str] | None = None
         self._killed_s: dict[str, float] = {}
         self._used_s = 0.0
-        #: The sizes of the hosts, as last asked for while actors waited.
-        self._hosts: list[Resources] = []
+        #: What the latest queries `fit` have asked, by their operation ids.
+        self._asked: dict[str, Needs] = {}
+        #: Why no host can hold an actor with these needs, as the leader has last answered.
+        self._obstacles: dict[Needs, str] = {}
 
     def on_start(self) -> None:
         self.directory = Directory(self.kept, self.persist, self.now_s)
@@ -163,9 +165,9 @@ class ActorSupervisor(Framework):
     def on_timer(self, name: str) -> None:
         if self.connected and name.removeprefix(_PATIENCE) in self.directory.away:
             self._give_up(name.removeprefix(_PATIENCE))
-        elif name == "hosts" and self.directory.startable(self.now_s):
-            self.set_timer("hosts", NEXT_LOOK_S)
-            self.query("agents", {"state": "active"})
+        elif name == "fit" and self.directory.startable(self.now_s):
+            self.set_timer("fit", NEXT_LOOK_S)
+            self._ask_for_obstacles()
         elif name == "check":
             self.set_timer("check", CHECK_S)
             self.directory.expire_owners(self.now_s)
@@ -206,26 +208,37 @@ class ActorSupervisor(Framework):
             )
         )
         if not names:
+            self._obstacles.clear()
             self.suppress()
         elif has_new:
             for entry in waiting:
                 self.directory.waits_for.setdefault(entry.name, self._no_room(entry.spec.constraints))
-            self._hosts = []
-            self.set_timer("hosts", FIRST_LOOK_S)
+            self.set_timer("fit", FIRST_LOOK_S)
             self.revive()
 
-    def on_rows(self, result: QueryResult) -> None:
-        were_too_large = {
-            entry.name for entry in self.directory.startable(self.now_s) if self._size_error(entry.spec.resources)
-        }
-        self._hosts = [] if result.next else host_sizes(result)
-        for entry in self.directory.startable(self.now_s):
-            if (error := self._size_error(entry.spec.resources)) or entry.name in were_too_large:
-                self.directory.waits_for[entry.name] = error or self._no_room(entry.spec.constraints)
+    def _needs_of(self, entry: Entry) -> Needs:
+        return Needs(Role(self.roles[0]), entry.spec.resources + WORKER_RESOURCES, entry.spec.constraints)
 
-    def _size_error(self, resources: Resources) -> str:
-        error = size_error("the actor with its worker", resources + WORKER_RESOURCES, self._hosts)
-        return error and f"{error}; spawn it with less, or add a larger host"
+    def _ask_for_obstacles(self) -> None:
+        counts = Counter(map(self._needs_of, self.directory.startable(self.now_s)))
+        wanted = [needs for needs, _ in counts.most_common(MAX_SHAPES)]
+        self._obstacles = {needs: self._obstacles.get(needs, "") for needs in wanted}
+
+        # With the time in the id, a late answer is not taken for the answer to a newer question.
+        self._asked = {f"fit-{self.now_s:.0f}-{number}": needs for number, needs in enumerate(wanted)}
+        for operation_id, needs in self._asked.items():
+            self.query("fit", needs.match(), operation_id)
+
+    def on_rows(self, result: QueryResult) -> None:
+        needs = self._asked.pop(result.operation_id, None)
+        if needs is None or not (result.rows or self._obstacles.get(needs)):
+            return
+
+        obstacle = f"for the actor with its worker, {json.loads(result.rows[0])['text']}" if result.rows else ""
+        self._obstacles[needs] = obstacle
+        for entry in self.directory.startable(self.now_s):
+            if self._needs_of(entry) == needs:
+                self.directory.waits_for[entry.name] = obstacle or self._no_room(needs.constraints)
 
     def _no_room(self, constraints: Sequence[str]) -> str:
         hosts = f"no host that meets {', '.join(constraints)}" if constraints else "no host"
@@ -258,7 +271,7 @@ class ActorSupervisor(Framework):
             for site in sorted(sites, key=partial(_Site.rank, group=entry.spec.group)):
                 if not (why := site.place(entry, self.directory)):
                     break
-                self.directory.waits_for[entry.name] = self._size_error(entry.spec.resources) or why
+                self.directory.waits_for[entry.name] = self._obstacles.get(self._needs_of(entry)) or why
         return why
 
     def progress(self, now_s: float) -> Progress:

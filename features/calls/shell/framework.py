@@ -9,6 +9,7 @@ worker's sandbox, which is read from the agent piece by piece.
 
 from __future__ import annotations
 
+import json
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
@@ -21,7 +22,7 @@ from ....actors.framework import DEFAULT_REFUSE_S, Framework, executor_task
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.ids import AgentId, ExecutorId, FrameworkId, Role, id_number
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
-from ....protocol.messages.clients import QueryResult
+from ....protocol.messages.clients import Needs, QueryResult
 from ....protocol.messages.containers import FileData
 from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
@@ -31,7 +32,6 @@ from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ....protocol.validation.hosts import MAX_CUT_OFFS
 from ..environment import BUILDING, image_hint
 from ..lane import MAX_WINDOW_CALLS, Reply
-from ..waits import host_sizes, size_error
 from . import wire
 from .content import CallContent, Content
 from .leases import Leases
@@ -128,24 +128,23 @@ class CallWaits:
         """Look for the reason why calls are still waiting."""
         self._framework.set_timer(WAITS, NEXT_LOOK_S)
         if self._framework.connected:
-            self._framework.query("agents", {"state": "active"}, WAITS)
+            needs = Needs(Role(self._framework.roles[0]), self._wanted, tuple(map(str, self.constraints)))
+            self._framework.query("fit", needs.match(), WAITS)
         else:
             self._report(f"no master answers at {self._masters}; see: mesos-actor status")
 
-    def on_agents(self, result: QueryResult) -> None:
-        """Report the reason, given the list of active agents."""
+    def on_fit(self, result: QueryResult) -> None:
+        """Report the reason, given the leader's answer to the query `fit`."""
         if not self._waiting:
             return
-        if self.has_pools and not self.refusal:
+        if result.rows:
+            self._report(f"for a call with its worker, {json.loads(result.rows[0])['text']}")
+        elif self.has_pools and not self.refusal:
             self._report(f"the calls wait for a host; see: mesos-actor why {id_number(self._framework.framework_id)}")
-        elif not result.rows:
-            self._report("there is no host; add one with: mesos-actor start --masters HOST:PORT --as agent")
-        elif not result.next and (error := size_error("a call with its worker", self._wanted, host_sizes(result))):
-            self._report(f"{error}; give the executor a smaller share of that")
         elif self.refusal:
             self._report(self.refusal)
         elif self.constraints:
-            self._report(f"no free host meets {', '.join(map(str, self.constraints))}; see: mesos-actor agents")
+            self._report(f"no free host meets {', '.join(map(str, self.constraints))}; see: mesos-actor hosts")
         elif self.is_nested:
             self._report(
                 "all hosts are in use, and a call or task that waits for calls keeps its resources; leave room with "
@@ -647,7 +646,7 @@ class CallableFramework(Framework):
 
     def on_rows(self, result: QueryResult) -> None:
         if result.operation_id != POOLS:
-            self.waits.on_agents(result)
+            self.waits.on_fit(result)
             return
 
         self.waits.has_pools = bool(result.rows)

@@ -16,6 +16,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.questions import Refused
 from mesos_actor.testing import SimCluster, cluster
+from tests.features.pools import pool_cluster
 from tests.features.user_actors.samples import Ledger
 
 
@@ -168,9 +169,9 @@ def test_an_actor_waits_for_an_agent_that_suits_it_and_says_why() -> None:
     large, picky = actors.spawn(Ledger, cpus=8), actors.spawn(Ledger, constraints=["rack==r2"])
     answers = [large.ask(Ledger.read), picky.ask(Ledger.read)]
 
-    with pytest.raises(NotDelivered, match=r"pending \(no host is big enough: .* needs 8 cpus, the most is 4;"):
+    with pytest.raises(NotDelivered, match=r"pending \(.* no host has 8 cpus: the largest has 4 cpus;"):
         large.options(timeout_s=15).ask(Ledger.append, 1).result()
-    assert "no host that meets rack==r2" in actors.info(picky).reason
+    assert "no host meets the constraint rack==r2" in actors.info(picky).reason
     assert len(sim.world.logged("actors")) == 2
 
     sim.add_agent("cpus:9;mem:1024", {"rack": "r2"})
@@ -186,8 +187,23 @@ def test_an_actor_that_no_host_can_hold_is_told_from_one_that_waits_for_room(opt
     large.tell(Ledger.append, 1)
     sim.run(12)
 
-    assert ["no host is big enough" in str(line) for line in sim.world.logged("actors")] == [True]
-    assert "big enough" not in actors.info(patient).reason
+    assert ["with its worker, no host has" in str(line) for line in sim.world.logged("actors")] == [True]
+    assert "with its worker" not in actors.info(patient).reason
+
+
+def test_advice_on_waiting_follows_the_hosts_that_a_pool_could_start() -> None:
+    sim = pool_cluster.with_pool(agents=1, resources="cpus:16;mem:1024", boot_timeout="10m")
+    sim.cloud.weather.boot_s = 200
+    actors = sim.actors()
+    fitting, large = actors.spawn(Ledger, cpus=8), actors.spawn(Ledger, cpus=20)
+    sim.run(12)
+
+    assert "no host has room for it yet" in actors.info(fitting).reason
+    assert "no host has 20 cpus: the largest has 16 cpus" in actors.info(large).reason
+
+    pool_cluster.apply(sim, resources="cpus:32;mem:1024", boot_timeout="10m")
+    sim.run(35)
+    assert "no host has room for it yet" in actors.info(large).reason
 
 
 def test_shared_actors_use_one_process_and_crash_alone() -> None:

@@ -50,7 +50,7 @@ from mesos_actor.protocol.ids import (
     node_of,
 )
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Query, QueryResult
+from mesos_actor.protocol.messages.clients import Needs, Query, QueryResult
 from mesos_actor.protocol.messages.containers import REMOVED, FileData, ReadFile
 from mesos_actor.protocol.messages.scheduler import (
     EXPIRED,
@@ -555,30 +555,29 @@ def test_no_more_calls_are_launched_at_once_than_one_message_holds(monkeypatch: 
 # -- what is said when none of the submitted calls runs ----------------------------------------------------------------
 
 
-def look(bench: Bench, *agents: dict[str, Any]) -> None:
-    """The time is up, and the master tells of these agents."""
+def look(bench: Bench, *obstacles: str) -> None:
+    """The time is up, and the leader tells of these obstacles."""
     (question,) = sent(bench.timer("user/waits"), Query)
-    bench.get(QueryResult(question.operation_id, tuple(json.dumps({"resources": agent}) for agent in agents)))
+    assert (question.what, question.match) == ("fit", Needs(Role("*"), Resources.of(cpus=1.1, mem=164)).match())
+    bench.get(QueryResult(question.operation_id, tuple(json.dumps({"text": text}) for text in obstacles)))
 
 
 @pytest.mark.parametrize(
-    ("agents", "said"),
+    ("obstacles", "has_pools", "said"),
     [
-        ([], "there is no host; add one with: mesos-actor start"),
-        ([{"cpus": 1, "mem": 9000}, {"cpus": 1.05, "mem": 100}], "with its worker needs 1.1 cpus, the most is 1.05"),
-        ([{"cpus": 1, "mem": 9000}, {"cpus": 2, "mem": 100}], "needs cpus:1.1;mem:164, and no host has all of that"),
-        (
-            [{"cpus": 1, "mem": 10}, {"cpus": 2, "mem": 164, "ports": "[1-9]"}],
-            "all hosts are in use; see: mesos-actor",
-        ),
+        (["no host has 1.1 cpus"], False, "for a call with its worker, no host has 1.1 cpus"),
+        (["no host has 1.1 cpus"], True, "for a call with its worker, no host has 1.1 cpus"),
+        ([], False, "all hosts are in use; see: mesos-actor"),
+        ([], True, "the calls wait for a host; see: mesos-actor"),
     ],
 )
-def test_a_line_says_why_nothing_runs_once(agents: list[dict[str, Any]], said: str) -> None:
+def test_a_line_says_why_nothing_runs_once(obstacles: list[str], has_pools: bool, said: str) -> None:
     bench = Bench()
     bench.submit(1)
+    bench.framework.waits.has_pools = has_pools
 
-    look(bench, *agents)
-    look(bench, *agents)
+    look(bench, *obstacles)
+    look(bench, *obstacles)
 
     assert len(bench.told) == 1
     assert bench.told[0].startswith("no call runs yet: ") and said in bench.told[0]

@@ -201,7 +201,7 @@ class LeaderTerm:
             yield
 
         self.quotas.begin(ctx)
-        self.tables.journal.add(ctx, "leader-elected", f"{ctx.node} leads in term {message.term}")
+        self.tables.journal.add(ctx, "leader-elected", f"{ctx.node.removeprefix('tcp://')} leads")
         self.tables.timers.arm(ctx, "ping", 0)
         self.tables.timers.arm(ctx, "batch", self.tables.settings.allocation_interval_ms * 1_000)
 

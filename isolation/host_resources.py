@@ -93,7 +93,7 @@ def _kept_mb(size_bytes: int | None, kept_back_mb: int, default_mb: int, name: s
     """The amount to offer, in whole MB: the size minus `kept_back_mb`, but at least half the size."""
     size_mb = 0 if size_bytes is None else size_bytes // MIB
     if size_mb < 2:
-        warnings.append(_not_measured(name, f"{default_mb} MB"))
+        warnings.append(_not_measured(name, f"{default_mb} MiB"))
         return default_mb
     return size_mb - kept_back_mb if size_mb >= 2 * kept_back_mb else size_mb // 2
 

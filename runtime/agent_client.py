@@ -54,7 +54,7 @@ class SandboxClient:
         self.task_id: str = task["task_id"]
         self.framework_id: FrameworkId = task["framework_id"]
         if not task["container_id"]:
-            raise NotFound(f"task {self.task_id!r} has no sandbox to read from; it is {task['state']}")
+            raise NotFound(f"task {self.task_id!r} has no sandbox to read from; it is {task['state'].lower()}")
         self.client = client
         self._task = task
 
@@ -231,7 +231,7 @@ async def send_signal(client: Client, task: TaskRow, number: int) -> None:
 def agent_of(task: TaskRow) -> Address:
     """Return the address of a running task's agent. Raises NotFound if the task does not run."""
     if task["state"] in TERMINAL or not task["agent_address"] or not task["container_id"]:
-        raise NotFound(f"task {task['task_id']!r} is {task['state']}; this command needs a running task")
+        raise NotFound(f"task {task['task_id']!r} is {task['state'].lower()}; this command needs a running task")
     return Address(task["agent_address"])
 
 

@@ -225,7 +225,7 @@ def _problem(gauge: Gauge, command: Command) -> str:
         return ""
     if gauge.admits_cleaner and any(rlimit.kind == "fsize" and rlimit.hard == 0 for rlimit in command.rlimits):
         return ""
-    text = f"holds {-(-gauge.used_bytes // MIB)} MB, and its size is {gauge.size_bytes // MIB} MB"
+    text = f"holds {-(-gauge.used_bytes // MIB)} MiB, and its size is {gauge.size_bytes // MIB} MiB"
     if gauge.incomplete:
         text = f"cannot be measured, because {gauge.incomplete}"
     fix = "destroy the volume" if gauge.incomplete else "grow or destroy the volume"

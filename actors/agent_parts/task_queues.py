@@ -185,7 +185,7 @@ class TaskQueues:
         is_tolerated = reason is Reason.COMMAND_FAILED and queue.failures <= ended.task.tolerated_failures
         has_finished = ended.stream.state is TaskState.FINISHED
         if not (has_finished or is_tolerated):
-            return f"the task before it, {ended.task.task_id}, is {ended.stream.state}"
+            return f"the task before it, {ended.task.task_id}, is {ended.stream.state.lower()}"
 
         # The task that it depends on may have been refused, or killed while it was queued.
         awaited = queue.awaited_by_next()

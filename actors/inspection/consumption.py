@@ -10,7 +10,7 @@ from ...protocol.ids import Role
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.resources.bundle import MILLI, Resources
 from ...protocol.resources.details import REVOCABLE
-from ...protocol.resources.text import scalar_text
+from ...protocol.resources.text import amount_text
 from ...protocol.validation.quotas import lineage
 from ..leader_state.cluster_state import ClusterState
 from ..scheduling import Meter, user_limit_text
@@ -93,7 +93,8 @@ def limit_in_the_way(view: View, info: FrameworkInfo, wanted: Iterable[Resources
         for name, milli in needs:
             limit = quotas[Role(role)].limits.get(name)
             if limit is not None and in_use[name] + milli > limit:
-                return f"role '{role}' consumes {name}:{scalar_text(in_use[name])} of its limit of {scalar_text(limit)}"
+                used = amount_text(name, in_use[name])
+                return f"role '{role}' consumes {name}:{used} of its limit of {amount_text(name, limit)}"
 
     for role, name, meter in (limit for own in info.roles for limit in user_limits_of(view, own, info.principal)):
         if any(name == needed and milli > meter.room() for needed, milli in needs):

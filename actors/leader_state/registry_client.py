@@ -301,12 +301,12 @@ class RegistryClient(TermPart):
         for request in operation.requests:
             self.replies.refuse(ctx, request.sender, request.message, reason, text)
 
-    def answer_done(self, ctx: Context, operation: Operation) -> None:
+    def answer_done(self, ctx: Context, operation: Operation, data: bytes = b"") -> None:
         """Confirm the operation to all requesters that gave it an id."""
         for request in operation.requests:
             operation_id = getattr(request.message, "operation_id", OperationId(""))
             if operation_id:
-                ctx.send(request.sender, OperationResult(operation_id, ok=True))
+                ctx.send(request.sender, OperationResult(operation_id, ok=True, data=data))
 
     @timer("proposals")
     def on_unknown(self, ctx: Context, _rest: str) -> None:

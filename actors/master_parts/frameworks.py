@@ -165,7 +165,7 @@ class Frameworks(TermPart):
         parent_id = FrameworkId(info.labels.get(PARENT_LABEL, ""))
         parent = self.cluster.frameworks.get(parent_id)
         if parent_id and (parent is None or not self.cluster.access.may_see(owner, parent.info)):
-            return f"parent: {parent_id[:100]!r} has ended, or is no job's id; write what submit prints in a pipe"
+            return f"parent: {parent_id[:100]!r} has ended, or is no job's id; see: mesos-actor jobs -o wide"
         return None
 
     def _size_error(self, subject: Hashable, info: FrameworkInfo, old: FrameworkEntry | None = None) -> str | None:
@@ -375,7 +375,7 @@ class Frameworks(TermPart):
             self.offers.send_outstanding(ctx, framework)
             return
 
-        cause = f"{framework.info.name} is active, for the user {framework.info.principal!r}"
+        cause = f"the leader has accepted {framework.info.name}, for the user {framework.info.principal!r}"
         self.journal.add(ctx, "framework-subscribed", cause, framework_id=framework.framework_id)
         ctx.log("framework_subscribed", framework=framework.framework_id, sender=sender, name=framework.info.name)
 

@@ -122,7 +122,7 @@ def shrink_error(agent: AgentEntry, operation: ResourceOperation) -> str | None:
     if used_bytes == UNMEASURED:
         return f"Volume '{volume.volume_id}' {BEING_MEASURED}; try again in a moment"
     if used_bytes > operation.result.volumes().disk_bytes():
-        return f"Volume '{volume.volume_id}' holds {-(-used_bytes // MIB)} MB; {TOO_FULL}"
+        return f"Volume '{volume.volume_id}' holds {-(-used_bytes // MIB)} MiB; {TOO_FULL}"
     return None
 
 
@@ -326,7 +326,7 @@ class ResourceOperations(TermPart):
         room_milli = state.book.account_of(disk.role).room(state.kinds.zero, unreserved.role)[index]
         if disk.scalar > room_milli:
             raise InvalidInput(
-                f"The quotas leave the role '{disk.role}' only {scalar_text(room_milli)} MB of disk now; see:"
+                f"The quotas leave the role '{disk.role}' only {scalar_text(room_milli)} MiB of disk now; see:"
                 " mesos-actor quota list"
             )
 

@@ -15,6 +15,7 @@ from ...protocol.messages.access import AuditLine
 from ...protocol.messages.events import ClusterEvent
 from ...protocol.messages.hosts import HANDLES_DRAINS, MachineId
 from ...protocol.resources.bundle import MILLI, Resources, total
+from ...protocol.resources.text import amount_text
 from ...protocol.task_state import TERMINAL
 from ...protocol.validation.hosts import canonical, machine_ids
 from ..access.principal_limits import PrincipalLimits
@@ -84,7 +85,7 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
     borrowed = total(demand.shape.revocable() for demand in framework.demands if demand.role == role)
     if borrowed:
         lends = (
-            f"the host lends {agent.revocable} in all"
+            f"the host lends {agent.revocable.with_units(rounded=True)} in all"
             if agent.revocable
             else "the host lends nothing: see oversubscription_permille"
         )
@@ -106,7 +107,8 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
     def share(some: dict[str, float]) -> float:
         return sum(amount / capacity[name] for name, amount in some.items())
 
-    missing = min((_lack(shape, free) for shape in possible), key=share, default={})
+    nearest = min(possible, key=lambda shape: share(_lack(shape, free)), default=Resources())
+    missing = _lack(nearest, free)
     weights = {
         key: share({name: resources.scalar(name) for name in missing or capacity}) for key, resources in held.items()
     }
@@ -119,9 +121,10 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
         relevant = {kind: held[key].scalar(kind) / MILLI for kind in missing or capacity}
         who = f"{name} ({id_number(holder)})" if view.viewer.sees(holder) else "another team"
         named.append(f"{who} holds {_text(relevant)} in {how}")
-    advice = f"free {_text(missing) or 'resources'}, or add a host"
+    lacking = f"{_text(missing)} more, as a task needs {nearest.with_units(rounded=True)}" if missing else "resources"
+    advice = f"free {lacking}, or add a host"
     if _needs_only_patience(view, framework):
-        advice = f"wait for {_text(missing) or 'resources'}"
+        advice = f"wait for {lacking}"
     return {"missing": missing, "holders": holders, "advice": "; ".join((advice, *named))}
 
 
@@ -153,7 +156,8 @@ def _lack(shape: Resources, available_milli: dict[str, int]) -> dict[str, float]
 
 
 def _text(some: dict[str, float]) -> str:
-    return ";".join(f"{name}:{amount:.12g}" for name, amount in some.items() if amount)
+    amounts_milli = {name: round(amount * MILLI) for name, amount in some.items() if amount}
+    return ";".join(f"{name}:{amount_text(name, milli, rounded=True)}" for name, milli in amounts_milli.items())
 
 
 def _numbered(rows: Iterable[Mapping[str, Any]], after: int) -> Iterator[Candidate]:
@@ -352,10 +356,11 @@ def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
     waiting = (pending.resources for pending in framework.progress.pending) if framework.progress else ()
     limit = limit_in_the_way(view, info, waiting)
 
+    job = framework_row(view, framework)
     text = _standing(view, framework)
     place = queue.queue_row_of(view, framework.framework_id)
     if place is not None and not view.offers.count_of(framework.framework_id):
-        text = "It waits in the queue"
+        text = "It is running, and more of its tasks wait in the queue" if job.get("tasks") else "It waits in the queue"
 
     if framework.time_refusal:
         text = f"It cannot start: {framework.time_refusal}"
@@ -373,7 +378,6 @@ def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
     if hosts:
         findings["kept_on"] = hosts[:MAX_RECENT]
 
-    job = framework_row(view, framework)
     if place is not None:
         job["queue"] = place
     return _explain_job(job, text, findings)

@@ -686,21 +686,20 @@ def _of_update(
     problem: partial[Problem], name: str, progress: Progress, fault: Fault, severity: Severity, why: str
 ) -> Problem:
     """Complete `problem` for an update that has stopped or was rolled back."""
-    rollback = command("service", "rollback", name)
     if fault.kind == "rolled-back":
         return problem(
             severity="warning",
             title=f"The update of {name} was rolled back",
             text=sentence(fault.text),
-            remedy="Correct the service's file and apply it, or accept the return to the last good version.",
-            command=rollback,
+            remedy="Correct the service's file and apply it. To keep the last good version, apply that version's file.",
+            command=command("service", "history", name),
         )
     return problem(
         severity=severity,
         title=f"The update of {name} has stopped",
         text=sentence(f"version {progress.version} did not come up: {fault.text}"),
         remedy="Correct the service's file and apply it" + (", or roll back." if progress.can_roll_back else "."),
-        command=rollback if progress.can_roll_back else why,
+        command=command("service", "rollback", name) if progress.can_roll_back else why,
     )
 
 
@@ -708,7 +707,7 @@ def _needs(progress: Progress) -> str:
     if not progress.pending:
         return "this size"
     first = progress.pending[0]
-    return quoted(str(first.resources) + (f" with {', '.join(first.constraints)}" if first.constraints else ""))
+    return quoted(first.resources.with_units() + (f" with {', '.join(first.constraints)}" if first.constraints else ""))
 
 
 def _failed_check(framework: FrameworkEntry, task_id: str) -> str:

@@ -121,7 +121,7 @@ class ObstacleFinder:
             if any(relation.operator in (Operator.CLUSTER, Operator.GROUP_BY) for relation in request.relations):
                 return None
             text = f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {room} at once"
-            return Obstacle(text, "ask for fewer or smaller tasks, or add hosts", command("agents"))
+            return Obstacle(text, "ask for fewer or smaller tasks, or add hosts", command("hosts"))
         if closed:
             return self._of_closed(closed, of_volume)
         if too_small:
@@ -191,7 +191,7 @@ def _of_size(needs: Needs, hosts: Sequence[Resources], nobody: str) -> Obstacle:
     if needs.resources.ranges("ports"):
         remedy = "choose ports among the hosts' resources, or add them there"
         line = command("hosts", "-o", "wide")
-    return Obstacle(f"{nobody} has all of {quoted(str(needs.resources))}", remedy, line)
+    return Obstacle(f"{nobody} has all of {quoted(needs.resources.with_units())}", remedy, line)
 
 
 def _amount(name: str, milli: int) -> str:

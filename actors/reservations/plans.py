@@ -31,7 +31,9 @@ def select(free: Resources, wanted: Resources) -> Resources:
                 missing = missing.without(Resources((common(missing.entries[0], entry),)))
         if missing:
             there = Resources(tuple(entry for entry in free if entry.name == want.name and not entry.volume_id))
-            raise InvalidInput(f"resources: {want} is more than is unused there ({there.brief() or 'nothing'})")
+            raise InvalidInput(
+                f"resources: {want.with_units()} is more than is unused there ({there.brief() or 'nothing'})"
+            )
     return chosen
 
 
@@ -53,7 +55,9 @@ def creation(
             return [*plan, create_volume(plan[0].result if plan else part, volume_id, path, shared=shared)]
     most = scalar_text(max((disk.scalar for disk in disks), default=0))
     where = f" on {root}" if root else ""
-    raise InvalidInput(f"size: {scalar_text(size_milli)} MB is more than the {most} MB of disk free{where} for {role}")
+    raise InvalidInput(
+        f"size: {scalar_text(size_milli)} MiB is more than the {most} MiB of disk free{where} for {role}"
+    )
 
 
 def resizing(free: Resources, volume: Resource, size_milli: int) -> Plan:

@@ -137,9 +137,11 @@ class Explainer:
         resources, vector = bundle
         if not any(vector):
             roles = ", ".join(sorted(host.free.roles()))
-            return _Cause("reserved", f"what is free ({host.free}) is reserved for {roles}")
+            return _Cause("reserved", f"what is free ({host.free.with_units(rounded=True)}) is reserved for {roles}")
         if not state.is_allocatable(vector):
-            return _Cause("too-small", f"what is free ({resources}) is too little for any task")
+            return _Cause(
+                "too-small", f"what is free ({resources.with_units(rounded=True)}) is too little for any task"
+            )
         if job.pending is not None and not job.pending.is_large_enough(vector):
             return _Cause("too-small", "too little is free for any of the job's waiting tasks")
         return (

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.details import REVOCABLE
-from ...protocol.resources.text import scalar_text
+from ...protocol.resources.text import amount_text
 from .host import Bundle, Host, with_amounts
 from .queue.nodes import QueueEntry, RoleNode
 from .queue.quota_book import Charges, Meter, QuotaAccount, QuotaBook
@@ -94,11 +94,12 @@ def quota_text(book: QuotaBook, account: QuotaAccount, pending: Vector) -> str:
         if limit - consumed <= room:
             if book.is_paused:
                 return _paused_text(holder)
-            return f"role '{holder.role}' consumes {name}:{scalar_text(consumed)} of its limit of {scalar_text(limit)}"
+            used = amount_text(name, consumed)
+            return f"role '{holder.role}' consumes {name}:{used} of its limit of {amount_text(name, limit)}"
     others = [other for other in book.guaranteed if other not in account.chain and other.meters[at].headroom]
-    kept = ", ".join(f"'{other.role}' ({name}:{scalar_text(other.meters[at].headroom)})" for other in others[:3])
+    kept = ", ".join(f"'{other.role}' ({name}:{amount_text(name, other.meters[at].headroom)})" for other in others[:3])
     if not kept:
-        return f"the cluster has only {name}:{scalar_text(room)} left"
+        return f"the cluster has only {name}:{amount_text(name, room)} left"
     return f"free {name} {KEPT_FOR} {kept}" + (" and others" if len(others) > 3 else "")
 
 
@@ -108,8 +109,10 @@ def _paused_text(account: QuotaAccount) -> str:
 
 def user_limit_text(role: str, name: str, meter: Meter) -> str:
     """Describe the meter of the resource `name` in a user's allowance."""
-    limit = scalar_text(meter.limit)
-    return f"role '{role}' allows each user {name}:{limit}, and the job's owner holds {scalar_text(meter.consumed)}"
+    limit = amount_text(name, meter.limit)
+    return (
+        f"role '{role}' allows each user {name}:{limit}, and the job's owner holds {amount_text(name, meter.consumed)}"
+    )
 
 
 def _room_millionths(meter: Meter, pending: Vector) -> int:

@@ -11,9 +11,9 @@ from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.scheduler import Teardown
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from .names import find_live_job
+from .names import find_live_job, label
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group
-from .output import Column, Row, fail, note, print_rows
+from .output import Column, Row, fail, note, print_rows, print_submitted
 from .submission import jobs
 
 if TYPE_CHECKING:
@@ -21,13 +21,15 @@ if TYPE_CHECKING:
     from .submission.job_file import JobFile
 
 
-Name = Annotated[str, Argument(help="The cron job's name.")]
+Name = Annotated[str, Argument(help="The cron job's name or number.")]
 CRON_JOBS = (
     Column("CRON JOB", "name"),
     Column("STATE", "state"),
     Column("SCHEDULE", lambda row: row.get("schedule", "")),
     Column("NEXT", lambda row: row.get("next", "")),
-    Column("ACTIVE", lambda row: sum(not run["outcome"] for run in row["runs"]) if "runs" in row else "?", right=True),
+    Column(
+        "CURRENT RUNS", lambda row: sum(not run["outcome"] for run in row["runs"]) if "runs" in row else "?", right=True
+    ),
     Column(
         "LAST",
         lambda row: next((run["outcome"] for run in reversed(row.get("runs", ())) if run["outcome"]), ""),
@@ -37,9 +39,9 @@ CRON_JOBS = (
 RUNS = (
     Column("RUN", "run", right=True),
     Column("SCHEDULED", lambda row: row["scheduled"] + (" (manual)" if row["manual"] else "")),
-    Column("JOB", lambda row: id_number(row["framework_id"]) or "", right=True),
+    Column("JOB", lambda row: id_number(row["framework_id"]) if row["framework_id"] else "", right=True),
     Column("ENDED", "ended", optional=2),
-    Column("OUTCOME", lambda row: row["outcome"] or ("active" if row["framework_id"] else "pending"), prose=True),
+    Column("OUTCOME", lambda row: row["outcome"] or "none yet", prose=True),
 )
 
 
@@ -48,7 +50,7 @@ def apply(
     role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Create a cron job, or change the future runs of the cron job with this name; prints its number.
+    """Create a cron job, or change the future runs of the cron job with this name.
 
     `mesos-actor apply` does the same, and also takes the other kinds of file.
 
@@ -67,7 +69,7 @@ def apply(
 
 
 def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> None:
-    """Create or change the cron job of a file, and print its number."""
+    """Create or change the cron job of a file, and say which."""
     from ...features.jobs.hosting.submission import Submission
     from ...features.jobs.shell.cron_schedule import CronSchedule
     from ...features.jobs.specs.cron import cron_spec
@@ -100,11 +102,15 @@ def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> None:
 
     for job in _cron_jobs(cluster, spec.name):
         if job["name"] == spec.name and jobs.is_in_team(job, spec.role) and job.get("job", {}).get("complete"):
-            jobs.instruct(cluster, job["framework_id"], {"do": "apply", "spec": data})
+            before = jobs.instruct(cluster, job["framework_id"], {"do": "show"})
+            after = jobs.instruct(cluster, job["framework_id"], {"do": "apply", "spec": data})
             jobs.take_over(cluster, job)
-            print(id_number(job["framework_id"]))
+            change = jobs.describe_change(f"the cron job {label(job)}", before["spec"], after["spec"])
+            print_submitted(job["framework_id"], change)
             return
-    print(id_number(jobs.submit(cluster, Submission("cron", data))))
+
+    framework_id = jobs.submit(cluster, Submission("cron", data))
+    print_submitted(framework_id, f"created the cron job {spec.name} ({id_number(framework_id)})")
 
 
 @listing

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
 POLL_S = 0.3
 MAX_IN_A_ROW = 5
+RENAMED_KINDS = {"job-subscribed": "job-accepted", "job-removed": "job-ended"}
 Since = Annotated[str, Option(metavar="TIME", help="Only from this time on: 10m (ago), 03:05, or 2026-12-24T03:05.")]
 Until = Annotated[str, Option(metavar="TIME", help="Only up to this time.")]
 
@@ -123,8 +125,9 @@ def _moment(option: str, text: str, now: datetime, after: datetime | None = None
 
 
 def _shown_kind(kind: str) -> str:
-    """The journal and its JSON keep Mesos' word."""
-    return printable(kind.replace("framework", "job")) if kind else ""
+    """The journal and its JSON keep Mesos' words."""
+    kind = kind.replace("framework", "job")
+    return printable(RENAMED_KINDS.get(kind, kind)) if kind else ""
 
 
 def event_text(row: Row, style: Style = PLAIN, framework: str = "") -> str:
@@ -133,7 +136,8 @@ def event_text(row: Row, style: Style = PLAIN, framework: str = "") -> str:
         framework = f"job {id_number(row['framework_id'])}"
     subject = " ".join(filter(None, (row["task_id"], framework, row["hostname"])))
     kind = _shown_kind(row["kind"])
-    text = printable(f"{subject}{subject and ': '}{row['cause']}")
+    cause = re.sub(r"^[A-Z_]+: ", "", row["cause"]) if row["task_id"] else row["cause"]  # without the reason's code
+    text = printable(f"{subject}{subject and ': '}{cause}")
     start = f"{local_time(row['time_us'])}  {style.paint(kind.ljust(22), colour_of(kind.partition('-')[2]))}  "
     if len(style.wrap(text, len(local_time(0)) + 26)) == 1:
         return start + text

@@ -40,7 +40,7 @@ from ...runtime.connection import Connection
 from ...runtime.loop_signals import loop_signals
 from ..terminal.cells import printable
 from .file_transfer import Filter, output_filter
-from .names import JobTarget, chosen_tasks, find_job, find_task, label, resolve, tasks_of
+from .names import JobTarget, chosen_tasks, find_job, find_task, label, resolve, restore_case, tasks_of
 from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName, number_option
 from .output import note
 
@@ -146,7 +146,7 @@ async def _wait_for_task(client: Client, name: str) -> TaskRow:
     """Return the one task that `name` means, once it runs, and say why it waits. Raises NotFound if it will not run,
     InvalidInput if there are several, and Unavailable if no leader answers or ssh has ended."""
     ssh_pid = os.getppid()
-    target = await resolve(client, name, exact=True)
+    target = await resolve(client, await restore_case(client, name), exact=True)
 
     last_reason = ""
     while os.getppid() == ssh_pid:

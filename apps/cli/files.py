@@ -23,7 +23,7 @@ from .output import Column, age, fail, note, print_rows, size
 
 COLUMNS = (
     Column("MODE", lambda row: stat.filemode(row["mode"])),
-    Column("USER", "user"),
+    Column("UNIX USER", "user"),
     Column("SIZE", lambda row: size(row["size_bytes"]), right=True),
     Column("AGE", lambda row: age(row["modified_s"] * 1_000_000), right=True),
     Column("NAME", "name"),

@@ -23,14 +23,14 @@ from ..terminal.cells import Quantity, duration, number, printable, size
 from ..terminal.listing import listing
 from ..terminal.table import WIDE, Column, Row
 from .events import Since, Until, period_us
-from .names import find_task
+from .names import find_task, id_if_number
 from .options import SLOWEST_CLUSTER, AsJson, OfJob, TaskName, choice, number_option
 from .output import note, print_object, print_rows
 
 TIMELINE_CELLS = 24
 HEADINGS = {
     "hostname": "HOST",
-    "framework_name": "JOB",
+    "framework_name": "JOB NAME",
     "framework_id": "JOB ID",
     "principal": "OWNER",
     "task_id": "TASK",
@@ -84,12 +84,14 @@ def _hours(rank: int) -> tuple[Column, ...]:
     )
 
 
+STATE = Column("STATE", lambda row: row["state"].lower())
 COUNTS = (Column("TASKS", "tasks", right=True), Column("FAILED", "failed", right=True))
 LISTS = {
     "tasks": (
         Column("TASK", "task_id"),
-        Column("JOB", "framework_name", optional=2),
-        Column("STATE", "state"),
+        Column("JOB", lambda row: id_number(row["framework_id"]), right=True, optional=2),
+        Column("JOB NAME", "framework_name", optional=2),
+        STATE,
         Column("EXIT", _exit, right=True, optional=1),
         Column("LAUNCHED", _time("launched_us")),
         Column("ELAPSED", lambda row: precise(row["elapsed_us"] / 1e6), right=True),
@@ -109,7 +111,7 @@ LISTS = {
     "frameworks": (
         Column("JOB", lambda row: id_number(row["framework_id"]), right=True),
         Column("NAME", "name"),
-        Column("ID", "framework_id", optional=WIDE),
+        Column("JOB ID", "framework_id", optional=WIDE),
         Column("KIND", "kind", optional=4),
         Column("OWNER", "principal", optional=1),
         Column("ROLE", "role", optional=3),
@@ -117,7 +119,7 @@ LISTS = {
         Column("TOOK", _took, right=True),
         *COUNTS,
         *_hours(2),
-        Column("OUTCOME", lambda row: row["outcome"] or ("cancelled" if row["ended_us"] else "active"), prose=True),
+        Column("OUTCOME", lambda row: row["outcome"] or ("cancelled" if row["ended_us"] else "none yet"), prose=True),
     ),
 }
 
@@ -125,7 +127,7 @@ LISTS = {
 def sum_columns(table: str, groups: Sequence[str]) -> list[Column]:
     """Return the columns of a summary of `table` by the fields `groups`."""
     mean = Column("MEAN ELAPSED", lambda row: precise(row["mean_elapsed_s"]), right=True, optional=1)
-    names = (Column(HEADINGS.get(name, name.upper()), name) for name in groups)
+    names = (STATE if name == "state" else Column(HEADINGS.get(name, name.upper()), name) for name in groups)
     return [*names, *COUNTS, *([mean] if table == "tasks" else []), *_hours(0)]
 
 
@@ -185,7 +187,7 @@ def history(
     role: Annotated[str, _filter("Only these roles, and their sub-roles.")] = "",
     state: Annotated[str, _filter("Only tasks in these states, such as failed,lost.")] = "",
     host: Annotated[str, _filter("Only these host names.")] = "",
-    job: Annotated[str, _filter("Only jobs with these names.")] = "",
+    job: Annotated[str, _filter("Only jobs with these names or numbers.")] = "",
     framework: Annotated[str, _filter("Only jobs with these ids.")] = "",
     task: Annotated[str, _filter("Only tasks with these ids.")] = "",
     by: Annotated[str, _filter("Sum by day, month, owner, role or host; tasks also by job, state, reason, user.")] = "",
@@ -199,7 +201,14 @@ def history(
     """List past and running tasks, batches, and usage by day, owner and role. Days are in UTC, other times are
     local."""
     table = TABLES[choice(*TABLES)(what) or "tasks"]
-    states = ",".join(map(choice(*STATES), state.split(",")))
+    states = ",".join(map(choice(*map(str.lower, STATES)), state.split(","))).upper()
+    if any(word.isdecimal() for word in job.split(",")):
+        if framework:
+            raise InvalidInput("--job with a number and --framework both choose single jobs; leave one out")
+        framework = _ids_of_jobs(cluster, job.split(","))
+        job = ""
+    framework = ",".join(id_if_number(cluster, word) for word in framework.split(","))
+
     given = {"principal": principal, "role": role, "state": states, "host": host, "framework": framework, "task": task}
     given |= {"name" if table == "frameworks" else "job": job, "kind": "batch" if what.lower() == "batches" else ""}
     match = {FIELDS.get(name, name): value for name, value in given.items() if value}
@@ -221,6 +230,15 @@ def history(
     print_rows(rows if groups else rows[::-1], columns, as_json, f"the history has no such {what.lower()}")
     if has_more and limit is None:
         note(f"these are the newest {most}; --limit 0 shows all")
+
+
+def _ids_of_jobs(cluster: Connection, words: Sequence[str]) -> str:
+    """Return the ids of the jobs with these numbers or names, with commas between them."""
+    named: list[Row] = []
+    if names := ",".join(word for word in words if not word.isdecimal()):
+        read_history(cluster, QueryHistory(new_id(), "frameworks", {"name": names}), 0, named.extend)
+    numbered = (id_if_number(cluster, word) for word in words if word.isdecimal())
+    return ",".join([*numbered, *(job["framework_id"] for job in named)])
 
 
 def read_history(cluster: Connection, query: QueryHistory, most: int, take: Callable[[Sequence[Row]], None]) -> bool:
@@ -278,7 +296,7 @@ def trace(
         print_object({**rows[0], "trace_id": trace_id(row), "steps": steps}, as_json=True)
         return
     print(printable(f"{row.task_id} of {row.framework_name} ({id_number(row.framework_id)}) on {row.hostname}"))
-    print(printable(": ".join(filter(None, (row.state, row.message or row.reason)))))
+    print(printable(": ".join(filter(None, (row.state.lower(), row.message or row.reason)))))
     print(printable(f"trace {trace_id(row)}{row.cause and f', cause {row.cause}'}"), end="\n\n")
     print_rows([step | {"text": STEPS[step["name"]]} for step in steps], step_columns(steps), as_json=False, empty="")
     if has_more:

@@ -4,6 +4,7 @@ In this order, a word is: a job's id or number; the id of a live task; a job's n
 copy, `web.0`; the id of an ended task; a job or a task that only the history remembers; the beginning of just one job's
 name or id, or of one task's id. Of several that have ended, it means the newest. An instance means its latest attempt;
 the first, whose id is the instance's name, is `web.0.0`. Among colleagues' jobs of one name, it means the asker's own.
+The same holds for their instances, and `12.0` is the instance 0 of job 12.
 
 A command that changes something resolves with `exact`, which refuses the beginning of a name: `cancel build` must not
 end `build-prod`.
@@ -15,7 +16,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 
-from ...features.jobs.summary import CRON_LABEL, has_ended, instance_of, kind_of, state_of
+from ...features.jobs.summary import AGAIN_LABEL, CRON_LABEL, has_ended, instance_of, kind_of, state_of
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
 from ...protocol.ids import Address, AgentId, ContainerId, Role, id_number, is_sidecar, qualified_name
 from ...protocol.messages.history import REQUEUED, QueryHistory
@@ -97,6 +98,11 @@ def job_id(cluster: Connection, word: str, exact: bool = False) -> str:
     return word and str(cluster.ask(lambda client: find_job(client, word, exact=exact))["framework_id"])
 
 
+def id_if_number(cluster: Connection, word: str) -> str:
+    """Return the id of the job with this number, and any other word as it is. Raises like `find_job`."""
+    return job_id(cluster, word) if word.isdecimal() else word
+
+
 async def find_job(client: Client, word: str, kind: str = "", exact: bool = False) -> JobRow:
     """Return the job that `word` means, among those of `kind` if that is given. Raises NotFound if there is none, and
     InvalidInput if it could mean several."""
@@ -113,16 +119,16 @@ async def find_live_job(client: Client, word: str, kind: str) -> JobRow:
     return job
 
 
-async def _choose_job(client: Client, word: str, jobs: Sequence[JobRow]) -> JobRow:
+async def _choose_job(client: Client, word: str, jobs: Sequence[JobRow], suffix: str = "") -> JobRow:
     """Like `the_only`, but the asker's own jobs come first, even if they have ended: a repeated `cancel` or rsync must
     not reach a colleague's job."""
     owners = {job["principal"] for job in jobs}
     if len(owners) == 1 or _are_one_shared_job(jobs):
-        return the_only(word, jobs)
+        return the_only(word, jobs, suffix)
 
     (access,) = await client.query("access")
     own = [job for job in jobs if job["principal"] == access["asker"]]
-    return the_only(word, own or jobs)
+    return the_only(word, own or jobs, suffix)
 
 
 def _are_one_shared_job(jobs: Sequence[JobRow]) -> bool:
@@ -131,14 +137,17 @@ def _are_one_shared_job(jobs: Sequence[JobRow]) -> bool:
     return len(roles) == 1 and all(kind_of(job) in ("service", "cron") or CRON_LABEL in job["labels"] for job in jobs)
 
 
-def the_only(word: str, jobs: Sequence[JobRow]) -> JobRow:
-    """Return the one live job among `jobs`, or else the newest. A cron job stands for its runs. Raises InvalidInput."""
+def the_only(word: str, jobs: Sequence[JobRow], suffix: str = "") -> JobRow:
+    """Return the one live job among `jobs`, or else the newest. A cron job stands for its runs. Raises InvalidInput,
+    whose choices end with `suffix`."""
     ids = {job["framework_id"] for job in jobs if not has_ended(job)}
     live = [job for job in jobs if job["framework_id"] in ids and job["labels"].get(CRON_LABEL) not in ids]
     if len(live) < 2:
         return live[0] if live else max(jobs, key=lambda job: job["number"])
     names = sorted({qualified_name(job["name"], job["roles"]) for job in live})
-    choices = names if len(names) == len(live) else [str(job["number"]) for job in live]
+    if len(set(map(str.lower, names))) < len(live):  # ssh cannot tell names apart by their case
+        names = [str(job["number"]) for job in live]
+    choices = [name + suffix for name in names]
     raise InvalidInput(f"{len(live)} jobs are named {word!r}; say which: {_listed(choices)}; see: mesos-actor jobs")
 
 
@@ -236,11 +245,13 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     tasks = await client.query("tasks", {"task_id": word})
     first_id = word.removesuffix(".0") if word == f"{instance_of(word)}.0" else word
     live = [task for task in tasks if task["state"] not in TERMINAL]
+    target = await _by_job_name(client, word, tasks, exact)
+    if target and target.part:  # the choice among the jobs of that name is made
+        live = [task for task in live if task["framework_name"] != target.job["name"]]
     if len(live) > 1:
         numbers = _listed([str(id_number(task["framework_id"])) for task in live])
         raise InvalidInput(f"{len(live)} jobs have a task {word!r}; say which with --job: {numbers}")
-    target = await _by_job_name(client, word, bool(tasks))
-    if target and live and target.part and target.job["framework_id"] != live[0]["framework_id"]:
+    if target and live and target.part:
         numbers = f"{target.job['number']} or {id_number(live[0]['framework_id'])}"
         raise InvalidInput(
             f"{word!r} is an instance of {label(target.job)} and a task of another job; add --job {numbers}"
@@ -264,18 +275,72 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     return JobTarget(await find_job(client, task["framework_id"]), word)
 
 
-async def _by_job_name(client: Client, word: str, is_task_id: bool) -> JobTarget | None:
-    """The job with this name, or its instance `NAME.INDEX`, unless that is only known as a task of another job."""
+async def _by_job_name(client: Client, word: str, tasks: Sequence[TaskRow], exact: bool) -> JobTarget | None:
+    """The job with this name, or its instance `NAME.INDEX`, unless that is only known as a task of another job.
+    `tasks` are those whose id is `word`."""
     if jobs := await _by_name(client, word):
         return JobTarget(await _choose_job(client, word, jobs))
     name, _, index = word.rpartition(".")
-    if not index.isdecimal() or not (jobs := await _by_name(client, name) or await _in_history(client, name)):
+    if not name or not index.isdecimal():
         return None
-    job = await latest_run(client, await _choose_job(client, name, jobs))
+    jobs = await _by_name(client, name) or await _by_id(client, name) or await _in_history(client, name)
+    if not jobs:
+        return None
+
+    job = await latest_run(client, await _choose_job(client, name, jobs, f".{index}"))
+    if any(task["framework_id"] == job["framework_id"] for task in tasks):
+        return JobTarget(job, word)
+
     instances = {instance_of(task["task_id"]) for task in await tasks_of(client, JobTarget(job))}
     groups = {instance.rpartition(".")[0] for instance in instances}
     part = f"{groups.pop() if len(groups) == 1 else job['name']}.{index}"  # an only group may have any name
-    return None if is_task_id and part not in instances else JobTarget(job, part)
+    if part in instances:
+        return JobTarget(job, part)
+
+    # An instance that has not started is not that of a namesake. Only a rerun leaves some to the batch before it.
+    if not exact and (earlier := await _in_earlier_run(client, job, part)):
+        return earlier
+    is_other_task = any(task["framework_name"] != job["name"] for task in tasks)
+    return None if is_other_task else JobTarget(job, part)
+
+
+async def _in_earlier_run(client: Client, job: JobRow, instance: str) -> JobTarget | None:
+    """The instance in the latest batch that has finished it, among those that `job` runs again."""
+    while before := job["labels"].get(AGAIN_LABEL):
+        found = await client.query("frameworks", {"framework_id": before})
+        if not found or found[0]["number"] >= job["number"]:  # any job can have the label, so there may be a circle
+            return None
+
+        job = found[0]
+        target = JobTarget(job, instance)
+        if any(task["state"] == "FINISHED" for task in await tasks_of(client, target)):
+            return target
+    return None
+
+
+async def restore_case(client: Client, word: str) -> str:
+    """Return a word for the job, instance or task whose name is `word` in any case, or else `word`. Raises
+    InvalidInput if it could mean several."""
+    jobs = await client.query("frameworks")
+    stem, _, index = word.rpartition(".")
+    readings = {word: "", stem: f".{index}"} if index.isdecimal() else {word: ""}
+    for name, suffix in readings.items():
+        named = [job for job in jobs if name.lower() in _lower_names(job)]
+        if named and not name.isdecimal():
+            job = await _choose_job(client, name, named, suffix)
+            return word if job["name"] == name else job["framework_id"] + suffix
+
+    if word.isdecimal() or stem.isdecimal():
+        return word
+    ids = (task["task_id"] for task in await client.query("tasks") if task["state"] not in TERMINAL)
+    spellings = {name for task_id in ids for name in (task_id, instance_of(task_id)) if name.lower() == word.lower()}
+    if len(spellings) > 1:
+        raise InvalidInput(f"the tasks {_listed(sorted(spellings))} differ only in case; write JOB_NUMBER.INDEX")
+    return spellings.pop() if spellings else word
+
+
+def _lower_names(job: JobRow) -> tuple[str, str]:
+    return job["name"].lower(), qualified_name(job["name"], job["roles"]).lower()
 
 
 async def tasks_of(client: Client, target: JobTarget, most: int | None = 0) -> list[TaskRow]:
@@ -336,7 +401,9 @@ async def chosen_tasks(client: Client, target: JobTarget, must_run: bool = False
         return found
     job = target.job
     if target.part and tasks:
-        raise NotFound(f"task {tasks[-1]['task_id']!r} is {tasks[-1]['state']}; this command needs a running task")
+        raise NotFound(
+            f"task {tasks[-1]['task_id']!r} is {tasks[-1]['state'].lower()}; this command needs a running task"
+        )
     if target.part:
         raise NotFound(f"{label(job)} has started no task {target.part!r}; see: mesos-actor tasks {job['number']}")
     none = "no running task" if must_run else "started no task"

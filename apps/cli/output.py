@@ -7,6 +7,7 @@ import sys
 from collections.abc import Sequence
 from typing import NoReturn
 
+from ...protocol.ids import id_number
 from ...runtime.standard_streams import complain
 from ..terminal.cells import age as age
 from ..terminal.cells import printable as printable
@@ -63,3 +64,8 @@ def note(text: str) -> None:
     """Print a line for the user on standard error, apart from machine-readable output. It stays one line without
     control characters, whatever a peer has put into `text`."""
     complain(text and printable(" ".join(text.splitlines())))
+
+
+def print_submitted(framework_id: str, sentence: str) -> None:
+    """Tell a person what was done to a job. A pipe gets only the job's number."""
+    print(printable(sentence) if sys.stdout.isatty() else id_number(framework_id), flush=True)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 from typer import Argument, Option
 
 from ...actors.problems.problem import counted, named
-from ...features.jobs.summary import instance_of
+from ...features.jobs.summary import instance_of, state_of
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import id_number
@@ -18,9 +18,9 @@ from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity
 from ..terminal.listing import listing
-from .names import find_live_job, the_only
+from .names import find_live_job, job_id, label, the_only
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group, OfJob, whole
-from .output import Column, Row, fail, note, print_rows, printable
+from .output import Column, Row, fail, note, print_rows, print_submitted, printable
 from .submission import jobs
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ LOOK_AGAIN_S = 0.5
 """Polling interval while waiting for an update."""
 PATIENCE_S = 3.0
 """Shorter delays of an update are not reported, because every copy has to wait for an offer."""
-Name = Annotated[str, Argument(help="The service's name.")]
+Name = Annotated[str, Argument(help="The service's name or number.")]
 Wait = Annotated[
     bool,
     Option("--wait", help="Wait until every copy runs the new version; exit with 1 if that version does not come up."),
@@ -74,7 +74,7 @@ def apply(
     role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Start a service, or update the service of this name copy by copy; prints its number.
+    """Start a service, or update the service of this name copy by copy.
 
     No copy is ended before its replacement is healthy, and a failed update returns to the last good version. Changing a
     key that does not affect tasks (instances, update, labels, …) replaces no copy. Without `instances`, the number of
@@ -95,14 +95,14 @@ def apply(
 
 
 def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: bool, dry_run: bool) -> None:
-    """Create or change each service of a file, and print its number."""
+    """Create or change each service of a file, and say which."""
     from .submission import advice
     from .submission.service_file import located, read_services
     from .submission.workdirs import with_sent_workdirs
 
     if wait and dry_run:
         raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
-    services = [_with_role(cluster, service, role) for service in read_services(source)]
+    services = [_with_role(cluster, _with_parent_id(cluster, service), role) for service in read_services(source)]
     for service in services:
         if not _running(cluster, service.spec):
             with located(source, service.number):
@@ -153,6 +153,12 @@ def _with_role(cluster: Connection, service: Definition, role: str) -> Definitio
     return service._replace(data=data, spec=service_spec(data))
 
 
+def _with_parent_id(cluster: Connection, service: Definition) -> Definition:
+    if not service.spec.parent.isdecimal():
+        return service
+    return service._replace(data=service.data | {"parent": job_id(cluster, service.spec.parent)})
+
+
 def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:
     """Any framework can take a service's name and labels. One of another role must not be sent the spec."""
     found = [row for row in _services(cluster, spec.name) if jobs.is_in_team(row, spec.role)]
@@ -160,24 +166,39 @@ def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:
 
 
 def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> _Wanted:
-    """Create or change a service, and print its number."""
+    """Create or change a service, and say which."""
     from ...features.jobs.hosting.submission import Submission
 
     if running := _running(cluster, spec):
         try:
             job = the_only(spec.name, running)
+            before = _instruct(cluster, job, {"do": "show", "brief": True})
             shown = _instruct(cluster, job, {"do": "apply", "spec": data})
             jobs.take_over(cluster, job)
             _note_if_scaled_to_zero(spec.name, shown)
-            print(id_number(shown["framework_id"]), flush=True)
+            print_submitted(job["framework_id"], _describe_change(job, before, shown))
             return _Wanted(job["framework_id"], int(shown["version"]))
         except Unavailable:
             if _running(cluster, spec):
                 raise
             # It was being removed, and has ended just now.
     framework_id = jobs.submit(cluster, Submission("service", data))
-    print(id_number(framework_id), flush=True)
+    print_submitted(framework_id, f"created the service {spec.name} ({id_number(framework_id)})")
     return _Wanted(framework_id, 0)
+
+
+def _describe_change(job: JobRow, before: Row, after: Row) -> str:
+    """Say what `apply` has done, given the service's states. Even an unchanged file retries what has failed."""
+    text = jobs.describe_change(f"the service {label(job)}", before["spec"], after["spec"])
+    if after["version"] != before["version"]:
+        return f"{text}; its copies move to version {after['version']}"
+    if before["removing"]:
+        return f"{text}; it is no longer being removed"
+
+    has_failed_copies = any(not copy["task_id"] and (copy["failures"] or copy["given_up"]) for copy in before["copies"])
+    if has_failed_copies or before["update"]["stopped"]:
+        return f"{text}; its failed copies are tried again now"
+    return text
 
 
 def _print_plan(cluster: Connection, spec: ServiceSpec, data: Any, running: list[JobRow]) -> None:
@@ -209,7 +230,7 @@ def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> Non
     rows: list[Row] = []
     found = _services(cluster, "")
     for framework, shown in zip(found, jobs.describe(cluster, found), strict=True):
-        state = "removing" if shown.get("removing") else "active"
+        state = "removing" if shown.get("removing") else state_of(framework)
         row: Row = {**shown, "copies": []} if "away" in shown else {**shown, "state": state}
         if not _is_readable(row):
             known = {field: framework[field] for field in ("name", "framework_id", "state")}
@@ -351,7 +372,10 @@ def retire(
     if not service_name:
         raise InvalidInput(f"{task!r} is not a copy; give one like {task}.0, from: mesos-actor show {task}")
 
-    shown = _instruct(cluster, _the_service(cluster, job or service_name), {"do": "retire", "copy": task})
+    found = _the_service(cluster, job or service_name)
+    if service_name == str(found["number"]):
+        task = found["name"] + task.removeprefix(service_name)
+    shown = _instruct(cluster, found, {"do": "retire", "copy": task})
     print(printable(f"{shown['name']}: {task} retires; {shown['instances']} wanted"))
 
 

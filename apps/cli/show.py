@@ -31,7 +31,7 @@ MAX_ATTEMPTS = 3
 """`jobs` lists so many jobs that have ended, and `why` so many attempts of an instance."""
 AGENT_STATES = ("active", "disconnected", "recovering", "unreachable", "gone")
 FRAMEWORK_STATES = ("active", "disconnected", "removed")
-TASK_STATES = tuple(state.value for state in TaskState if state is not TaskState.UNKNOWN)
+TASK_STATES = tuple(state.lower() for state in TaskState if state is not TaskState.UNKNOWN)
 """A task that a master can list is never UNKNOWN."""
 
 
@@ -132,7 +132,7 @@ def tasks(
     host: Annotated[str, Option(help="Only tasks on this host name.")] = "",
     state: Annotated[
         str,
-        Option(metavar="STATE", help="Only tasks in this state, for example RUNNING.", parser=choice(*TASK_STATES)),
+        Option(metavar="STATE", help="Only tasks in this state, for example running.", parser=choice(*TASK_STATES)),
     ] = "",
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
@@ -140,7 +140,7 @@ def tasks(
     """List running and recently ended tasks."""
     if job and framework:
         raise BadParameter("give the job once, as JOB or with --job")
-    match = _match(agent_id=agent, hostname=host, state=state)
+    match = _match(agent_id=agent, hostname=host, state=state.upper())
 
     async def of_job(client: Client) -> "list[TaskRow]":
         found = await tasks_of(client, JobTarget(await find_job(client, job or framework)))
@@ -151,7 +151,7 @@ def tasks(
         _check_known(cluster, match)
     if not as_json:
         rows = sorted(rows, key=_live_then_latest)
-    print_rows(rows, TASKS, as_json, _empty(match, "tasks", "no tasks"))
+    print_rows(rows, TASKS, as_json, _empty(match | _match(state=state), "tasks", "no tasks"))
 
 
 def _live_then_latest(task: "TaskRow") -> tuple[bool, int]:

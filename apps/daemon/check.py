@@ -154,7 +154,7 @@ def _resources(config: StartConfig, part: ProcessRole) -> Said:
     from ...isolation.host_resources import detect, measure
 
     detected = detect(config.resources, measure(config.directory(part.role)), without=sorted(config.without))
-    yield "ok", str(detected.resources)
+    yield "ok", detected.resources.with_units()
     for warning in detected.warnings:
         yield "warning", warning
 

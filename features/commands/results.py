@@ -143,4 +143,4 @@ class CommandFailed(MesosActorError):
         """How the command ended."""
 
     def __str__(self) -> str:
-        return f"{self.result.state}: {self.result.message}"
+        return f"{self.result.state.lower()}: {self.result.message}"

@@ -139,7 +139,7 @@ def result_of(status: Status, hostname: str) -> CommandResult:
     elif counts_as_loss(status):
         state = CommandState.LOST
         if reason is not Reason.FRAMEWORK_REMOVED:
-            message = f"{status.state} on {hostname}: {message}"
+            message = f"{status.state.lower()} on {hostname}: {message}"
     elif status.state is TaskState.KILLED:
         state = CommandState.KILLED
     return CommandResult(state, message, exit_status, status.signal, reason, statistics=status.statistics)

@@ -326,7 +326,7 @@ class Cron(Framework):
             state = "suspended"
             next_run = ""
         else:
-            state = "active"
+            state = "running" if self.active() else "waiting"
             next_run = text(self.schedule.next_s(self.cursor.handled_s))
 
         runs = [

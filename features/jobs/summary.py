@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 CRON_LABEL = "mesos-actor/cron"
 """The label of a batch that holds the id of the cron job whose run it is."""
+AGAIN_LABEL = "mesos-actor/again"
+"""The label of a batch that holds the id of the batch whose unfinished part it runs."""
 _TASK_ID = re.compile(r"(?P<instance>.+?\.\d+)(\.\d+)?(?P<sidecar>:[\w-]+)?")
 
 

@@ -45,17 +45,7 @@ if TYPE_CHECKING:
 MAX_MESSAGE_CHARS = 300
 MAX_WORDS = 8
 """Words of a filter that are applied."""
-_WORDS = dict.fromkeys(TaskState, "lost") | {
-    TaskState.STAGING: "starting",
-    TaskState.STARTING: "starting",
-    TaskState.RUNNING: "running",
-    TaskState.KILLING: "stopping",
-    TaskState.FINISHED: "finished",
-    TaskState.FAILED: "failed",
-    TaskState.ERROR: "failed",
-    TaskState.KILLED: "killed",
-    TaskState.UNREACHABLE: "unreachable",
-}
+_FAILURES = (TaskState.FAILED, TaskState.ERROR)
 MAX_FAILED_FIRST = 5
 """The newest failed tasks, which a list shows before the running ones."""
 
@@ -64,7 +54,7 @@ Test = Callable[[TaskRow], bool]
 
 def state_of(task: TaskRow) -> str:
     """The task's state in a word. A running task that fails its checks is `unhealthy`."""
-    return "unhealthy" if task.healthy is False and task.state is TaskState.RUNNING else _WORDS[task.state]
+    return "unhealthy" if task.healthy is False and task.state is TaskState.RUNNING else task.state.lower()
 
 
 def kind_of(framework: MirroredFramework) -> str:
@@ -105,7 +95,7 @@ def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> JsonObject:
     live = [task for task in tasks if not task.place]
     ended = [task for task in tasks if task.place]
     wrong = [task for task in live if task.healthy is False] + [task for task in ended if task.place == "unreachable"]
-    failed = newest(MAX_FAILED_FIRST, (task for task in ended if _WORDS[task.state] == "failed"))
+    failed = newest(MAX_FAILED_FIRST, (task for task in ended if task.state in _FAILURES))
     rest = newest(limit, ended) if len(live) < limit else ()
     shown = {task.number: task for task in chain(wrong[:limit], failed, live[:limit], rest)}
     return {"total": len(tasks), "rows": [task_row(scene.visibility, task) for task in list(shown.values())[:limit]]}
@@ -133,7 +123,7 @@ def _test(visibility: Visibility, word: str) -> Test:
     if name == "role":
         return lambda task: task.role.lower().startswith(value)
     if name in ("job", "of"):
-        return lambda task: value in (names[task.framework_id], task.framework_id)
+        return lambda task: value in (names[task.framework_id], task.framework_id, str(id_number(task.framework_id)))
     if name == "has":
         return lambda task: task.state not in TERMINAL and task.resources.scalar(value) > 0
     named = {key for key, text in chain(names.items(), hosts.items()) if word in text}
@@ -169,9 +159,9 @@ def task(scene: Scene, query: Query) -> Parts:
         "principal": framework.row.info.principal,
         "may_read": scene.visibility.may_read_sandbox(found),
         "labels": found.labels,
-        "all_resources": str(found.resources),
+        "all_resources": found.resources.with_units(),
         "history": found.history,
-        "blame": _blame(scene.visibility, framework, found) if state_of(found) == "failed" else "",
+        "blame": _blame(scene.visibility, framework, found) if found.state in _FAILURES else "",
     }
     return {"view": {"task": row}}
 
@@ -180,7 +170,7 @@ def _blame(visibility: Visibility, framework: MirroredFramework, failed: TaskRow
     """Say whether the host or the work is the likelier cause, from the framework's other tasks."""
     counts = {(here, state): 0 for here in (True, False) for state in ("failed", "worked")}
     for task in tasks_of(framework):
-        state = state_of(task)
+        state = "failed" if task.state in _FAILURES else state_of(task)
         if state in ("failed", "running", "finished"):
             counts[task.agent_id == failed.agent_id, "failed" if state == "failed" else "worked"] += 1
     here = counts[True, "failed"]
@@ -578,7 +568,7 @@ def _task_for_output(scene: Scene, framework: MirroredFramework) -> JsonObject |
     scene.scanned += len(tasks) // 2
     chosen = min((task for task in tasks if not task.place), key=lambda task: task.number, default=None)
     if chosen is None:
-        chosen = max(tasks, key=lambda task: (state_of(task) == "failed", task.updated_us), default=None)
+        chosen = max(tasks, key=lambda task: (task.state in _FAILURES, task.updated_us), default=None)
     return None if chosen is None else task_row(scene.visibility, chosen)
 
 

@@ -94,8 +94,10 @@ class Autoscaler:
 
     @after_commit(PutPool, DropPool, SetPoolState)
     def pool_changed(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        change = ""
         for record in committed.records:
             if isinstance(record, PoolRecord):
+                change = self._describe_change(record)
                 self.use_record(ctx, record)
             elif isinstance(record, InvitationRecord):
                 self._cluster.keys.put(record)
@@ -110,8 +112,19 @@ class Autoscaler:
             self._needs.lift_bars(command.pool.name)
         if not self.pools:
             self._needs = Needs()
-        self._term.registry.answer_done(ctx, operation)
+        self._term.registry.answer_done(ctx, operation, change.encode())
         self._wake(ctx, ANSWER_PASS_US)
+
+    def _describe_change(self, record: PoolRecord) -> str:
+        """Return `created`, `changed` or `unchanged`, for a record that is not in use yet. Empty for a repeated
+        order, since what the first one did is not known any more."""
+        before = self.pools.get(record.pool.name)
+        if before is None:
+            return "created"
+        if before.record.revision == record.revision:
+            return ""
+        is_same = before.pool == record.pool and before.record.is_removed == record.is_removed
+        return "unchanged" if is_same else "changed"
 
     # -- the provider
 

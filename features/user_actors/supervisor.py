@@ -131,7 +131,7 @@ class ActorSupervisor(Framework):
                 self.kill(status.task_id, status.agent_id)
             return
 
-        reason = status.data.decode(errors="replace") or status.message or f"its task is {status.state}"
+        reason = status.data.decode(errors="replace") or status.message or f"its task is {status.state.lower()}"
         if status.state is TaskState.UNREACHABLE and not entry.fate:
             self._note_absence(entry, reason, status.patience_ms)
         elif is_over(status):

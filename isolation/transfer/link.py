@@ -242,6 +242,6 @@ def _check_room(side: Side, survey: Survey) -> None:
         what, _ = lacking(spaces[device], side.surroundings.low_bytes)
         if what:
             raise InvalidInput(
-                f"its disk lacks the {what} for {used_bytes // MIB:,} MB in {file_count:,} files, with"
-                f" {space.free_bytes // MIB:,} MB free; make room there, or choose another host"
+                f"its disk lacks the {what} for {used_bytes // MIB:,} MiB in {file_count:,} files, with"
+                f" {space.free_bytes // MIB:,} MiB free; make room there, or choose another host"
             )

@@ -42,6 +42,7 @@ from .entry import (
     reduced,
     reserved_first,
     summed,
+    text_with_unit,
 )
 from .text import Amount, Parsed
 
@@ -167,9 +168,20 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         """The canonical text form; `parse` of it gives the same bundle, unless operations made a part of it."""
         return ";".join(map(str, self.entries))
 
+    def with_units(self, rounded: bool = False) -> str:
+        """Return the text form for people, in which each size has its unit. `parse` reads it too.
+
+        Example:
+            assert Resources.of(cpus=2, mem=4096).with_units() == "cpus:2;mem:4GiB"
+
+        Args:
+            rounded: Whether a size may be rounded to two decimals of a larger unit.
+        """
+        return ";".join(text_with_unit(entry, rounded) for entry in self.entries)
+
     def brief(self) -> str:
         """The text form, cut for an error message."""
-        text = str(self)
+        text = self.with_units()
         return text if len(text) <= _SHOWN_CHARS else f"{text[:_SHOWN_CHARS]}..."
 
     def to_json(self) -> list[dict[str, Any]]:

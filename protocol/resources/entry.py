@@ -249,3 +249,11 @@ def json_of(entry: Resource, form: Format = "old") -> dict[str, Any]:
     if entry.details is None and form == "old" and entry.role != REVOCABLE:
         return {"name": entry.name, **value, "role": entry.role}
     return {"name": entry.name, **value, **write_details(entry.role, entry.details, form)}
+
+
+def text_with_unit(entry: Resource, rounded: bool) -> str:
+    """As in the text form, but a size has its unit: `mem:4GiB`."""
+    if entry.ranges or entry.items:
+        return str(entry)
+    head = str(entry).rpartition(":")[0]
+    return f"{head}:{resource_text.amount_text(entry.name, entry.scalar, rounded=rounded)}"

@@ -116,6 +116,19 @@ def scalar_text(milli: int) -> str:
     return f"{sign}{whole}.{rest:03d}".rstrip("0") if rest else f"{sign}{whole}"
 
 
+def amount_text(name: str, milli: int, *, rounded: bool = False) -> str:
+    """An amount of the resource `name` for people, which `milli_of` reads again: `1.5`, `512MiB`, `4GiB`. A size gets
+    the largest unit in which it is exact to two decimals, or with `rounded` the largest that it reaches."""
+    if name not in SIZED_NAMES or not milli:
+        return scalar_text(milli)
+
+    for unit, mebibytes in (("TiB", 1 << 20), ("GiB", 1 << 10)):
+        hundredth = 10 * mebibytes
+        if milli >= 100 * hundredth and (rounded or milli % hundredth == 0):
+            return scalar_text(10 * round(milli / hundredth)) + unit
+    return scalar_text(milli) + "MiB"
+
+
 # -- ranges and sets
 
 

@@ -12,7 +12,7 @@ from ..ids import Role, role_error
 from ..messages.bounds import MAX_FIELDS, MAX_NAME_CHARS
 from ..messages.quotas import Quota
 from ..resources.entry import MAX_SCALAR_MILLI
-from ..resources.text import name_error, scalar_text
+from ..resources.text import amount_text, name_error, scalar_text
 
 MAX_QUOTAS = 5_000
 """Roles with a quota; when full, a new one is refused."""
@@ -26,8 +26,8 @@ def lineage(role: str) -> list[str]:
 
 
 def amounts_text(amounts_milli: Mapping[str, int], separator: str = "; ") -> str:
-    """`cpus:1.5; mem:128`, or `{}`."""
-    return separator.join(f"{name}:{scalar_text(amounts_milli[name])}" for name in sorted(amounts_milli)) or "{}"
+    """`cpus:1.5; mem:128MiB`, or `{}`."""
+    return separator.join(f"{name}:{amount_text(name, amounts_milli[name])}" for name in sorted(amounts_milli)) or "{}"
 
 
 def quota_error(quota: Quota) -> str | None:

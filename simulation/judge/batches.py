@@ -183,7 +183,7 @@ def _may_end_unfinished(facts: Facts, job: Job, file: BatchFile) -> bool:
         return True
     if any(not group.is_foreseeable for group in file.task) or facts.record.time_limits:
         return True
-    if facts.record.has_teams and " ERROR: " in job.outcome:
+    if facts.record.has_teams and " error: " in job.outcome:
         return True  # its owner lacks a right, and the judge does not know the access table
     is_troubled = not facts.is_calm(job.submitted_s, job.ended_s)
     if is_troubled and ("agents in a row" in job.outcome or (job.is_attached and job.ended_s >= MIN_FAILOVER_S)):

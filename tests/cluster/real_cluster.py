@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import subprocess
@@ -162,6 +163,28 @@ class Cluster(LocalCluster):
         status = run_command(arguments, self.environment() | dict(env or {}), self.directory, out, err, limit_s)
         return Ended(status, out.read_text(errors="replace"), err.read_text(errors="replace"))
 
+    def in_terminal(self, *arguments: str) -> Ended:
+        """Run a command that prints a few lines, with a terminal as its standard output."""
+        command = [sys.executable, "-m", "mesos_actor", *arguments]
+        ours, theirs = os.openpty()
+        with open(ours, "rb", buffering=0) as screen:
+            with open(theirs, "wb") as terminal:
+                done = subprocess.run(
+                    command,
+                    cwd=self.directory,
+                    env=self.environment(),
+                    stdout=terminal,
+                    stderr=subprocess.PIPE,
+                    timeout=LIMIT_S,
+                    check=False,
+                )
+
+            printed = b""
+            with contextlib.suppress(OSError):  # a closed terminal ends with EIO
+                while piece := screen.read(4_096):
+                    printed += piece
+        return Ended(done.returncode, printed.decode().replace("\r", ""), done.stderr.decode())
+
     def pytest(self, *arguments: str, imports: Path = ROOT) -> str:
         """The output of a pytest run that must pass, without this project's settings. It can import from `imports`."""
         options = ("-q", "-p", "no:cacheprovider", "-p", "tests.no_literals", "-c", "/dev/null")
@@ -191,7 +214,15 @@ class Cluster(LocalCluster):
 
     def apply(self, *arguments: str) -> str:
         """Run `service apply`, and return the id of the job whose number it has printed."""
-        (job,) = self.rows("frameworks", number=self.ok("service", "apply", *arguments).strip())
+        return self.id_of(self.ok("service", "apply", *arguments))
+
+    def submit(self, *arguments: str) -> str:
+        """Run `submit`, and return the id of the job whose number it has printed."""
+        return self.id_of(self.ok("submit", *arguments))
+
+    def id_of(self, number: str) -> str:
+        """The id of the job with this printed number."""
+        (job,) = self.rows("frameworks", number=number.strip())
         return str(job["framework_id"])
 
     def framework(self, framework_id: str) -> dict[str, Any]:
@@ -232,7 +263,7 @@ class Cluster(LocalCluster):
     def batch(self, name: str, *, shell: str, group: str = "t", **fields: object) -> str:
         """Submit a batch of one group; its framework's id. The first task is `GROUP.0`."""
         task = {"name": group, "shell": shell, "cpus": 0.1, "mem": 16, **fields}
-        return self.ok("submit", self.write_file(f"{name}.json", json.dumps({"name": name, "task": [task]}))).strip()
+        return self.submit(self.write_file(f"{name}.json", json.dumps({"name": name, "task": [task]})))
 
     def own_batch(self, spec: dict[str, Any]) -> tuple[LocalProcess, str]:
         """Run a batch's scheduler as a user's own framework; its process, and its id once it has launched a task."""

@@ -448,7 +448,9 @@ class Agents(TermPart):
         entry = self.cluster.admit_agent(record)
         entry.returns = entry.returns or returning
         if before is None and not returning:
-            self.journal.add(ctx, "agent-added", f"it registered with {record.info.resources}", record.agent_id)
+            self.journal.add(
+                ctx, "agent-added", f"it has {record.info.resources.with_units(rounded=True)}", record.agent_id
+            )
             if record.cordon is not None:
                 reason = f": {record.cordon.reason}" if record.cordon.reason else ""
                 self.journal.add(ctx, "agent-cordoned", f"its host was cordoned before{reason}", record.agent_id)

@@ -32,7 +32,7 @@ MASTERS = (
     Column("LOG", lambda row: size(row["log_bytes"]) if "log_bytes" in row else "", right=True, optional=2),
     Column("HEARD", lambda row: _heard(row), right=True),
     Column("CLOCK", lambda row: _clock(row.get("ahead_ms")), right=True, optional=1),
-    Column("DISK", lambda row: row.get("storage_id", "")[:8], optional=3),
+    Column("DISK ID", lambda row: row.get("storage_id", "")[:8], optional=3),
 )
 
 

@@ -97,8 +97,10 @@ def apply(
 def apply_pool(cluster: Connection, source: JobFile) -> None:
     """Define or change the pool of a file, and print its size."""
     defined = read_pool_file(source)
-    cluster.order(ApplyPool(new_id(), defined))
-    print(f"pool {defined.name}: {defined.min_hosts} to {defined.max_hosts} hosts of {defined.resources}")
+    change = cluster.order(ApplyPool(new_id(), defined)).data.decode() or "applied"
+    what = f"the pool {defined.name}"
+    done = f"{what} is unchanged" if change == "unchanged" else f"{change} {what}"
+    print(f"{done}: {defined.min_hosts} to {defined.max_hosts} hosts of {defined.resources.with_units()}")
 
 
 def _read_pools(cluster: Connection) -> list[PoolRow]:

@@ -13,10 +13,9 @@ from ....protocol.ids import Role, role_error
 from ....protocol.messages.clients import SetRoleWeight
 from ....protocol.messages.quotas import Quota, UpdateQuotas
 from ....protocol.resources.bundle import Resources
-from ....protocol.resources.text import SIZED_NAMES, milli_of
+from ....protocol.resources.text import SIZED_NAMES, amount_text, milli_of
 from ....protocol.validation.quotas import amounts_text
 from ....runtime.connection import Connection, new_id
-from ...terminal.cells import MEBIBYTE_RESOURCES
 from ...terminal.listing import listing
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, print_rows
@@ -31,13 +30,7 @@ RoleName = Annotated[str, Argument(metavar="ROLE", help="The role, such as eng o
 
 def format_amounts(numbers: Mapping[str, float]) -> str:
     """Return amounts as `quota set` reads them."""
-    return ";".join(f"{name}:{_exact(name, value)}" for name, value in numbers.items()) or "-"
-
-
-def _exact(name: str, value: float) -> str:
-    """Return an amount as `quota set` reads it: whole GiB with their unit, else unrounded."""
-    in_gib = name in MEBIBYTE_RESOURCES and value and value % 1024 == 0
-    return f"{value // 1024:.0f}GiB" if in_gib else f"{value:.15g}"
+    return ";".join(f"{name}:{amount_text(name, round(value * 1_000))}" for name, value in numbers.items()) or "-"
 
 
 QUOTAS: Sequence[Column[QuotaRow]] = [

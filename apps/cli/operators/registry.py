@@ -17,6 +17,7 @@ from typer import Argument, BadParameter, Option
 
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.registry import RECORD_KINDS, ClusterRecord, FrameworkRecord, SecretRecord
+from ....protocol.resources.text import amount_text
 from ....raft.accounts import Accounts
 from ....raft.backup import Backup, decode_backup, digest, encode_backup
 from ....runtime.config_values import refused
@@ -36,7 +37,7 @@ Stale = Annotated[
 ]
 MEMBERS = (
     Column("MASTER", lambda row: "(this host alone)" if row["name"] == "single" else row["name"]),
-    Column("DISK", lambda row: row["storage_id"][:8]),
+    Column("DISK ID", lambda row: row["storage_id"][:8]),
     Column("SINCE", lambda row: age(row.get("since_us", 0)), right=True),
 )
 AGENTS = (
@@ -62,8 +63,8 @@ ACCOUNTS = (
 WEIGHTS = (Column("ROLE", "role"), Column("WEIGHT", lambda row: f"{row['weight_milli'] / 1000:g}", right=True))
 QUOTAS = (
     Column("ROLE", "role"),
-    Column("GUARANTEE", lambda row: ";".join(f"{k}:{v / 1000:.12g}" for k, v in row.get("guarantees", {}).items())),
-    Column("LIMIT", lambda row: ";".join(f"{k}:{v / 1000:.12g}" for k, v in row.get("limits", {}).items())),
+    Column("GUARANTEE", lambda row: ";".join(f"{k}:{amount_text(k, v)}" for k, v in row.get("guarantees", {}).items())),
+    Column("LIMIT", lambda row: ";".join(f"{k}:{amount_text(k, v)}" for k, v in row.get("limits", {}).items())),
 )
 TABLES = (
     ("MemberRecord", "masters", MEMBERS),

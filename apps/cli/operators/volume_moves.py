@@ -114,7 +114,7 @@ class _Progress:
             self._tell(row["move_note"])
         elif move["copied_bytes"] or not row["used_by"]:
             self._tell(f"copying {', '.join(move['volume_ids'])} to {host}")
-            self._waiting.text = f"copied {move['copied_bytes'] // MIB:,} of about {move['total_bytes'] // MIB:,} MB"
+            self._waiting.text = f"copied {move['copied_bytes'] // MIB:,} of about {move['total_bytes'] // MIB:,} MiB"
             self._waiting.fraction = move["copied_bytes"] / max(1, move["total_bytes"])
         else:
             self._tell(f"checking {host}, and then stopping {', '.join(user['task_id'] for user in row['used_by'])}")

@@ -49,7 +49,7 @@ RESERVATIONS = (
     Column("AMOUNT", _amount("amount"), right=True),
     Column("UNUSED", _amount("free"), right=True),
     Column("KIND", "reservation"),
-    Column("DISK", "disk", optional=1),
+    Column("ON DISK", "disk", optional=1),
     Column("VOLUME", "volume_id", optional=1),
     Column("LABELS", lambda row: [f"{key}={value}" for key, value in row["labels"].items()], optional=2),
 )
@@ -57,7 +57,7 @@ VOLUMES = (
     Column("VOLUME", "volume_id"),
     *_WHERE,
     Column("SIZE", lambda row: amount("disk", row["amount"]), right=True),
-    Column("DISK", "disk", optional=1),
+    Column("ON DISK", "disk", optional=1),
     Column("SHARED", "shared", optional=2),
     Column("STATE", "state"),
     Column("USED BY", lambda row: [user["task_id"] for user in row["used_by"]]),
@@ -204,7 +204,7 @@ def create(
 
     agent, unused = _unused(cluster, host)
     plan = plans.creation(unused, role, name, size_milli, path or name, root=disk, shared=shared)
-    _change(cluster, agent, plan, f"created {name}, {scalar_text(plan[-1].result.scalar('disk'))} MB")
+    _change(cluster, agent, plan, f"created {name}, {scalar_text(plan[-1].result.scalar('disk'))} MiB")
 
 
 def resize(name: Name, size: Size, role: OfRole = "", host: OnHost = "", cluster: Connection = CLUSTER) -> None:
@@ -214,7 +214,7 @@ def resize(name: Name, size: Size, role: OfRole = "", host: OnHost = "", cluster
     agent, unused = _unused(cluster, row["agent_id"])
     plan = plans.resizing(unused, volume, size_milli)
     plans.after(plan, unused)
-    _change(cluster, agent, plan, f"{name} has {scalar_text(size_milli)} MB")
+    _change(cluster, agent, plan, f"{name} has {scalar_text(size_milli)} MiB")
 
 
 def move(

@@ -62,7 +62,7 @@ def apply(
     role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Start or change what a file describes; prints the job's number, or in a pipe a batch's id.
+    """Start or change what a file describes; in a pipe, print only the job's number.
 
     The keys at the top of the file tell its kind: `schedule` a cron job, [[task]] a batch, `max` a pool, [teams.NAME]
     the teams, and `command`, `shell`, `container` or [[service]] a service.

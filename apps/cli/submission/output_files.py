@@ -35,7 +35,7 @@ from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....features.jobs.specs.placeholders import PLACEHOLDER
-from ....features.jobs.summary import instance_of, is_over
+from ....features.jobs.summary import AGAIN_LABEL, instance_of, is_over
 from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ....protocol.ids import Address, id_number
 from ....protocol.messages.jobs import OUTPUT_LABEL
@@ -47,7 +47,6 @@ from ..file_transfer import copy_files, copy_out
 from ..names import JobTarget, tasks_of
 from ..output import note
 from . import jobs
-from .jobs import AGAIN_LABEL
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow

@@ -400,7 +400,7 @@ class Foreground(InstanceScheduler):
         if result.signal is not None and signal_name(result.signal) not in message:
             message += f" ({signal_name(result.signal)})"
         self._print_rerun_hint()
-        _tell(f"{failure.name} {result.state}: {message}")
+        _tell(f"{failure.name} {result.state.lower()}: {message}")
 
     def _print_rerun_hint(self) -> None:
         """If only some instances finished, print how to run the rest."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
@@ -15,19 +14,18 @@ from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ....features.jobs.specs.fields import index_texts, workdirs_in
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
-from ....features.jobs.summary import kind_of
+from ....features.jobs.summary import AGAIN_LABEL, kind_of
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ids import Principal, id_error, id_number
 from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....protocol.ownership import may_act_for
 from ....runtime.connection import Connection
 from ..exit_status import Exit
-from ..names import job_id
+from ..names import id_if_number, job_id
 from ..options import HAS_DASHES, SLOWEST_CLUSTER
-from ..output import note
+from ..output import note, print_submitted
 from . import advice, jobs, own_variables
 from . import local_files as spec_files
-from .jobs import AGAIN_LABEL
 from .local_files import checked_batch, with_local_files
 from .task_options import (
     FROM_INPUT,
@@ -205,11 +203,25 @@ def _draft_of_source(cluster: Connection, source: JobFile, role: str) -> _Draft:
     # The file is checked before options are added to it, so that its errors have their lines.
     with source.located():
         spec = checked_batch(source.data, source.written, str(source.path))
+        ids = _ids_for_numbers(cluster, spec)
+        data = source.data | ids
+        if ids:
+            spec = batch_spec(data)
         _check_others(cluster, spec)
 
     if role != "*":
-        return _Draft(jobs.with_role(cluster, source.data, role), source.written)
-    return _Draft(source.data, source.written, spec=spec)
+        return _Draft(jobs.with_role(cluster, data, role), source.written)
+    return _Draft(data, source.written, spec=spec)
+
+
+def _ids_for_numbers(cluster: Connection, spec: BatchSpec) -> dict[str, Any]:
+    """Return those keys of the batch that name jobs by their numbers, with the jobs' ids instead."""
+    keys: dict[str, Any] = {}
+    if any(name.isdecimal() for name, _ in spec.others()):
+        keys["after"] = [f"{id_if_number(cluster, name)}:{condition}" for name, condition in spec.others()]
+    if spec.parent.isdecimal():
+        keys["parent"] = job_id(cluster, spec.parent)
+    return keys
 
 
 def _start_conditions(
@@ -311,7 +323,7 @@ def submit(
     given: TaskOptions,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Start a batch and return; prints its number, or in a pipe its id.
+    """Start a batch and return; in a pipe, print only the job's number.
 
     Tasks write the files of --stdout and --stderr where their host shares the directory; `wait` fetches the remaining
     files.
@@ -415,9 +427,7 @@ def _start_batch(
         operation_id = f"again-{draft.predecessor}"
 
     submitted = _submit(cluster, spec, Submission("batch", data, labels), operation_id)
-    if not sys.stdout.isatty():
-        print(submitted, flush=True)  # scripts compare the id with the rows of --json
-    else:
-        number = id_number(submitted)
-        print(number, flush=True)
-        note(f"{spec.name} is job {number}; follow it with: mesos-actor logs -f {number}")
+    number = id_number(submitted)
+    print_submitted(
+        submitted, f"created the batch {spec.name} ({number}); follow it with: mesos-actor logs -f {number}"
+    )

@@ -421,8 +421,8 @@ def batch_from_options(
     program = _default_name(command, image)
     stem = plain_name(name[:MAX_NAME_CHARS], program) if name else program
     group: dict[str, Any] = {
-        # A random suffix lets `logs` and `kill` distinguish runs of the same program.
-        "name": f"{stem}-{os.urandom(3).hex()}",
+        # The instance 0 of a group `python3.11` would read like an attempt of the instance 11 of `python3`.
+        "name": re.sub(r"\.(?=\d+$)", "-", stem),
         "cpus": cpus,
         "disk": disk,
         **({"custom_resources": limit_pairs(resource, "--resource")} if resource else {}),

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any
 
+from ....protocol.ids import id_number
 from ...terminal.cells import Quantity, age, amount, duration, usage
 from ...terminal.table import WIDE, Column, RowT
 
@@ -38,9 +39,15 @@ def scalars(resources: Mapping[str, Any] | None) -> dict[str, float]:
     return found
 
 
-def amounts(resources: Mapping[str, object]) -> str:
-    """Return resources as the text form writes them: `cpus:4;mem:2048`."""
-    return ";".join(f"{name}:{value}" for name, value in resources.items())
+def amounts(resources: Mapping[str, float | str]) -> str:
+    """Return resources as they can be typed: `cpus:4;mem:2GiB`."""
+    from ....protocol.resources.text import amount_text
+
+    texts = (
+        f"{name}:{value if isinstance(value, str) else amount_text(name.partition('(')[0], round(value * 1_000))}"
+        for name, value in resources.items()
+    )
+    return ";".join(texts)
 
 
 def resource_columns(
@@ -73,15 +80,15 @@ def agent_state(row: HostRow) -> str:
 
 
 def progress_of(framework: JobRow) -> str:
-    """Return how far a batch or a service is: `40/100 done`, `2/3 ready`. Empty for other frameworks."""
+    """Return how far a batch or a service is: `40/100 finished`, `2/3 ready`. Empty for other frameworks."""
     progress = framework.get("progress")
     kind = framework.get("job", {}).get("kind")
     if not progress or not progress["wanted"] or kind not in ("batch", "service", "actors"):
         return ""
-    word: Literal["done", "ready"] = "done" if kind == "batch" else "ready"
+    count, word = (progress["done"], "finished") if kind == "batch" else (progress["ready"], "ready")
     failed = f", {progress['failed']} failed" if kind != "service" and progress["failed"] else ""
-    fraction = progress[word] / progress["wanted"]
-    return Quantity(f"{progress[word]}/{progress['wanted']} {word}{failed}", fraction, fraction)
+    fraction = count / progress["wanted"]
+    return Quantity(f"{count}/{progress['wanted']} {word}{failed}", fraction, fraction)
 
 
 def ends_in(framework: JobRow) -> str:
@@ -104,7 +111,7 @@ def _conditions(row: HostRow) -> str:
 
 
 def _task_state(row: TaskRow) -> str:
-    return row["state"] + {True: ",healthy", False: ",unhealthy", None: ""}[row["healthy"]]
+    return row["state"].lower() + {True: ",healthy", False: ",unhealthy", None: ""}[row["healthy"]]
 
 
 def task_reason(row: TaskRow) -> str:
@@ -120,9 +127,11 @@ AGENTS: Sequence[Column[HostRow]] = [
     Column("TASKS", lambda host: host.get("tasks"), right=True),
     *resource_columns(lambda host: host.get("used"), lambda host: host["resources"]),
     Column("ISOLATION", lambda host: f"{host['isolation']}{' (!)' if host['warning'] else ''}", optional=5),
-    Column("ATTRIBUTES", lambda host: amounts(host["attributes"]), optional=3),
+    Column(
+        "ATTRIBUTES", lambda host: ";".join(f"{name}:{value}" for name, value in host["attributes"].items()), optional=3
+    ),
     Column("LEAVES", _departure, optional=2),
-    Column("VERSION", lambda host: host["version"], optional=WIDE),
+    Column("RELEASE", lambda host: host["version"], optional=WIDE),
     Column("RESOURCES", lambda host: amounts(host["resources"]), optional=WIDE),
     Column("CONDITIONS", _conditions, prose=True),
 ]
@@ -130,7 +139,7 @@ FRAMEWORKS: Sequence[Column[JobRow]] = [
     Column("FRAMEWORK", lambda job: job["framework_id"], optional=3),
     Column("NAME", lambda job: job["name"]),
     Column("KIND", lambda job: job["labels"].get("mesos-actor/kind", ""), optional=4),
-    Column("STATE", lambda job: job["state"]),
+    Column("SCHEDULER", lambda job: job["state"]),
     Column("PROGRESS", progress_of, optional=1),
     Column("ENDS IN", ends_in, right=True, optional=3),
     Column("OWNER", lambda job: job["principal"], optional=2),
@@ -142,8 +151,9 @@ FRAMEWORKS: Sequence[Column[JobRow]] = [
 ]
 TASKS: Sequence[Column[TaskRow]] = [
     Column("TASK", lambda task: task["task_id"]),
-    Column("JOB", lambda task: task["framework_name"], optional=1),
-    Column("NAME", lambda task: task["name"], optional=5),
+    Column("JOB", lambda task: id_number(task["framework_id"]), right=True, optional=1),
+    Column("JOB NAME", lambda task: task["framework_name"], optional=1),
+    Column("DESCRIPTION", lambda task: task["name"], optional=5),
     Column("STATE", _task_state),
     Column("SINCE", lambda task: age(task["updated_us"]), right=True),
     Column("HOST", lambda task: task["hostname"]),

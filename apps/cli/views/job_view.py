@@ -36,9 +36,11 @@ MAX_MEASURED = 1_000
 
 
 def _progress(job: ListedJob) -> str:
-    """`40/100 done`; of a job that has ended, its tasks' ends, which count every attempt but the requeued ones."""
+    """`40/100 finished`; of a job that has ended, its tasks' ends, which count every attempt but the requeued ones."""
     if not has_ended(job):
         return progress_of(job)
+    if kind_of(job) == "calls":  # one task runs any number of calls, and only their caller counts those
+        return ""
 
     ends = []
     if finished := job.get("finished", 0):
@@ -86,7 +88,7 @@ JOBS: Sequence[Column[ListedJob]] = [
     Column("ENDS IN", ends_in, right=True, optional=3),
     Column("OWNER", lambda job: job["principal"], optional=4),
     *resource_columns(lambda job: job.get("used"), rank=4),
-    Column("ID", lambda job: job["framework_id"], optional=WIDE),
+    Column("JOB ID", lambda job: job["framework_id"], optional=WIDE),
     Column("CAUSE", _cause, prose=True),
 ]
 
@@ -95,13 +97,18 @@ def _memory_bytes(task: TaskRow) -> int:
     return int(task.get("memory_peak_bytes") or task.get("rss_bytes") or 0)
 
 
+def _size_if_known(size_bytes: int | None) -> str:
+    return size(size_bytes) if size_bytes else ""
+
+
 TASKS: Sequence[Column[TaskRow]] = [
     Column("TASK", lambda task: task["task_id"]),
-    Column("STATE", lambda task: task["state"]),
+    Column("STATE", lambda task: task["state"].lower()),
     Column("SINCE", lambda task: age(task["updated_us"]), right=True),
     Column("HOST", lambda task: task["hostname"]),
     Column("CPU TIME", lambda task: cpu_time(task.get("cpu_time_ms")), right=True, optional=1),
-    Column("MEM", lambda task: size(_memory_bytes(task)) if _memory_bytes(task) else "", right=True, optional=1),
+    Column("MEM USED", lambda task: _size_if_known(task.get("rss_bytes")), right=True, optional=2),
+    Column("PEAK MEM", lambda task: _size_if_known(task.get("memory_peak_bytes")), right=True, optional=1),
     Column("REASON", task_reason, prose=True),
 ]
 
@@ -219,7 +226,8 @@ def print_description(found: Description, is_task: bool) -> None:
     tasks = found["tasks"]
     commands = (task.get("command", "") for task in reversed(tasks))
     fields = _task_fields(job, tasks[0]) if is_task else _job_fields(job)
-    fields["command"] = next(filter(None, commands), "")
+    if kind_of(job) not in ("calls", "actors"):  # their command only starts our worker
+        fields["command"] = next(filter(None, commands), "")
     fields["addresses"] = " ".join(found.get("addresses", ()))
     if lost := found.get("lost_results"):
         fields["lost files"] = f"those of {lost:,} instances; run them with: mesos-actor submit --again {job['number']}"
@@ -318,7 +326,7 @@ def _task_fields(job: ListedJob, task: TaskRow) -> dict[str, str]:
     return {
         "task": task["task_id"],
         "job": f"{label(job)}, {kind_of(job)}",
-        "state": ": ".join(filter(None, (f"{task['state']} for {age(task['updated_us'])}", task["message"]))),
+        "state": ": ".join(filter(None, (f"{task['state'].lower()} for {age(task['updated_us'])}", task["message"]))),
         "host": task["hostname"],
         "launched": f"{age(task['launched_us'])} ago",
         "asked for": _amounts(task["resources"]),

@@ -87,11 +87,12 @@ def _missing(frameworks: Sequence[JobRow]) -> list[str]:
 def summary_lines(status: StatusRow, style: Style, warnings: Sequence[str] = ()) -> Iterator[str]:
     """Yield the lines for the row of the query `status`."""
     modes = f"; {_counts(status['agent_modes'])}" if status.get("agent_modes") else ""
+    jobs = status["frameworks"]
     fields = [
-        ("leader", f"{status['leader'].removeprefix('tcp://').removesuffix('/master')}, term {status['term']}"),
+        ("leader", status["leader"].removeprefix("tcp://").removesuffix("/master")),
         ("cluster", status["cluster_id"]),
         ("hosts", _counts(status["agents"]) + modes),
-        ("jobs", _counts({name.replace("removed", "ended"): count for name, count in status["frameworks"].items()})),
+        ("jobs", _counts({"current": jobs["active"] + jobs["disconnected"], "ended": jobs["removed"]})),
         ("tasks", _counts(status["tasks"])),
     ]
     total = scalars(status["resources"])
@@ -113,4 +114,4 @@ def summary_lines(status: StatusRow, style: Style, warnings: Sequence[str] = ())
 
 
 def _counts(counts: dict[str, int]) -> str:
-    return ", ".join(f"{count:,} {name}" for name, count in counts.items() if count) or "none"
+    return ", ".join(f"{count:,} {name.lower()}" for name, count in counts.items() if count) or "none"

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from ....protocol.errors import Unavailable
+from ....protocol.ids import id_number
 from ....runtime import agent_client
 from ....runtime.client import Client
 from ....runtime.loop_signals import loop_signals
@@ -54,17 +55,17 @@ COLUMNS = (
     Column("TASK", lambda row: row["task_id"] or f"executor {row['executor_id']}"),
     Column("CPU %", _cpu, right=True),
     Column("CPU TIME", lambda row: cpu_time(row["cpu_time_ms"]), right=True, optional=1),
-    Column("MEM", lambda row: size(row["rss_bytes"]) if "rss_bytes" in row else "", right=True),
-    Column("GPUS", _gpus, right=True, optional=1),
+    Column("MEM USED", lambda row: size(row["rss_bytes"]) if "rss_bytes" in row else "", right=True),
+    Column("GPUS USED", _gpus, right=True, optional=1),
     Column(
         "GPU MEM",
         lambda row: size(row["gpu_memory_bytes"]) if "gpu_memory_bytes" in row else "",
         right=True,
         optional=2,
     ),
-    Column("LIMIT", _limit, right=True, optional=3),
+    Column("MEM LIMIT", _limit, right=True, optional=3),
     Column(
-        "PEAK",
+        "PEAK MEM",
         lambda row: size(row["memory_peak_bytes"]) if row.get("memory_peak_bytes") else "",
         right=True,
         optional=4,
@@ -76,10 +77,11 @@ COLUMNS = (
         optional=4,
     ),
     Column("PROCESSES", "processes", right=True, optional=3),
-    Column("JOB", "framework_name", optional=1),
+    Column("JOB", lambda row: id_number(row["framework_id"]), right=True, optional=1),
+    Column("JOB NAME", "framework_name", optional=1),
     Column("HOST", "hostname"),
 )
-"""Only agents with cgroups fill LIMIT, PEAK and THROTTLED."""
+"""Only agents with cgroups fill MEM LIMIT, PEAK MEM and THROTTLED."""
 
 
 class Sample(NamedTuple):

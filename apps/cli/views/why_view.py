@@ -148,10 +148,10 @@ def _sentences(row: Explanation, is_content: bool, quota: str) -> Iterator[str]:
             yield from _job_sentences(row, is_content, quota)
         case "task":
             job = f"{row['framework_name']} ({id_number(row['framework_id'])})"
-            yield f"task {row['task_id']} of {job} is {row['state']} on {row['hostname'] or '-'}:"
+            yield f"task {row['task_id']} of {job} is {row['state'].lower()} on {row['hostname'] or '-'}:"
             for step in row["history"]:
-                words = (f"{age(step['time_us'])} ago", step["state"], step["reason"], step["message"])
-                yield "  " + " ".join(filter(None, words))
+                cause = step["message"] or step["reason"]
+                yield f"  {age(step['time_us'])} ago {step['state'].lower()}{cause and ': '}{cause}"
         case "host":
             cordon = row["cordon"]
             reason = f" ({cordon['reason']})" if cordon and "reason" in cordon else ""

@@ -20,7 +20,7 @@ from .state import UNREAD, Borrower, Call, Returned, Submitter, Worker, is_missi
 from .wire import FILE, FORGET, RESULTS, channel_name, result_name
 from .workers import TICK_S, Links
 
-LEASE = "call-lane-"
+LEASE = "calls."
 """Prefix of a lease's task id. The task id is also the id of the requests that read its journal."""
 LEASE_TICKS = 4
 """A lease takes no calls after this time, so that the master can offer its resources to other frameworks."""

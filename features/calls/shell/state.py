@@ -99,7 +99,7 @@ def why_lost(status: Status) -> str:
     if status.data[:1] == ENDED:
         return f"on agent {status.agent_id}: {status.message}"
     why = status.message or status.reason or "nothing more is known"
-    return f"the worker was lost on agent {status.agent_id} ({status.state}): {why}"
+    return f"the worker was lost on agent {status.agent_id} ({status.state.lower()}): {why}"
 
 
 # -- the loan of an idle lease on the submitter's own host -------------------------------------------------------------

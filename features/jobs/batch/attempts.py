@@ -160,8 +160,8 @@ def failure_text(name: str, record: InstanceRecord, why: str) -> str:
         )
     if record.agent_losses:
         return agents_lost(name, record.agent_losses, record.agent_id)
-    if why.startswith("FAILED: "):  # the outcome begins with that word
-        return name + why.removeprefix("FAILED")
+    if why.startswith("failed: "):  # the outcome begins with that word
+        return name + why.removeprefix("failed")
     return f"{name} {why}"
 
 

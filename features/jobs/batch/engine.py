@@ -380,7 +380,7 @@ class Engine(Framework):
         self.state.cancel(instance)
 
         name, index = instance
-        cancelled = f"the gang {name}" if self.state.groups[name].spec.gang else f"{name}[{index}]"
+        cancelled = f"the gang {name}" if self.state.groups[name].spec.gang else f"{name}.{index}"
         return json.dumps({"instance": cancelled, "state": self.state.instances[instance].state}).encode()
 
 

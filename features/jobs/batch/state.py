@@ -162,7 +162,7 @@ class BatchState(BatchOrder):
                     self.unwanted.append(task_id)
 
         if record.state == "failed" and not self.failure:
-            self.failure = f"failed: {group.spec.name}[{indexes[0]}] failed before"
+            self.failure = f"failed: {group.spec.name}.{indexes[0]} failed before"
 
     # -- dividing offers -------------------------------------------------------------------------------------------
 
@@ -389,7 +389,7 @@ class BatchState(BatchOrder):
         instance = (group.spec.name, group.ready.popleft())
         self.pending.update(group)
 
-        why = f"{self.named(instance)} ERROR: {too_long('its task', size_bytes)}"
+        why = f"{self.named(instance)} error: {too_long('its task', size_bytes)}"
         self._end_instance(instance, InstanceRecord("failed", record.attempt, record.failures + 1), why)
         self.settle()
 
@@ -517,7 +517,7 @@ class BatchState(BatchOrder):
 
     def describe(self, status: Status) -> str:
         """Return how an attempt has ended, as `conclude` gets it."""
-        return f"{status.state}: {status.message or status.reason}"
+        return f"{status.state.lower()}: {status.message or status.reason}"
 
     def _end_rank(self, group: Group, index: int, end: AttemptEnd, why: str) -> None:
         # Only the first rank that ends in a way keeps its text, so the log tells which one that was.
@@ -672,9 +672,9 @@ class BatchState(BatchOrder):
     # -- questions -------------------------------------------------------------------------------------------------
 
     def named(self, instance: Instance) -> str:
-        """`GROUP[INDEX]`, followed by the instance's item."""
+        """`GROUP.INDEX`, followed by the instance's item."""
         name, index = instance
-        return f"{name}[{index}]{self.groups[name].spec.which(index)}"
+        return f"{name}.{index}{self.groups[name].spec.which(index)}"
 
     def group_of(self, task_id: TaskId) -> Group:
         """The group of a task that is believed to be running."""

@@ -627,7 +627,7 @@ def _is_to_blame(status: Status) -> bool:
 
 def _describe(status: Status) -> str:
     # Every text that quotes this one speaks of a failure already.
-    state = "" if status.state is TaskState.FAILED else f" {status.state}"
+    state = "" if status.state is TaskState.FAILED else f" {status.state.lower()}"
     return f"{status.task_id}{state}: {status.message or status.reason}"
 
 

@@ -240,7 +240,7 @@ class ServiceVolumes:
                     plan, volume = self._plan_volumes(offer, free, version, copy)
                     bundles, rest, room_bytes = version.fit(plans.after(plan, free) - volume, 1, room_bytes)
                     if not bundles:
-                        raise InvalidInput(f"{version.resources} and its ports are not free there")
+                        raise InvalidInput(f"{version.resources.with_units()} and its ports are not free there")
                 except InvalidInput as error:
                     self._obstacles[copy.index] = str(error)
                     continue

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from ....protocol.resources.text import SIZED_NAMES, amount_text
 from .cron import cron_spec
 from .jobs import batch_spec
 from .services import service_spec
@@ -20,6 +21,7 @@ def definition_text(kind: str, spec: Any) -> str:
     Raises InvalidInput."""
     parsed = {"batch": batch_spec, "service": service_spec, "cron": cron_spec}[kind](spec)
     written = _written(parsed)
+    written.pop("output_marker", None)  # `submit` has set it
     if "scale" in written or "every_host" in written:  # the service has set it, and `apply` would refuse it
         written.pop("instances", None)
     return msgspec.toml.encode(written).decode()
@@ -41,6 +43,9 @@ def _written(value: Any) -> Any:
         fields = sorted(msgspec.structs.fields(value), key=lambda field: field.name != "name")
         given = [(field, getattr(value, field.name)) for field in fields]
         value = {field.encode_name: item for field, item in given if not _is_default(item, field)}
+        for name in SIZED_NAMES:
+            if isinstance(value.get(name), int):
+                value[name] = amount_text(name, value[name] * 1_000)
     if isinstance(value, dict):
         written = {key: _written(item) for key, item in value.items() if item is not None}
         written.pop("item_files", None)

@@ -451,10 +451,11 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """Among your waiting batches of one role and priority, the lower value starts first. A nice value preempts
     nothing."""
     after: tuple[str, ...] = ()
-    """Ids of other batches that must have finished first; `ID:failed` waits for a failure, `ID:ended` for any end."""
+    """Numbers or ids of other batches that must have finished first; `"12:failed"` waits for a failure, `"12:ended"`
+    for any end."""
     parent: str = ""
-    """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this batch. The batch is cancelled when that
-    job ends."""
+    """The number or id of a job that [owns](../work/elastic.md#drivers-and-workers) this batch. The batch is cancelled
+    when that job ends."""
     service: tuple[dict[str, Any], ...] = ()
     """[Workers](../work/elastic.md#drivers-and-workers) that start and end with the batch's task, each under
     `[[service]]`."""

@@ -126,8 +126,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority: your own tasks, and your team's preemptible
     tasks."""
     parent: str = ""
-    """The id of a job that [owns](../work/elastic.md#drivers-and-workers) this service. The service is cancelled when
-    that job ends."""
+    """The number or id of a job that [owns](../work/elastic.md#drivers-and-workers) this service. The service is
+    cancelled when that job ends."""
     backoff: Duration = "1s"
     """The delay before a failed copy is restarted; doubles up to `backoff_max`, and resets after success."""
     backoff_max: Duration = "1m"

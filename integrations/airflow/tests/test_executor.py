@@ -151,7 +151,7 @@ def test_a_job_that_is_killed_in_the_cluster_fails_its_task_instance(airflow: Ai
     subprocess.run(["mesos-actor", "kill", "--grace", "0", airflow.waiting_task("killed")["task_id"]], check=True)
     assert airflow.ended("killed") == {"wait_for_release": ("failed", 1)}
     [[why]] = airflow.select("select extra from log where event = 'state mismatch' and run_id = 'killed'")
-    assert "KILLED" in why
+    assert "is killed" in why
 
 
 def test_the_callback_of_a_missed_deadline_runs_as_a_job(airflow: Airflow) -> None:

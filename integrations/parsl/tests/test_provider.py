@@ -96,7 +96,7 @@ def test_parsls_error_tells_why_a_block_has_failed() -> None:
     with loaded(provider), pytest.raises(BadStateException) as raised:
         python_app(os.getpid)().result(LIMIT_S)
 
-    assert re.search(r"on agent\d is FAILED: Command exited with status 7", str(raised.value))
+    assert re.search(r"on agent\d is failed: Command exited with status 7", str(raised.value))
     assert "STDERR: no module 5" in str(raised.value)
 
 

@@ -128,8 +128,8 @@ rule works:
 
     text = said(start(tmp_path, snakefile, "--keep-going", "--show-failed-logs", TOKEN=token), 1)
 
-    assert re.search(r"task snakejob\.fails\S+ on agent\d is FAILED: Command exited with status 1", text)
-    assert re.search(r"task snakejob\.g\S+ on agent\d is FAILED", text)
+    assert re.search(r"task snakejob\.fails\S+ on agent\d is failed: Command exited with status 1", text)
+    assert re.search(r"task snakejob\.g\S+ on agent\d is failed", text)
     assert "the last 5 words" in text and "'rack' is not a constraint" in text
     assert (tmp_path / "works").read_text() == token
 

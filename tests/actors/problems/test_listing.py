@@ -50,7 +50,7 @@ def test_copies_without_room_are_a_problem_until_there_is_room() -> None:
     assert titles(sim) == []
 
 
-def test_a_crash_loop_names_the_exit_status_and_a_bad_update_offers_the_rollback() -> None:
+def test_a_crash_loop_names_the_exit_status_and_an_undone_update_is_not_to_be_undone_again() -> None:
     sim = cluster(agents=2)
     submit(sim, "service", WEB | {"name": "loop", "command": ["exit", "3"]})
     web = submit(sim, "service", WEB)
@@ -61,7 +61,22 @@ def test_a_crash_loop_names_the_exit_status_and_a_bad_update_offers_the_rollback
     loop, update = rows(sim, "problems")
     assert (loop["severity"], loop["kind"], loop["count"]) == ("critical", "service-failing", 2)
     assert "status 3" in loop["text"] and loop["command"].startswith("mesos-actor logs --stderr loop.0.")
-    assert (update["severity"], update["command"]) == ("warning", "mesos-actor service rollback web")
+    assert (update["severity"], update["command"]) == ("warning", "mesos-actor service history web")
+
+    instruct(sim, web, "apply", spec=WEB)  # as the remedy says
+    sim.run(5)
+    assert [problem["kind"] for problem in rows(sim, "problems")] == ["service-failing"]
+
+
+def test_why_tells_a_running_batch_what_a_task_needs_and_what_is_missing() -> None:
+    sim = cluster(agents=1, resources="cpus:8;mem:1408")
+    group = {"name": "t", "command": ["sleep", "100"], "mem": 512, "instances": 9}
+    batch = submit(sim, "batch", {"name": "b", "task": [group]})
+    sim.run(10)
+
+    job, host = rows(sim, "why", framework_id=batch)
+    assert job["text"] == "It is running, and more of its tasks wait in the queue"
+    assert host["advice"].startswith("wait for mem:128MiB more, as a task needs cpus:1;mem:512MiB;")
 
 
 def test_a_batch_that_cannot_start_and_a_failed_cron_run_are_warnings() -> None:

@@ -60,7 +60,7 @@ def test_a_member_creates_volumes_within_her_quota_and_reserves_nothing_else() -
         return str(ask(sim, "ann", ChangeResources(OperationId(name), sim.agents[0].agent_id, tuple(plan))).text)
 
     assert refusal("first", creation("lab", "a")) == ""
-    assert "only 50 MB" in refusal("second", creation("lab", "b"))
+    assert "only 50 MiB" in refusal("second", creation("lab", "b"))
     assert "may not use the role" in refusal("foreign", creation("ads", "c"))
     assert "right 'roles'" in refusal("cpus", [reserve(Resources.of(cpus=1), "lab"), creation("lab", "d")[1]])
     assert [volume.volume_id for volume in sim.agents[0].volumes] == ["a"]

@@ -119,7 +119,7 @@ def test_a_copy_that_may_be_out_of_date_waits_for_its_owner(phase: str, dead: in
     assert layout(sim, 10)[survivor] == HERE
 
 
-@pytest.mark.parametrize(("host", "text"), [("cpus:4;disk:99", "99 MB of disk"), ("cpus:0.5;disk:999", "free cpus")])
+@pytest.mark.parametrize(("host", "text"), [("cpus:4;disk:99", "99 MiB of disk"), ("cpus:0.5;disk:999", "free cpus")])
 def test_a_target_without_room_is_refused(host: str, text: str) -> None:
     sim = database(host)
 

@@ -50,7 +50,7 @@ def test_a_limit_replaces_the_offers_and_is_listed_and_explained() -> None:
     [
         (
             [quota("a", "cpus:3"), quota("b", "cpus:2")],
-            "guarantees 'cpus:5' exceed cluster capacity 'cpus:4; mem:4096'",
+            "guarantees 'cpus:5' exceed cluster capacity 'cpus:4; mem:4GiB'",
         ),
         ([quota("a", "cpus:3", "cpus:2")], "{ cpus: 3 } is not contained within the 'QuotaConfig.limits' { cpus: 2 }"),
         ([quota("a", "cpus:1"), quota("a/b/c", "cpus:2")], "below 'a' are guaranteed 'cpus:2' together"),

@@ -13,9 +13,10 @@ from mesos_actor.apps.cli.views.job_view import JOBS, with_history
 @pytest.mark.parametrize(("failed", "more"), [(0, ""), (1, ", 1 failed attempt"), (2, ", 2 failed attempts")])
 def test_a_finished_job_with_retries_does_not_seem_to_have_failed_instances(failed: int, more: str) -> None:
     (progress,) = (column for column in JOBS if column.heading == "PROGRESS")
-    job: Any = {"state": "removed", "finished": 3, "failed": failed}
+    job: Any = {"state": "removed", "finished": 3, "failed": failed, "labels": {}}
 
     assert progress.cell(job) == f"3 finished{more}"
+    assert not progress.cell(job | {"labels": {"mesos-actor/kind": "calls"}}), "these count tasks, and not calls"
 
 
 class HistoryClient:

@@ -237,7 +237,7 @@ def test_masters_shows_who_leads_and_how_far_each_is(cli: Cli, replicas: Replica
 
     assert ended.status == 0, ended
     assert [line.split() for line in ended.lines] == [
-        ["MASTER", "STATE", "TERM", "COMMIT", "APPLIED", "LAG", "LOG", "HEARD", "CLOCK", "DISK"],
+        ["MASTER", "STATE", "TERM", "COMMIT", "APPLIED", "LAG", "LOG", "HEARD", "CLOCK", "DISK", "ID"],
         ["h1:5050", "*", "leader", "3", "40", "40", "0", "1.5", "KiB", "-", "-", "h1disk-a"],
         ["h2:5050", "follower", "3", "38", "38", "2", "1.5", "KiB", "31", "ms", "-", "h2disk-a"],
         ["h3:5050", "follower", "3", "40", "40", "0", "1.5", "KiB", "31", "ms", "+2.5", "s", "h3disk-a"],

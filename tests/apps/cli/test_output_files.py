@@ -11,7 +11,7 @@ from typing import Any, cast
 import pytest
 
 from mesos_actor.apps.cli.submission import output_files
-from mesos_actor.apps.cli.submission.jobs import AGAIN_LABEL
+from mesos_actor.features.jobs.summary import AGAIN_LABEL
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.rows import JsonObject

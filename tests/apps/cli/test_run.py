@@ -179,7 +179,7 @@ def test_an_attempt_that_follows_no_failure_continues_the_file(tmp_path: Path) -
 
 def test_progress_tells_the_time_that_is_left(capfd: Capture) -> None:
     assert Bench(lambda _: Run(duration_us=2_000_000), array="101-170", max_running=1).status() == 0
-    assert "35 of 70 done, 0 running, about 1m1" in capfd.readouterr().err
+    assert "35 of 70 finished, 0 running, about 1m1" in capfd.readouterr().err
 
 
 # -- attempts
@@ -223,7 +223,7 @@ def test_what_has_not_finished_is_named_with_its_item(capfd: Capture) -> None:
     )
     assert capfd.readouterr().err.splitlines()[-2:] == [
         "mesos-actor: 1 of 4 instances have not finished; to run only these, add: --indexes 1",
-        "mesos-actor: t.1 ('b c') FAILED: Command exited with status 3",
+        "mesos-actor: t.1 ('b c') failed: Command exited with status 3",
     ]
 
 
@@ -231,7 +231,7 @@ def test_max_running_holds_and_one_failure_too_many_ends_the_rest() -> None:
     bench = Bench(lambda _: Run(duration_us=1_000_000, exit_status=4), instances=9, max_running=1, max_failures=2)
 
     assert (bench.status(), bench.launches()) == (4, 3)
-    assert bench.run.outcome == "failed: t[0]: Command exited with status 4; 3 instances failed"
+    assert bench.run.outcome == "failed: t.0: Command exited with status 4; 3 instances failed"
 
 
 @pytest.mark.slow

@@ -28,7 +28,8 @@ from tests.patience import PATIENCE_S
 
 
 def row(**given: Any) -> Any:
-    return {"name": "web", "framework_id": "c-0000", "state": "active", "principal": "ann", "copies": [], **given}
+    job = {"name": "web", "framework_id": "c-0000", "state": "active", "principal": "ann", "labels": {}}
+    return {**job, "copies": [], **given}
 
 
 def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, together: int = 1) -> None:
@@ -241,7 +242,9 @@ def test_apply_says_why_no_copy_will_start(monkeypatch: pytest.MonkeyPatch, caps
     cluster: Any = None
     job = row(number=7, labels={})
     monkeypatch.setattr(services, "_running", lambda *_: [job])
-    monkeypatch.setattr(jobs, "instruct", lambda *_: row(instances=0, version=1))
+    monkeypatch.setattr(
+        jobs, "instruct", lambda *_: updating(behind=0) | {"instances": 0, "spec": {}, "removing": False}
+    )
     monkeypatch.setattr(jobs, "take_over", lambda *_: None)
 
     services._apply(cluster, spec, {})

@@ -9,10 +9,10 @@ import pytest
 
 from mesos_actor.apps.cli.submission import jobs
 from mesos_actor.apps.cli.submission import submit as again
-from mesos_actor.apps.cli.submission.jobs import AGAIN_LABEL
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.summary import AGAIN_LABEL
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.task_state import TaskState
@@ -33,7 +33,7 @@ def ended(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     for task, end in zip(batch.place(offer()), ("FINISHED", "FAILED", "FINISHED"), strict=True):
         batch.apply_status(status(task.task_id, TaskState[end]))
     monkeypatch.setattr(jobs, "read", lambda *_: (Submission("batch", spec), store(batch)))
-    return {"state": "removed", "labels": {}, "job": {"kind": "batch"}, "outcome": "failed: t[1]"}
+    return {"state": "removed", "labels": {}, "job": {"kind": "batch"}, "outcome": "failed: t.1"}
 
 
 def chain(*ids: str) -> dict[str, Any]:

@@ -88,10 +88,12 @@ def commands(*words: str, **options: Any) -> list[tuple[tuple[str, ...], bool, s
     return [(one.argv, one.shell, one.env.get("MESOS_ACTOR_ITEM", "")) for one in made if one is not None]
 
 
-@pytest.mark.parametrize(("name", "shown"), [("", "wc"), ("report", "report"), ("r" * 60, "r" * 48)])
+@pytest.mark.parametrize(
+    ("name", "shown"), [("", "wc"), ("report", "report"), ("lr0.1", "lr0-1"), ("r" * 60, "r" * 48)]
+)
 def test_a_tasks_id_begins_with_the_name_of_its_run(name: str, shown: str) -> None:
     (task,) = launched("/usr/bin/wc", name=name)
-    assert task.task_id.rpartition("-")[0] == shown
+    assert task.task_id == f"{shown}.0"
 
 
 def test_words_of_a_shell_array_are_items(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -132,7 +134,12 @@ def test_standard_input_has_commands_or_a_spec(
     monkeypatch.setattr(advice, "obstacle", lambda *_: "")
     monkeypatch.setattr(advice, "with_memory_share", lambda _cluster, _spec, data: data)
     monkeypatch.setattr(advice, "apply_time_limits", lambda _cluster, _spec, data: data)
-    monkeypatch.setattr(jobs, "submit", lambda cluster, submission, *_: started.append(submission.spec))
+
+    def submit(_cluster: object, submission: Any, *_: object) -> str:
+        started.append(submission.spec)
+        return "c-0001"
+
+    monkeypatch.setattr(jobs, "submit", submit)
 
     with pytest.raises(SystemExit):
         app.run(["submit", *words, "-"])

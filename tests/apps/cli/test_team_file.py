@@ -29,7 +29,7 @@ def read(text: str) -> Teams:
         EXAMPLE,
         "[teams]",
         "enforced = true\n\n[teams]",
-        'enforced = false\n\n[teams."a.b"]\nroles = []\n\n[roles."a.b"]\nlimit = "gpus:0,mem:1500"\nweight = 0.001',
+        'enforced = false\n\n[teams."a.b"]\nroles = []\n\n[roles."a.b"]\nlimit = "gpus:0,mem:1500MiB"\nweight = 0.001',
     ],
 )
 def test_a_file_is_printed_as_it_was_read(text: str) -> None:

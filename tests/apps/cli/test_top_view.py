@@ -7,7 +7,13 @@ from mesos_actor.protocol.rows import JsonObject
 
 
 def row(name: str, at_s: int, cpu_time_ms: int) -> JsonObject:
-    return {"container_id": name, "task_id": name, "timestamp_us": at_s * 1_000_000, "cpu_time_ms": cpu_time_ms}
+    return {
+        "container_id": name,
+        "task_id": name,
+        "framework_id": "c-0001",
+        "timestamp_us": at_s * 1_000_000,
+        "cpu_time_ms": cpu_time_ms,
+    }
 
 
 def test_a_repeated_measurement_keeps_its_cpu_share_and_a_new_task_has_none() -> None:

@@ -211,7 +211,7 @@ WRONG = [
     (["run", "--uri", "rel/path", "--", "true"], "uris: 'rel/path': No such file or directory"),
     (["agents", "--state", "bogus"], "'bogus' is not one of active, disconnected, recovering, unreachable, gone"),
     (["frameworks", "--state", "gone"], "'gone' is not one of active, disconnected, removed"),
-    (["tasks", "--state", "BOGUS"], "'BOGUS' is not one of STAGING, STARTING, RUNNING"),
+    (["tasks", "--state", "BOGUS"], "'BOGUS' is not one of staging, starting, running"),
     (["kill", "--grace", "36501d", "t"], "'36501d' is longer than 100 years"),
     (["kill", "--grace", "-3", "t"], "'-3' is not a duration"),
     (["wait", "--for", "long", "x"], "'long' is not a duration"),

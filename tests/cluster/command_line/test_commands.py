@@ -20,7 +20,7 @@ def test_status_of_a_cluster(shared: Cluster) -> None:
     assert row["leader"] == f"tcp://{shared.masters}/master"
     assert row["agents"]["active"] == 2
     assert row["resources"]["cpus"] == 8
-    assert f"leader {shared.masters}, term 1" in " ".join(words.split())
+    assert f"leader {shared.masters} cluster" in " ".join(words.split())
     assert "2 active" in words
 
 
@@ -58,14 +58,14 @@ def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path:
     assert shared.ok("logs", "--tail", "1", "look.0") == "two\n"
     steps = shared.json("why", "look.0")[0]["history"]
     assert [step["state"] for step in steps] == ["STAGING", "RUNNING", "FINISHED"]
-    assert "is FINISHED on h" in shared.ok("why", "look.0")
+    assert "is finished on h" in shared.ok("why", "look.0")
 
 
 def test_filters_that_match_nothing_say_why(shared: Cluster) -> None:
     agent = shared.json("agents", "--state", "Active")[0]["agent_id"]
     for line, words in {
         "agents --state GONE": "no agents match --state gone\n",
-        f"tasks --agent {agent} --state killing": f"no tasks match --agent {agent} --state KILLING\n",
+        f"tasks --agent {agent} --state killing": f"no tasks match --agent {agent} --state killing\n",
     }.items():
         ended = shared.cli(*line.split())
         assert (ended.status, ended.out, ended.err) == (0, "", words)
@@ -123,7 +123,7 @@ def test_why_a_framework_does_not_run(shared: Cluster) -> None:
             {"name": "picky", "command": ["true"], "constraints": ["rack==r9"]},
         ],
     }
-    framework_id = shared.ok("submit", shared.write_file("nowhere.json", json.dumps(spec))).strip()
+    framework_id = shared.submit(shared.write_file("nowhere.json", json.dumps(spec)))
 
     def told() -> bool:
         rows = shared.rows("why", framework_id=framework_id)
@@ -146,7 +146,7 @@ def test_weights_and_roles(shared: Cluster, tmp_path: Path) -> None:
     }
     assert shared.ok("weight", "science", "2.5") == "science: weight 2.5\n"
     assert [row["weight_milli"] for row in shared.json("shares") if row["role"] == "science"] == [2500]
-    framework_id = shared.ok("submit", shared.write_file("weighty.json", json.dumps(spec))).strip()
+    framework_id = shared.submit(shared.write_file("weighty.json", json.dumps(spec)))
     shared.until_task("w.0", "RUNNING")
     row, of_user = [row for row in shared.json("shares") if row["role"] == "science"]
     (tmp_path / "go").touch()

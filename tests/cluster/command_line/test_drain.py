@@ -44,7 +44,7 @@ def test_a_members_results_are_saved_by_a_drain_and_made_again_after_a_loss(bare
     def finish(name: str) -> None:
         script = "mkdir -p r/deep r/empty; seq 100000 >r/deep/numbers; seq 50000; touch scratch"
         options = ("--name", name, "--instances", "2", "--output-file", f"r={out}/{name}%a")
-        job = bare.ok("submit", *options, "--shell", "--", script).strip()
+        job = bare.submit(*options, "--shell", "--", script)
         until(lambda: bare.framework(job).get("outcome") == "finished", "the batch's end")
 
     finish("saved")

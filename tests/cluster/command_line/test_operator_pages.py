@@ -94,7 +94,7 @@ def test_every_command_succeeds(
     until(lambda: cluster.cli("trace", "t.0").status == 0, "the history has the task")
     (tmp_path / "agent.toml").write_text('isolation = "process"\nport = 0\nwork_dir = "checked"')
     words = {"HOST": "h7", "TASK": "web.0.1", "SERVICE": "web", "FRAMEWORK": "web", "BATCH": batch, "NAME": "ann"}
-    words |= {"sleep-39e999.0": "t.0", "ID": batch, "AGENT": cluster.rows("agents", hostname="h8")[0]["agent_id"]}
+    words |= {"sleep.0": "t.0", "ID": batch, "AGENT": cluster.rows("agents", hostname="h8")[0]["agent_id"]}
     words["JOB"] = cluster.batch("fails", shell="exit 3", group="f")
     assert cluster.cli("wait", "fails").status != 0
     commands = [command for page in PAGES for command in commands_of(page)]

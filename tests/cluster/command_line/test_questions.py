@@ -21,15 +21,15 @@ ANSWERS = {
     "Who holds the GPUs?": ("GPUS .*train .* 32 MiB 2 .*pay ",),
     "What changed at 03:10?": ("agent-cordoned", "new memory"),
     "Which host is broken?": ("h2 disconnected,cordoned", "new memory"),
-    "When will a batch end?": ("Progress: 1/5 done, 2 running. At this speed the job ends in ",),
+    "When will a batch end?": ("Progress: 1/5 finished, 2 running. At this speed the job ends in ",),
     "Is a team at its quota?": ("ml ", "2/2"),
     "Who leads, and does a master lag?": (r"\* leader", "LAG"),
     "What does a task print?": ("connecting",),
     "Who ordered that?": ("cluster 127.0.0.1", "limits=gpus:2"),
     "Which host has room?": (r"h1 active .* 0\.[23]/4",),
-    "What runs on this host?": ("part.1 train", "part.2 train"),
+    "What runs on this host?": (r"part.1 \d train", r"part.2 \d train"),
     "Which task uses the most memory?": (r"part\.1 .* MiB .*train h1",),
-    "Why did a task fail?": ("pay.0.1 pay", "Command exited with status 3", "wrong password"),
+    "Why did a task fail?": (r"pay.0.1 \d pay", "Command exited with status 3", "wrong password"),
 }
 """Question -> patterns in the output of its commands, which is one line with single spaces."""
 
@@ -77,7 +77,7 @@ def test_each_question_is_answered_within_the_terminal(
     line = f"[ $MESOS_ACTOR_INDEX = 0 ] || exec sleep 86406; {gate(tmp_path / 'go')}"
     part = {"name": "part", "shell": line, "instances": 5, "cpus": 0.1, "mem": 16, "gpus": 1}
     spec = {"name": "train", "role": "ml", "task": [part]}
-    batch = printed("submit", bare.write_file("train.json", json.dumps(spec))).strip()
+    batch = bare.id_of(printed("submit", bare.write_file("train.json", json.dumps(spec))))
     until(lambda: progress() == (0, 2), "the batch has reported its start")
     (tmp_path / "go").touch()
     until(lambda: progress() == (1, 2), "one instance has ended, and the next runs")

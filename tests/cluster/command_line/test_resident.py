@@ -30,7 +30,7 @@ def served(shared_with_resident: Cluster) -> Cluster:
 @pytest.fixture
 def held(served: Cluster) -> Iterator[str]:
     """A job for which `wait` waits."""
-    job = served.ok("submit", "--hold", "--", "true").strip()
+    job = served.submit("--hold", "--", "true")
     yield job
     served.ok("cancel", job)
 

@@ -65,7 +65,7 @@ def test_several_instances_end_with_the_status_of_the_one_that_failed_first(shar
     ended = shared.cli("run", "--cpus", "0.1", "--instances", "2", "--name", "pair", "--shell", "--", line)
 
     assert ended.status == 3, ended
-    assert ended.err.splitlines()[-1].endswith(".0 FAILED: Command exited with status 3")
+    assert ended.err.splitlines()[-1].endswith(".0 failed: Command exited with status 3")
 
 
 def test_a_lost_output_changes_no_exit_status(shared: Cluster) -> None:
@@ -100,7 +100,7 @@ def test_what_has_not_finished_is_named_and_runs_alone(shared: Cluster) -> None:
     again = shared.cli(*words[:3], "--indexes", "1", *words[3:])
 
     assert (ended.status, again.status) == (1, 1)
-    assert ended.err.endswith(".1 ('b') FAILED: Command exited with status 1\n")
+    assert ended.err.endswith(".1 ('b') failed: Command exited with status 1\n")
     assert "1 of 3 instances have not finished; to run only these, add: --indexes 1\n" in ended.err
     assert "have not finished" not in again.err
 

@@ -52,7 +52,7 @@ def test_a_service_is_applied_three_times_at_once_scaled_and_removed(shared: Clu
     listed = [one for one in shared.json("service", "list") if one["name"] == "web"]
     ports = [copy["ports"] for copy in row["copies"]]
 
-    assert listed == [{**row, "state": "active"}]
+    assert listed == [{**row, "state": "running"}]
     assert len({port for (port,) in ports}) == 2
     assert shared.ok("service", "scale", "web", "1") == "web: 1 wanted\n"
     before = row["copies"][0]["task_id"]

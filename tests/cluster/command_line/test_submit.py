@@ -29,7 +29,7 @@ env = { DIR = "@" }
 
 
 def test_a_batch_in_two_stages_finishes_and_wait_says_so(shared: Cluster, tmp_path: Path) -> None:
-    framework_id = shared.ok("submit", shared.write_file("two.toml", TWO_STAGES.replace("@", str(tmp_path)))).strip()
+    framework_id = shared.submit(shared.write_file("two.toml", TWO_STAGES.replace("@", str(tmp_path))))
     ended = shared.cli("wait", framework_id)
 
     assert (ended.status, ended.out) == (0, f"{framework_id} finished\n"), ended
@@ -41,7 +41,7 @@ def test_a_batch_whose_task_fails_as_often_as_it_may_fails_wait(shared: Cluster,
     ended = shared.cli("wait", framework_id)
 
     assert ended.status == 1, ended
-    assert ended.out == f"{framework_id} failed: broken[0]: Command exited with status 4\n"
+    assert ended.out == f"{framework_id} failed: broken.0: Command exited with status 4\n"
     assert (tmp_path / "tries").read_text() == "x\n" * 3
 
 
@@ -50,14 +50,14 @@ def test_what_failed_is_run_again_and_nothing_else(shared: Cluster, tmp_path: Pa
     line = f"echo $MESOS_ACTOR_ITEM >> {tmp_path}/ran; [ $MESOS_ACTOR_ITEM != b ] || [ -e {tmp_path}/mended ]"
     small = ("--cpus", "0.1", "--mem", "16")
     items = ("--each", "--max-failures", "3", "--shell", "--", line, ":::", "a", "b", "c")
-    framework_id = shared.ok("submit", *small, *items).strip()
+    framework_id = shared.submit(*small, *items)
     cleaned = shared.ok("submit", *small, "--after", f"{framework_id}:failed", "--", "touch", str(tmp_path / "cleaned"))
     assert shared.cli("wait", framework_id).status == 1
     assert shared.cli("why", framework_id).err == ""
     assert shared.cli("wait", cleaned.strip()).status == 0 and (tmp_path / "cleaned").exists()
     (tmp_path / "mended").touch()
 
-    again = shared.ok("submit", "--again", framework_id, "--mem", "17").strip()
+    again = shared.submit("--again", framework_id, "--mem", "17")
 
     assert shared.cli("wait", again).status == 0
     (task,) = shared.rows("tasks", framework_id=again)
@@ -75,7 +75,7 @@ def test_an_instance_is_ended_for_good(shared: Cluster, tmp_path: Path) -> None:
     until(lambda: (tmp_path / "runs").exists(), "the task runs")
 
     assert shared.ok("kill", "--for-good", "endless.0", "--job", framework_id) == (
-        f"endless ({shared.framework(framework_id)['number']}): endless[0] is ended for good\n"
+        f"endless ({shared.framework(framework_id)['number']}): endless.0 is ended for good\n"
     )
     assert shared.cli("wait", framework_id).out == f"{framework_id} cancelled: 1 of its instances\n"
 
@@ -96,7 +96,7 @@ def submit_in(cluster: Cluster, here: Path, task: str) -> tuple[str, str]:
     (here / "jobs.toml").write_text(f'name = "b"\n[[task]]\nname = "t"\ncpus = 0.1\n{task}')
     command = [sys.executable, "-m", "mesos_actor", "submit", "jobs.toml"]
     done = subprocess.run(command, cwd=here, env=cluster.environment(), capture_output=True, text=True, check=True)
-    return done.stdout.strip(), done.stderr
+    return cluster.id_of(done.stdout), done.stderr
 
 
 def test_a_task_that_shares_the_directory_writes_its_output_there_as_it_runs(shared: Cluster, tmp_path: Path) -> None:
@@ -144,7 +144,7 @@ def test_long_work_is_held_warned_through_its_shell_and_requeued(shared: Cluster
     )
     options = ("--hold", "--cpus", "0.1", "--time-limit", "9h", "--warn-before", "1h", "--requeues", "1")
     line = "{ sh work.sh >&2; echo $?; } | tee status && exit $(cat status)"  # the signal would kill tee
-    job = shared.ok("submit", *options, "--cwd", str(tmp_path), "--shell", "--", line).strip()
+    job = shared.submit(*options, "--cwd", str(tmp_path), "--shell", "--", line)
     until(lambda: "waiting: held" in shared.ok("show", job), "the hold is shown")
     shared.ok("release", job)
     until((tmp_path / "run").exists, "the first run")
@@ -162,7 +162,7 @@ def test_long_work_is_held_warned_through_its_shell_and_requeued(shared: Cluster
 
 def test_only_the_attempt_after_the_last_requeue_has_failed(shared: Cluster) -> None:
     line = 'echo "run$MESOS_ACTOR_RESTART_COUNT"; exit 75'
-    job = shared.ok("submit", "--cpus", "0.1", "--requeues", "1", "--shell", "--", line).strip()
+    job = shared.submit("--cpus", "0.1", "--requeues", "1", "--shell", "--", line)
     assert shared.cli("wait", job).status != 0
 
     until(lambda: shared.ok("logs", "--failed", job).split()[1:] == ["run1"], "the history knows of the requeue")
@@ -175,7 +175,7 @@ def test_own_variables_are_passed_on_unseen(shared: Cluster, tmp_path: Path, mon
     line = 'greet; echo "$TOKEN $MODE"; test "$CUDA_VISIBLE_DEVICES" != 77'
     assert shared.ok("run", "--env-all", "--env", "MODE=set", "--", "bash", "-c", line) == "hello\nhunter2 set\n"
 
-    first = shared.ok("submit", "--env", "TOKEN", "--shell", "--", 'test "$TOKEN$MODE" = new').strip()
+    first = shared.submit("--env", "TOKEN", "--shell", "--", 'test "$TOKEN$MODE" = new')
     assert shared.cli("wait", first).status == 1
     assert "hunter2" not in shared.ok("show", first, "--json")
     assert "add: --env TOKEN" in shared.cli("submit", "--again", first).err

@@ -88,7 +88,8 @@ def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
         elif command in ("show", "status", "jobs"):
             printed = once_reported(bare, [command, *arguments], shown)
         else:
-            ended = bare.cli(command, *arguments, *work_dir * (command == "stop"))
+            run = bare.in_terminal if command in ("apply", "submit") else bare.cli
+            ended = run(command, *arguments, *work_dir * (command == "stop"))
             assert ended.status == 0, (line, ended)
             printed = ended.err + ended.out
         assert [one for one in shown.splitlines() if not has_line(printed, one)] == [], (line, printed)

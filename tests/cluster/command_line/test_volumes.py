@@ -30,7 +30,7 @@ def test_data_outlives_tasks_frameworks_and_the_agent_until_it_is_destroyed(clus
     (days,) = (cluster.directory / "h1").glob("**/volumes/roles/diary/pages.*/days")
     assert len(days.read_text().splitlines()) == 2
     assert "reserved disk(diary):5" in cluster.ok("reservation", "add", "h1", "disk:5", "--role", "diary")
-    assert "pages has 15 MB" in cluster.ok("volume", "resize", "pages", "--size", "15")
+    assert "pages has 15 MiB" in cluster.ok("volume", "resize", "pages", "--size", "15")
     assert "add --yes" in cluster.cli("volume", "destroy", "pages").err
     cluster.ok("volume", "destroy", "pages", "--yes")
     until(lambda: not days.parent.exists(), "the directory is deleted")

@@ -38,7 +38,7 @@ def test_an_agent_that_was_killed_comes_back_with_the_truth_and_the_output(clust
 
     ended = cluster.until_task("ends.0", "FAILED")
     assert ended["message"] == "Command exited with status 3"
-    assert cluster.cli("wait", ends).out == f"{ends} failed: ends[0]: Command exited with status 3\n"
+    assert cluster.cli("wait", ends).out == f"{ends} failed: ends.0: Command exited with status 3\n"
     assert [row["agent_id"] for row in cluster.rows("agents")] == [agent_id]
     assert is_alive(going)
     assert cluster.task("goes.0")["state"] == "RUNNING"

@@ -41,7 +41,7 @@ def test_ages_and_events_stay_true_and_no_time_limit_fires_or_is_lost(bare: Clus
     start_at = int(time.time()) + step_s + 1
     task = {"name": "t", "shell": "exec sleep 86413", "time_limit": "1s", "cpus": 0.1}
     file = bare.write_file("new.json", json.dumps({"name": "new", "start_at": start_at, "task": [task]}))
-    new = bare.ok("submit", file).strip()
+    new = bare.submit(file)
     until(lambda: "time limit" in bare.framework(new).get("outcome", ""), "the new task reaches its time limit")
 
     assert all(is_recent(row["launched_us"]) for row in bare.rows("tasks"))

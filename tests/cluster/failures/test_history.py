@@ -53,4 +53,4 @@ def test_output_is_followed_across_files_and_history_outlives_everybody(make_clu
     kept = [int(line) for line in logs.out.split()[1:]]  # the first may be the rest of one
     assert kept == list(range(kept[0], LINES + 1))
     why = cluster.ok("why", before["task_id"])
-    assert "RUNNING" in why and "Command exited with status 3" in why
+    assert "ago running" in why and "Command exited with status 3" in why

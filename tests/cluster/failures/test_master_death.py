@@ -66,7 +66,7 @@ def test_a_task_that_ended_without_a_master_is_told_to_the_next(cluster: Cluster
     cluster.start_master()
     until(lambda: cluster.framework(framework_id), "the framework is known")
 
-    words = "failed: t[0]: Command exited with status 4"
+    words = "failed: t.0: Command exited with status 4"
     assert cluster.cli("wait", framework_id).out == f"{framework_id} {words}\n"
 
 

@@ -79,7 +79,7 @@ def test_the_leader_is_killed_while_tasks_run(masters: Masters, tmp_path: Path) 
     (after,) = masters.rows("status")
     assert (after["cluster_id"], after["term"] > before["term"]) == (before["cluster_id"], True)
     until(lambda: masters.framework(meanwhile).get("state") in ("active", "removed"), "its framework is back")
-    words = "failed: m[0]: Command exited with status 4"
+    words = "failed: m.0: Command exited with status 4"
     assert masters.cli("wait", meanwhile).out == f"{meanwhile} {words}\n"
     assert is_alive(pid) and masters.pids_with("sleep 86409")
     masters.start_one(leader)

@@ -19,7 +19,7 @@ def test_after_a_restore_only_the_instances_whose_files_are_missing_run_again(
 
     def finish(name: str) -> None:
         options = ("--name", name, "--instances", "2", "--output-file", f"r={out}/{name}%a")
-        job = bare.ok("submit", *options, "--shell", "--", "echo 42 >r").strip()
+        job = bare.submit(*options, "--shell", "--", "echo 42 >r")
         until(lambda: bare.framework(job).get("outcome") == "finished", "the batch's end")
 
     finish("fetched")

@@ -40,7 +40,7 @@ def test_every_kind_of_job_starts_in_its_folder_and_tells_of_its_end(bare: Clust
 
     assert bare.ok("run", "--name", "run", *options, "--", "wc", "-c", "weights").split() == ["5242880", "weights"]
 
-    job = bare.ok("submit", "--name", "batch", "--hold", *options, "--", "grep", "new", "conf").strip()
+    job = bare.submit("--name", "batch", "--hold", *options, "--", "grep", "new", "conf")
     (repo / "conf").write_text("new")
     bare.ok("release", job)
     assert bare.cli("wait", job).status == 1

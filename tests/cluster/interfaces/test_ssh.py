@@ -65,6 +65,20 @@ def run(lab: Cluster, *command: str, given: bytes = b"", status: int = 0) -> sub
     return ended
 
 
+def test_names_are_found_although_ssh_lowers_their_case_and_doubtful_ones_are_refused(lab: Cluster) -> None:
+    assert "'%h'" in lab.ok("ssh-config")
+    for name in ("dev", "Dev.0", "Dev.ads"):
+        assert run(lab, "ssh", f"{name}.mesos", "echo $COLOUR").stdout == b"red\n"
+
+    lab.batch("grouped", group="Shell", mem=64, shell="exec sleep 600")
+    lab.until_task("Shell.0", "RUNNING")
+    run(lab, "ssh", "Shell.0.mesos", "true")
+
+    submit(lab, "Grouped")
+    assert b"2 jobs are named 'grouped'" in run(lab, "ssh", "Grouped.mesos", "true", status=255).stderr
+    lab.ok("cancel", "grouped", "Grouped")
+
+
 def test_a_command_has_the_tasks_user_and_variables_and_its_own_streams_and_status(lab: Cluster) -> None:
     user = lab.ok("exec", "Dev", "--", "id", "-un")
 

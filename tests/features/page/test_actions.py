@@ -68,7 +68,7 @@ def test_every_action_has_its_effect_and_its_audit_line(has_own_process: bool) -
     assert act(sim, page, "cancel", batch, task=min(tasks(batch))) == 200 and len(tasks(batch)) == 1
     assert act(sim, page, "teardown", batch) == 200 and outcome(sim, batch) == "cancelled"
     assert act(sim, page, "suspend", cron) == 200 and instruct(sim, cron)["state"] == "suspended"
-    assert act(sim, page, "resume", cron) == 200 and instruct(sim, cron)["state"] == "active"
+    assert act(sim, page, "resume", cron) == 200 and instruct(sim, cron)["state"] in ("waiting", "running")
     assert act(sim, page, "trigger", cron) == 200 and instruct(sim, cron)["runs"]
     assert act(sim, page, "cordon", host, reason="fan") == 200
     assert (cordon := state.agents[host].cordon) and (cordon.reason, cordon.drain) == ("fan", None)

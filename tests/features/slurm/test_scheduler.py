@@ -33,7 +33,7 @@ def test_each_ending_has_its_state_and_stops_no_other_task() -> None:
     assert listed(sim)["1_6"] == "PENDING JobArrayTaskLimit"
     instruct(sim, job, "cancel", array="5,9")
 
-    assert outcome(sim, job).startswith("failed: array[1] FAILED 3:0")
+    assert outcome(sim, job).startswith("failed: array.1 FAILED 3:0")
     assert list(listed(sim).values()) == [
         *("COMPLETED 0:0", "FAILED 3:0", "FAILED 0:9", "TIMEOUT 0:0", "FAILED 75:0", "CANCELLED 0:0", "COMPLETED 0:0")
     ]

@@ -91,7 +91,7 @@ def test_what_is_contained_can_be_taken_away_and_nothing_else(a: Resources, b: R
 @laws
 @given(bundles)
 def test_text_json_and_messages_give_back_the_same_bundle(a: Resources) -> None:
-    assert a == Resources.parse(str(a))
+    assert a == Resources.parse(str(a)) == Resources.parse(a.with_units())
     assert a == Resources.from_json(a.to_json())
     assert a == Resources.parse(json.dumps(a.to_json()))
     assert a == msgspec.msgpack.decode(msgspec.msgpack.encode(a), type=Resources)
@@ -233,3 +233,10 @@ def test_nothing_that_can_be_decoded_makes_attributes_error_raise(wild: Attribut
 
     if decoded.error() is None:
         assert {*decoded} == {*Attributes.from_json(decoded.to_json())}
+
+
+def test_a_size_gets_the_largest_unit_that_keeps_it_exact_unless_it_may_be_rounded() -> None:
+    host = Resources.parse("cpus:2048;disk:11515922;mem(ads):1536;ports:[1-9]")
+
+    assert host.with_units() == "cpus:2048;disk:11515922MiB;mem(ads):1.5GiB;ports:[1-9]"
+    assert host.with_units(rounded=True) == "cpus:2048;disk:10.98TiB;mem(ads):1.5GiB;ports:[1-9]"

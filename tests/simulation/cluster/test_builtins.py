@@ -87,7 +87,7 @@ def test_a_batch_comes_after_another_whoever_leads_meanwhile(exit_status: int, c
     assert bool(second.statuses) == runs
     if not runs and exit_status:
         assert second.framework.state.outcome == (
-            "failed: it was to run after the success of job 0, which ended as: failed: t[0]: "
+            "failed: it was to run after the success of job 0, which ended as: failed: t.0: "
             "Command exited with status 1"
         )
     elif not exit_status:
@@ -101,7 +101,7 @@ def test_an_instance_is_ended_for_good_by_its_operator() -> None:
 
     answer = instruct(sim, mine.framework_id, do="cancel", task="map.3")
 
-    assert json.loads(answer.data) == {"instance": "map[3]", "state": "cancelling"}
+    assert json.loads(answer.data) == {"instance": "map.3", "state": "cancelling"}
     assert not instruct(sim, mine.framework_id, do="cancel", task="mop.3").ok
     sim.until(lambda: mine.ended, 200)
     assert mine.framework.state.outcome == "cancelled: 1 of its instances"

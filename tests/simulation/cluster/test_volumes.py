@@ -239,7 +239,7 @@ def overfill() -> tuple[SimCluster, SimFramework]:
 
 def test_short_tasks_cannot_go_on_filling_a_volume_until_it_is_grown() -> None:
     sim, db = overfill()
-    assert "holds 150 MB, and its size is 100 MB" in db.statuses[-1].message
+    assert "holds 150 MiB, and its size is 100 MiB" in db.statuses[-1].message
     sim.agents[0].crash(machine=True)
     sim.calm()
     sim.run(5)
@@ -266,7 +266,7 @@ def test_a_volume_is_not_shrunk_below_its_use_or_before_that_is_known() -> None:
     db = scripted(sim, "db", RESERVE, CREATE)
     write(sim, db, "first", CREATE.result, 60)
     do(sim, db, resize_volume(CREATE.result, 59, operation_id="below"))
-    assert "holds 60 MB" in db.framework.results["below"].text
+    assert "holds 60 MiB" in db.framework.results["below"].text
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(VolumeSizes, "on_measured", lambda *_: None)

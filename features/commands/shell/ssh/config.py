@@ -9,10 +9,11 @@ from pathlib import Path
 from .....runtime.connection import Connection
 
 SUFFIX = ".mesos"
-# %n is the name as it was typed, while %h is in lower case. Of the ciphers, AES-GCM costs the proxy the least CPU.
+# OpenSSH writes %h in lower case. %n would keep the case, but paramiko does not know %n.
+# Of the ciphers, AES-GCM costs the proxy the least CPU.
 _TEMPLATE = """
 Host *{suffix}
-    ProxyCommand {command} -- '%n'
+    ProxyCommand {command} -- '%h'
     # The SSH server is that command, on this machine, so there is no host key to check.
     StrictHostKeyChecking no
     UserKnownHostsFile /dev/null

@@ -191,7 +191,6 @@ export function roles(ui) {
 export function masters() {
   const { masters: all, elections } = model.view;
   const answering = all.filter((one) => one.state !== "no answer").length;
-  const term = all.find((one) => one.state === "leader")?.term;
   const known = (value, text = number) => (value === null || value === undefined ? "unknown" : text(value));
   const row = (one) => [
     one.name,
@@ -207,7 +206,7 @@ export function masters() {
   return page(
     "masters",
     model.hasLeader ? `${model.summary.leader} leads` : "No master leads",
-    all.length ? `${term ? `term ${term}; ` : ""}${answering} of ${plural(all.length, "master")} answering, ${needed} needed` : "",
+    all.length ? `${answering} of ${plural(all.length, "master")} answering, ${needed} needed` : "",
     problemsOf((one) => one.kind.startsWith("master-")),
     all.length ? table("Masters", heads, all.map(row)) : html`<p class="hint">Terms and lag are shown once a master answers. Masters tell them only to the cluster's key.</p>`,
     html`<h2>Elections</h2><ul class="events">${elections.map(

@@ -113,7 +113,7 @@ export function useChart(ui) {
     <div class="chart" role="img" aria-label="${RESOURCES[ui.kind]} allocated by role over time; ${text}"></div></section>`;
 }
 
-export const isLive = (task) => ["starting", "running", "unhealthy", "stopping"].includes(task.state);
+export const isLive = (task) => ["staging", "starting", "running", "unhealthy", "killing"].includes(task.state);
 
 /** `about` is what the page is about ("host" or "job"), which no column repeats. */
 export function taskList(ui, { rows, total }, about) {

@@ -13,7 +13,7 @@ export const tasks = (ui) =>
     "",
     "Tasks",
     `${number(model.view.tasks.total)} ${ui.params.q ? "match" : "in all, including the last that ended"}`,
-    html`<div class="tools">${filter(ui, "words, or role:ml  host:a417  job:web  has:gpus")}${stateChips(ui, ["failed", "unhealthy", "running", "finished", "killed", "lost"])}</div>`,
+    html`<div class="tools">${filter(ui, "words, or role:ml  host:a417  job:web  has:gpus")}${stateChips(ui, ["failed", "unhealthy", "running", "finished", "killed", "gone"])}</div>`,
     taskList(ui, model.view.tasks),
   );
 

@@ -56,7 +56,7 @@ export function progress(f) {
   if (!p?.wanted || (f.ended && f.kind !== "batch")) return p?.schedule ? html`<code>${p.schedule}</code>` : "";
   const good = f.kind === "batch" ? p.done : p.ready;
   const running = f.ended ? 0 : p.running - (f.kind === "batch" ? 0 : p.ready);
-  const text = `${number(good)} of ${number(p.wanted)} ${f.kind === "batch" ? "done" : "ready"}`;
+  const text = `${number(good)} of ${number(p.wanted)} ${f.kind === "batch" ? "finished" : "ready"}`;
   const parts = [[good, "fill"], [p.failed + p.skipped, "bad"], [running, "now"]];
   return html`<span class="roll">${bar(parts, p.wanted, `${text}, ${p.failed} failed`)}${text}</span>`;
 }
@@ -156,7 +156,7 @@ export function job(ui) {
   if (!f) return page("", ui.path[1], "The leader does not know this job, or you may not see it.");
   const p = f.progress;
   const hasProblem = ["critical", "warning"].includes(judge(f)[0]);
-  const failed = tasks.rows.find((task) => task.state === "failed");
+  const failed = tasks.rows.find((task) => ["failed", "error"].includes(task.state));
   const where = funnels.length
     ? html`<h2>Where it could run</h2><p>coloured: the ${plural(funnels[0].among.length, "host")} that would fit it when empty</p>`
     : html`<h2>Where it runs</h2><p>other work is grey</p>`;

@@ -157,7 +157,7 @@ class MesosActorExecutor(BaseExecutor):
         if state is CommandState.FINISHED:
             self.success(key)
         else:
-            self._failed(key, f"The job is {state}: {why}")
+            self._failed(key, f"The job is {state.lower()}: {why}")
 
     def _failed(self, key: WorkloadKey, why: str) -> None:
         self.log.error("%s: %s", key, why)

@@ -66,7 +66,7 @@ class WorkerJob(ProcessInterface):
         result = await self.job
         if self.name not in self._owner.worker_spec:
             return
-        reason = f"{result.state}: {result.message}"
+        reason = f"{result.state.lower()}: {result.message}"
         if not self.joined and self.job.location is not None:
             reason += await self._stderr()
         await self._owner._on_worker_end(self, result.ok, reason)

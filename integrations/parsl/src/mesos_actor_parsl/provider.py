@@ -197,7 +197,7 @@ def _status(job: mesos_actor.CommandHandle, stem: Path) -> JobStatus:
         return JobStatus(JobState.RUNNING if job.state.is_terminal else STATES[job.state])
     result = job.done.result()
     where = f" on {job.location.hostname}" if job.location else ""
-    message = f"mesos-actor task {job.id}{where} is {result.state}: {result.message}"
+    message = f"mesos-actor task {job.id}{where} is {result.state.lower()}: {result.message}"
     message += "; raise mem_per_node" if result.out_of_memory else ""
     is_timeout = result.reason is mesos_actor.Reason.MAX_COMPLETION_TIME_REACHED
     state = JobState.TIMEOUT if is_timeout else STATES[result.state]

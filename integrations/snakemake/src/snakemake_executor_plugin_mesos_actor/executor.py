@@ -133,7 +133,7 @@ def _explanation(job: mesos_actor.CommandHandle) -> str:
     """Why the job has failed, and which resource to raise."""
     result = job.done.result()
     where = f" on {job.location.hostname}" if job.location else ""
-    text = f"mesos-actor task {job.id}{where} is {result.state}: {result.message}."
+    text = f"mesos-actor task {job.id}{where} is {result.state.lower()}: {result.message}."
     if result.out_of_memory:
         return f"{text} Raise the rule's mem_mb."
     if result.reason is mesos_actor.Reason.MAX_COMPLETION_TIME_REACHED:

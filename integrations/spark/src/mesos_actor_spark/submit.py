@@ -17,7 +17,7 @@ from typing import Any
 
 from mesos_actor import InvalidInput, MesosActorError, Unavailable
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
-from mesos_actor.protocol.ids import id_number, plain_name
+from mesos_actor.protocol.ids import plain_name
 from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
 from mesos_actor.runtime.connection import Connection
 
@@ -61,7 +61,7 @@ def make_parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("application", help="a Python file or a jar")
     parser.add_argument("arguments", nargs=argparse.REMAINDER, help="the application's own")
-    parser.add_argument("--detach", action="store_true", help="print the job's number, or in a pipe its id; return")
+    parser.add_argument("--detach", action="store_true", help="print the job's number, and return")
     parser.add_argument("--role", default="*", help="the role whose share it uses")
     parser.add_argument("--class", dest="main_class", metavar="CLASS", help="a jar's main class")
     parser.add_argument("--properties-file", type=Path, metavar="FILE", help="Spark's properties, one a line")
@@ -206,7 +206,7 @@ def make_job(options: argparse.Namespace, directory: Path) -> dict[str, Any]:
 
 
 def _submit(options: argparse.Namespace) -> str:
-    """Return the job's id. Exits if it is refused."""
+    """Return the job's number. Exits if it is refused."""
     passed = [f"--env={name}" for name in (on_host.SECRET_VARIABLE, *options.env)]
     with tempfile.TemporaryDirectory() as directory:
         submitted = subprocess.run(
@@ -238,11 +238,11 @@ def _report_failed_executors(cluster: Connection, job: str, reported_hosts: set[
             subprocess.run(last_line, stdout=sys.stderr, check=False)
 
 
-def _wait_for_progress(job_id: str) -> None:
+def _wait_for_progress(number: str) -> None:
     """Until the job has reported that it has just one task, `logs` would put that task's id before each line."""
     cluster = Connection(timeout_s=FAILOVER_TIMEOUT_S)
     while True:
-        jobs = cluster.query("frameworks", {"framework_id": job_id})
+        jobs = cluster.query("frameworks", {"number": number})
         if all("progress" in job or job["state"] == "removed" for job in jobs):
             return
         time.sleep(0.5)
@@ -276,18 +276,17 @@ def main() -> int:
     parser = make_parser()
     options = parser.parse_args()
     try:
-        job_id = _submit(options)
+        job = _submit(options)
     except (InvalidInput, OSError) as error:
         parser.exit(2, f"{PROGRAM}: {error}\n")
 
-    job = str(id_number(job_id))
     if options.detach:
-        print(job if sys.stdout.isatty() else job_id)
+        print(job)
         return 0
 
     try:
         _tell(f"the driver is job {job}, and its executors are the service executors-{job}")
-        _wait_for_progress(job_id)
+        _wait_for_progress(job)
         return _follow(job)
     except MesosActorError as error:
         parser.exit(1, f"{PROGRAM}: job {job} goes on, but cannot be followed: {error}\n")

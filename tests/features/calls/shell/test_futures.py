@@ -172,11 +172,11 @@ def test_a_falsy_exception_is_raised() -> None:
 def test_a_returned_call_can_be_cancelled_again(idle: Idle) -> None:
     calls = started(idle)
     future = calls.submit(CALL)
-    assert calls.claim(0, "call-lane-0") and not future.cancel()
+    assert calls.claim(0, "calls.0") and not future.cancel()
 
     calls.unclaim(0, cancel=False)
 
-    assert future.cancel() and wait([future], 0).done and not calls.claim(0, "call-lane-1")
+    assert future.cancel() and wait([future], 0).done and not calls.claim(0, "calls.1")
 
 
 def test_a_result_file_is_read_here_only_if_it_is_the_workers_own(idle: Idle, tmp_path: Path) -> None:

@@ -87,9 +87,9 @@ def test_a_gang_whose_first_end_decides_is_found(peer_status: int, monkeypatch: 
 @pytest.mark.parametrize(
     ("status", "keys", "expected", "count"),
     [
-        (3, {"requeues": 1}, "failed: g[1]: Command exited with status 3", 3),
+        (3, {"requeues": 1}, "failed: g.1: Command exited with status 3", 3),
         (3, {"retries": 1}, "finished", 6),
-        (75, {}, "failed: g[1]: Command exited with status 75", 3),
+        (75, {}, "failed: g.1: Command exited with status 75", 3),
         (75, {"requeues": 1}, "finished", 6),
     ],
 )

@@ -133,7 +133,7 @@ def test_a_batch_goes_on_past_failures_and_ends_as_failed() -> None:
 
     assert play(batch, t_1=FAILED, t_3=FAILED) == ["t.0", "t.1", "t.2", "t.3", "t.4"]
 
-    assert batch.outcome == "failed: t[1]: status 1; 2 instances failed"
+    assert batch.outcome == "failed: t.1: status 1; 2 instances failed"
 
 
 def test_exceeding_max_failures_aborts_the_batch() -> None:
@@ -149,7 +149,7 @@ def test_exceeding_max_failures_aborts_the_batch() -> None:
     assert (batch.outcome, batch.unwanted) == ("", ids(tasks[2:]))
     for task in tasks[2:]:
         batch.apply_status(status(task, TaskState.KILLED))
-    assert batch.outcome == "failed: t[0]: status 1; 2 instances failed"
+    assert batch.outcome == "failed: t.0: status 1; 2 instances failed"
 
 
 @pytest.mark.parametrize(
@@ -169,7 +169,7 @@ def test_a_group_runs_after_the_end_it_waits_for(condition: str, end: TaskState,
 
     assert play(batch, a=end) == ["a.0"] + ["b.0", "c.0"] * runs
 
-    assert batch.outcome == ("finished" if end is FINISHED else "failed: a[0]: status 1")
+    assert batch.outcome == ("finished" if end is FINISHED else "failed: a.0: status 1")
 
 
 def test_what_waits_for_a_failure_begins_when_all_else_has_ended() -> None:
@@ -187,7 +187,7 @@ def test_what_waits_for_a_failure_begins_when_all_else_has_ended() -> None:
     batch.apply_status(status(clean_up, FINISHED))
 
     assert clean_up.task_id == "c.0"
-    assert batch.outcome == "failed: a[0]: "
+    assert batch.outcome == "failed: a.0: "
 
 
 def test_each_instance_waits_for_the_one_of_its_index() -> None:
@@ -210,7 +210,7 @@ def test_each_instance_waits_for_the_one_of_its_index() -> None:
         batch.apply_status(status(task_id, FINISHED))  # type: ignore[arg-type]
 
     assert play(batch) == ["c.1", "c.2", "d.0"]
-    assert batch.outcome == "failed: a[0]: status 1"
+    assert batch.outcome == "failed: a.0: status 1"
 
 
 def test_a_long_chain_by_index_is_skipped_at_once() -> None:
@@ -288,7 +288,7 @@ def test_a_failure_names_the_item() -> None:
     batch.apply_status(status(task.task_id, TaskState.FAILED))
 
     assert task.name == "b/t ('a b')"
-    assert batch.failure.startswith("failed: t[0] ('a b'): ")
+    assert batch.failure.startswith("failed: t.0 ('a b'): ")
 
 
 def test_what_did_not_finish_is_what_must_run_again() -> None:

@@ -81,7 +81,7 @@ def test_a_failure_is_tried_again_as_often_as_allowed() -> None:
     batch.apply_status(status(second, TaskState.FAILED, "status 2"))
 
     assert ids([first, second]) == ["t.0", "t.0.1"]
-    assert batch.outcome == "failed: t[0]: status 2"
+    assert batch.outcome == "failed: t.0: status 2"
     assert not batch.waiting()
 
 
@@ -138,7 +138,7 @@ def test_a_batch_names_the_update_that_failed_it_not_the_first_nor_the_last() ->
     batch.apply_status(status(second, TaskState.FAILED))
     batch.apply_status(status(third, TaskState.KILLED))
 
-    assert batch.outcome == "failed: t[0]: once too often"
+    assert batch.outcome == "failed: t.0: once too often"
 
 
 def test_a_former_attempt_that_comes_back_is_not_wanted() -> None:
@@ -269,7 +269,7 @@ def test_a_task_that_no_message_holds_fails_the_batch_by_name(monkeypatch: pytes
     (task,) = batch.place(offer())
     assert batch.unwanted == ["s.0"] and batch.cut_short
     batch.apply_status(status(task, TaskState.KILLED))
-    assert batch.outcome.startswith("failed: t[0] ERROR: its task takes 10")
+    assert batch.outcome.startswith("failed: t.0 error: its task takes 10")
     assert batch.outcome.endswith("put large arguments into files that the agents can read")
     assert batch.instances["t", 0].failures == 1
     assert not batch.waiting()
@@ -286,7 +286,7 @@ def test_an_instance_that_is_always_lost_fails_the_batch() -> None:
     (task,) = batch.place(offer())
     batch.apply_status(status(task, TaskState.GONE))
 
-    assert batch.outcome.startswith(f"failed: t[0] was lost {MAX_LOSSES + 1} times in a row; last GONE")
+    assert batch.outcome.startswith(f"failed: t.0 was lost {MAX_LOSSES + 1} times in a row; last gone")
 
 
 def test_a_task_that_keeps_losing_its_agents_is_not_launched_again() -> None:
@@ -301,7 +301,7 @@ def test_a_task_that_keeps_losing_its_agents_is_not_launched_again() -> None:
     (last,) = batch.place(msgspec.structs.replace(offer(), agent_id=AgentId("c-S7")))
     batch.apply_status(status(last, TaskState.UNREACHABLE))
 
-    assert batch.outcome.startswith("failed: t[0] is not launched again: 3 agents in a row were lost while they ran it")
+    assert batch.outcome.startswith("failed: t.0 is not launched again: 3 agents in a row were lost while they ran it")
     assert "last c-S7" in batch.outcome
 
 

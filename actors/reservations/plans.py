@@ -32,7 +32,7 @@ def select(free: Resources, wanted: Resources) -> Resources:
         if missing:
             there = Resources(tuple(entry for entry in free if entry.name == want.name and not entry.volume_id))
             raise InvalidInput(
-                f"resources: {want.with_units()} is more than is unused there ({there.brief() or 'nothing'})"
+                f"resources: {Resources((want,)).brief()} is more than is unused there ({there.brief() or 'nothing'})"
             )
     return chosen
 

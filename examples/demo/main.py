@@ -76,7 +76,7 @@ def make_cluster(directory: Path) -> LocalCluster:
 def start_agents(cluster: LocalCluster) -> None:
     for number in range(1, AGENTS + 1):
         first_port = 31_000 + 100 * number
-        resources = f"cpus:{AGENT_CPUS};mem:2048;disk:4096;ports:[{first_port}-{first_port + 9}]"
+        resources = f"cpus:{AGENT_CPUS};mem:2GiB;disk:4GiB;ports:[{first_port}-{first_port + 9}]"
         agent = cluster.start_agent(f"host-{number}", "--attributes", f"rack:r{number}", resources=resources)
         say(f"agent    {agent.name} at {agent.address()}: {resources}")
 

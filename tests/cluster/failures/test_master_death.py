@@ -48,9 +48,7 @@ def test_one_interrupt_ends_a_run_that_has_lost_its_master_and_says_what_is_know
     ended = run.ended(10)
 
     assert ended.status == 130, ended
-    assert re.search(r"no master answers: sh-\w+\.0 on h1 may run on; the cluster ends it within 11 min", ended.err), (
-        ended
-    )
+    assert re.search(r"no master answers: sh\.0 on h1 may run on; the cluster ends it within 11 min", ended.err), ended
     cluster.start_master()
     cluster.cli("cancel", ended.err.split()[-1])  # unless its watchdog was quicker
     until(lambda: not cluster.pids_with("sleep 86403"), "the next master has it ended")

@@ -7,7 +7,14 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGES = ["*.md", "benchmarks/README.md", "scripts/README.md", "docs/**.md", "examples/*/README.md"]
+PAGES = [
+    "*.md",
+    "benchmarks/README.md",
+    "scripts/README.md",
+    "tests/rig/README.md",
+    "docs/**.md",
+    "examples/*/README.md",
+]
 SECTIONS = {
     "Start": ("docs/start", "install tutorial concepts comparison from-slurm from-mesos *"),
     "Run work": (
@@ -21,7 +28,7 @@ SECTIONS = {
     "Operate": ("docs/operate", "lab production configuration isolation keys teams quotas monitoring maintenance *"),
     "Reference": ("docs", "reference/job-files reference/python-api reference/cli reference/settings * reference/*"),
     "Internals": ("docs/internals", "architecture *"),
-    "Project": (".", "CHANGELOG benchmarks/README SECURITY CONTRIBUTING scripts/README"),
+    "Project": (".", "CHANGELOG benchmarks/README SECURITY CONTRIBUTING scripts/README tests/rig/README"),
 }
 """The navigation: each section's folder, and patterns for its pages in their order."""
 

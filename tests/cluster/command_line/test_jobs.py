@@ -47,7 +47,7 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
         and bare.ok("files", "cat", "t.0", "n") == "0\n"
     )
     assert (
-        BOTH in bare.ok("show", "t.1") and "is finished" in bare.ok("why", "t.1") and "t.1" in bare.ok("trace", "t.1")
+        BOTH in bare.ok("show", "t.1") and "finished for" in bare.ok("why", "t.1") and "t.1" in bare.ok("trace", "t.1")
     )
     bare.ok("files", "cp", "counted", "n", str(tmp_path / "copies"))
     assert {path.parent.name: path.read_text() for path in tmp_path.glob("copies/*/n")} == {"t.0": "0\n", "t.1": "1\n"}

@@ -74,7 +74,7 @@ class Exemption(enum.Enum):
     IDLE_LIMIT = "work/gpus.md", "A task that has been idle for the whole limit is stopped, and has failed."
     BATCH_HAS_FAILED = "work/batches.md", "If it still fails, the rest of the batch is stopped"
     GANGS_FATE = "work/gangs.md", "If a rank ends in another way, the others are stopped."
-    HELPERS_FATE = "work/services.md", "the main task is stopped and has FAILED"
+    HELPERS_FATE = "work/services.md", "the main task is stopped and has failed"
     PARENT_HAS_ENDED = "work/elastic.md", "Any job can also be cancelled at another's end"
     DRAIN = "operate/maintenance.md", "A **drain** also moves the running ones away."
     NOT_READY_YET = "operate/maintenance.md", "A copy that is not ready yet serves nobody"

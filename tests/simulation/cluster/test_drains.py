@@ -168,7 +168,10 @@ def test_tasks_that_finish_cause_no_registry_write() -> None:
     assert [len(one.events) for one in appends if one.topic == "tasks"] == [1] * 4
 
 
-@pytest.mark.parametrize(("cpus", "advice"), [(3, "free cpus:2, or add a host; web ("), (9, "the host lacks cpus:5")])
+@pytest.mark.parametrize(
+    ("cpus", "advice"),
+    [(3, "free cpus:2 more, as a task needs cpus:3;mem:128MiB, or add a host; web ("), (9, "the host lacks cpus:5")],
+)
 def test_why_names_what_is_missing_and_who_holds_it(cpus: int, advice: str) -> None:
     sim = start(1)
     serve(sim, 3)

@@ -32,6 +32,8 @@ MAX_PIPELINED_OF_STRANGER = 3
 """A stranger that sends more requests at once is disconnected."""
 REQUEST_TIMEOUT_S = 60.0
 """How long a request may take to arrive, once it has begun."""
+SERVER_NAME = "mesos-actor"
+"""aiohttp always sends a Server header, and its own would tell strangers the versions of Python and aiohttp."""
 NEVER_S = 1e9
 IDLE_ITERATIONS = 5
 """aiohttp does not tell whether it holds another request. It takes up to three iterations of the loop to start on one,
@@ -92,6 +94,17 @@ class _InnerTransport(asyncio.Transport):
         self._connection.close()
 
 
+class _RequestHandler(web.RequestHandler):
+    """Puts SERVER_NAME into the responses that aiohttp makes itself, such as the one to a malformed request."""
+
+    def handle_error(
+        self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
+    ) -> web.StreamResponse:
+        response = super().handle_error(request, status, exc, message)
+        response.headers["Server"] = SERVER_NAME
+        return response
+
+
 class HttpConnection(PacedInput):
     """The server side of one connection. It serves one request at a time."""
 
@@ -144,11 +157,11 @@ class HttpConnection(PacedInput):
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             self.origin = origin_of(self.socket)
 
-        make_handler = web.Server(
-            self._serve,
-            handler_cancellation=True,
+        self._handler = _RequestHandler(
+            web.Server(self._serve, handler_cancellation=True),
+            loop=self._loop,
             logger=_LOGGER,
-            access_log=None,
+            access_log=cast(logging.Logger, None),  # aiohttp documents None, but its annotation lacks it
             keepalive_timeout=NEVER_S,
             auto_decompress=False,  # aiohttp would also decompress for strangers
             max_headers=MAX_HEADERS,
@@ -157,7 +170,6 @@ class HttpConnection(PacedInput):
             max_field_size=READ_BYTES,
         )
         self._inner = _InnerTransport(self)
-        self._handler = make_handler()
         self._handler.connection_made(self._inner)
         self._server.opened(self)
 

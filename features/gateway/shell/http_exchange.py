@@ -20,7 +20,7 @@ from ....protocol.ids import Principal
 from ....protocol.messages.http import HttpChunks, HttpResponse
 from .cpu_time import work_ns
 from .fair_queue import FairQueue
-from .http_connection import MAX_HEADER_BYTES, HttpConnection
+from .http_connection import MAX_HEADER_BYTES, SERVER_NAME, HttpConnection
 
 MAX_BODY_BYTES = 16 << 20
 """Limit on one request body, after decompression. The body of an unauthenticated request is discarded."""
@@ -132,6 +132,7 @@ class Exchange:
         response = await self._wait_for_response()
         if self.connection.unread_bytes > MAX_UNREAD_BYTES:
             self.connection.abort()  # the client pipelines requests and does not read
+        response.headers["Server"] = SERVER_NAME
         await response.prepare(self._request)
         is_stream = not isinstance(response, web.Response)
         if is_stream and self.method != "HEAD":

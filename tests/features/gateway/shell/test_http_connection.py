@@ -94,6 +94,16 @@ def test_a_request_that_stalls_is_closed(monkeypatch: pytest.MonkeyPatch, end: i
     assert talk(post("/", b"body")[:end]) == ([], b"")
 
 
+@pytest.mark.parametrize(
+    ("sent", "status"), [(post("/", b""), 202), (b"hello\r\n\r\n", 400)], ids=["ours", "aiohttp's"]
+)
+def test_no_response_names_the_versions_of_our_software(sent: bytes, status: int) -> None:
+    _, answer = talk(sent)
+
+    assert int(answer.split()[1]) == status
+    assert [line for line in answer.splitlines() if line.startswith(b"Server:")] == [b"Server: mesos-actor"]
+
+
 def test_input_behind_an_unanswered_request_is_read_only_up_to_a_bound() -> None:
     outlet = Outlet()
     outlet.answers = lambda request: []

@@ -283,7 +283,7 @@ async def _by_job_name(client: Client, word: str, tasks: Sequence[TaskRow], exac
     name, _, index = word.rpartition(".")
     if not name or not index.isdecimal():
         return None
-    jobs = await _by_name(client, name) or await _by_id(client, name) or await _in_history(client, name)
+    jobs = await _by_id(client, name) or await _by_name(client, name) or await _in_history(client, name)
     if not jobs:
         return None
 

@@ -95,6 +95,15 @@ def test_an_instance_is_never_taken_for_that_of_a_namesake(cluster: Cluster) -> 
     assert cluster.ok("cancel", "2.0") == "sweep (2): sweep.0 is not run any more\n"
 
 
+def test_a_number_that_is_also_another_jobs_name_is_refused_with_and_without_an_index(cluster: Cluster) -> None:
+    for name in ("sweep", "0"):
+        cluster.ok("submit", "--name", name, *SMALL, "--instances", "2", "--hold", "--", "true")
+
+    for word in ("0", "0.1"):
+        assert "0 is the number of sweep and the name of another job" in cluster.cli("cancel", word).err
+    assert cluster.ok("cancel", "1.1") == "0 (1): 0.1 is not run any more\n"
+
+
 def test_an_instance_that_a_rerun_has_left_out_is_found_in_the_batch_before(cluster: Cluster) -> None:
     options = ("--name", "sweep", *SMALL, "--max-running", "1", "--each", "--shell")
     cluster.cli("wait", cluster.ok("submit", *options, "--", "exit {}", ":::", "0", "1").strip())

@@ -113,7 +113,7 @@ class SignIn(Message, frozen=True):
 
 class RevokeKeys(Message, frozen=True):
     """Operator: remove keys, HTTP secrets and invitations; see RemoveKeys. The id of a user's key in a file bans that
-    key. Answer: OperationResult, whose `data` is a warning if secrets in files are out of reach."""
+    key. Answer: OperationResult."""
 
     operation_id: Id[OperationId]
     name: Id[str]

@@ -41,7 +41,8 @@ def hang_a_mount(premises: Premises) -> Generator[None]:
         wait_until((host.disk / "hangs").exists, f"the mount hangs on {host.name}")
 
     member = premises.members["eve"]
-    job = member.run(f"mesos-actor submit --constraint hostname==a2 --mem 64 --cwd {path}/project -- true")
+    # Any host with the mount will do. On a full cluster, a job for one given host may wait for minutes.
+    job = member.run(f"mesos-actor submit --constraint hostname:LIKE:a. --mem 64 --cwd {path}/project -- true")
     wait_until(lambda: str(path) in member.attempt("mesos-actor status").stdout, "status names the mount", 180, 5)
     yield
     member.run(f"mesos-actor cancel {job}")

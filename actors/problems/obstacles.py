@@ -15,7 +15,7 @@ from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord
 from ...protocol.resources import ranges
 from ...protocol.resources.bundle import MILLI, Resources
-from ...protocol.resources.text import scalar_text
+from ...protocol.resources.text import SIZED_NAMES, amount_text
 from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
 from ..constraints import KEEPS_LIMITS, Constraint, Operator
@@ -195,8 +195,8 @@ def _of_size(needs: Needs, hosts: Sequence[Resources], nobody: str) -> Obstacle:
 
 
 def _amount(name: str, milli: int) -> str:
-    unit = " MiB of" if name in ("mem", "disk") else ""
-    return f"{scalar_text(milli)}{unit} {name}"
+    of = " of" if name in SIZED_NAMES else ""
+    return f"{amount_text(name, milli)}{of} {name}"
 
 
 def read_needs(view: View, match: Mapping[str, str]) -> Needs:

@@ -358,8 +358,9 @@ def scale(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Change the number of a service's copies. Running copies are not replaced."""
-    _instruct(cluster, _the_service(cluster, name), {"do": "scale", "instances": instances})
-    print(f"{name}: {instances} wanted")
+    job = _the_service(cluster, name)
+    _instruct(cluster, job, {"do": "scale", "instances": instances})
+    print(printable(f"{job['name']}: {instances} wanted"))
 
 
 def retire(

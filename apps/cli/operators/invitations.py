@@ -105,8 +105,8 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
 def _how_to_open() -> str:
     address = outward_address().strip("[]") or "ADDRESS"
     return (
-        "This cluster listens on loopback, so no other host can reach it. To open it, press Ctrl-C where it runs, "
-        f"start it again with `mesos-actor start --advertise {address}`, and invite again. Its jobs and tasks go on."
+        "This cluster listens on loopback. To open it to other hosts, with its jobs: press Ctrl-C where it runs, "
+        f"repeat your command as `mesos-actor start --advertise {address} …`, and invite again."
     )
 
 

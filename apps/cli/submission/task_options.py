@@ -202,7 +202,7 @@ def batch_from_options(
     ] = "",
     ports: Annotated[int, number_option("Ports for each task; their numbers are in PORT0, PORT1, …", 0, 20)] = 0,
     name: Annotated[
-        str, Option(help="The job's name, with which its task ids begin. Default: the program's name.")
+        str, Option(metavar="NAME", help="The job's name, with which its task ids begin. Default: the program's name.")
     ] = "",
     env: Annotated[
         list[str] | None,
@@ -275,7 +275,9 @@ def batch_from_options(
         int, number_option("Tolerate this many failed instances; a further failure ends the job.", 0)
     ] = 0,
     retries: Annotated[int, number_option("Retry a failed instance up to this many times.", 0, 1_000)] = 0,
-    role: Annotated[str, Option(help="The role whose share and quota the job uses. *: your default.")] = "*",
+    role: Annotated[
+        str, Option(metavar="ROLE", help="The role whose share and quota the job uses. *: your default.")
+    ] = "*",
     priority: Annotated[
         int, Option(metavar="N", help="From -1000 to 1000; the job may preempt your own tasks of lower priority.")
     ] = 0,
@@ -344,7 +346,11 @@ def batch_from_options(
         str, Option(metavar="LINE", help="Health check for /bin/sh, every 2 s; 3 failures in a row kill a task.")
     ] = "",
     image: Annotated[
-        str, Option(help="The container image: python:3.12, or oci:/DIR, docker-archive:/FILE.tar on the agent.")
+        str,
+        Option(
+            metavar="IMAGE",
+            help="The container image: python:3.12, or oci:/DIR, docker-archive:/FILE.tar on the agent.",
+        ),
     ] = "",
     volume: Annotated[
         list[str] | None,

@@ -153,7 +153,7 @@ TASKS: Sequence[Column[TaskRow]] = [
     Column("TASK", lambda task: task["task_id"]),
     Column("JOB", lambda task: id_number(task["framework_id"]), right=True, optional=1),
     Column("JOB NAME", lambda task: task["framework_name"], optional=1),
-    Column("DESCRIPTION", lambda task: task["name"], optional=5),
+    Column("DESCRIPTION", lambda task: task["name"].removeprefix(f"{task['framework_name']}/"), optional=5),
     Column("STATE", _task_state),
     Column("SINCE", lambda task: age(task["updated_us"]), right=True),
     Column("HOST", lambda task: task["hostname"]),

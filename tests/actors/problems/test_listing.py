@@ -228,7 +228,7 @@ def test_a_problem_quotes_only_the_start_of_long_constraints() -> None:
     ("fields", "text"),
     [
         ({"cpus": 64}, "no host has 64 cpus: the largest has 4 cpus"),
-        ({"mem": "1024GiB"}, "no host has 1048576 MiB of mem: the largest has "),
+        ({"mem": "1024GiB"}, "no host has 1TiB of mem: the largest has "),
         ({"gpus": 1}, "no host has any gpus"),
         ({"constraints": ["rack==r9"]}, "no host meets the constraint rack==r9"),
         ({"cpus": 2, "role": "small"}, "a task needs 2 cpus, and the quota of the role 'small' allows 1 cpus in all"),

@@ -72,9 +72,9 @@ def test_a_one_host_cluster_is_opened_with_its_jobs_and_gets_a_second_host(netwo
     assert printed.startswith(join.removesuffix("…"))
     start_in_terminal(second, printed)
 
-    type_line(first, "mesos-actor submit --name where --instances 2 --placement spread -- hostname")
-    type_line(first, "mesos-actor wait where")
-    assert sorted(type_line(first, "mesos-actor logs where").split()[1::2]) == ["first", "second"]
+    submit, wait = re.findall(r"^\$ (.* where .*)", (ROOT / "README.md").read_text(), re.MULTILINE)
+    type_line(first, submit)
+    assert sorted(type_line(first, wait).splitlines()[-2:]) == ["first", "second"]
     assert first.run("pgrep", "-x", "sleep") == process
     assert not LOG_LINE.search(first.log.read_text() + second.log.read_text())
 

@@ -42,7 +42,6 @@ from ..protocol.messages.containers import (
 from ..protocol.messages.records import AgentIdentityRecord
 from ..protocol.messages.reload import ApplySettings
 from ..protocol.messages.values import AgentInfo
-from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender
 from ..protocol.task_state import Reason
 from ..protocol.validation.task_queue import array_error
@@ -140,14 +139,16 @@ class Agent(Actor):
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
 
         self.gpu_use = GpuUse(settings, self.registration, self.streams, self.workload)
-        self.requests = ClientRequests(self.workload, self.gpu_use)
+        self.requests = ClientRequests(self.workload, self.gpu_use, settings.gc_delay_ms)
         self.idle_limits = IdleLimits(self.reports, kills, self.requests, self.gpu_use, self.workload)
         self.image_lookups = ImageLookups(self.workload)
         self.departure = Departure(settings, self.registration, self.workload)
         self.shutdown = Shutdown(
             self.registration, self.workload, self.conditions, self.recovery, kills, self.executors, self.queues
         )
-        self.disk = DiskPressure(self.workload, self.conditions)
+        self.disk = DiskPressure(
+            settings, self.workload, self.conditions, self._forget_sandboxes, self.tasks.on_launch_failed
+        )
         self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
 
@@ -201,6 +202,9 @@ class Agent(Actor):
         apply_settings(ctx, self.settings, message, self, self.tasks, *self.extensions.parts)
 
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
+        self.workload.counters.executor_directory_max_allowed_age_secs = settings.gc_delay_ms / 1_000
+        self.requests.kept_ms = settings.gc_delay_ms
+        self.disk.low_bytes = settings.disk_low_bytes
         self.workload.ended.limit = settings.max_completed_tasks
         self.streams.set_retries(settings.update_retry_ms * 1_000, settings.update_retry_max_ms * 1_000)
 
@@ -472,12 +476,12 @@ class Agent(Actor):
 
     @handles(ContainerFailed, sender=Sender.PORT)
     def on_container_failed(self, ctx: Context, _sender: Address, message: ContainerFailed) -> None:
-        """The command never ran. Report a full disk before the task's end, which may trigger a relaunch."""
-        if message.reason in ("full", "fetch-full"):
-            self.disk.on_refused(ctx, message.text)
+        """The command never ran."""
         if message.text.startswith("user: "):  # accounts differ between hosts, and the port does not know our name
             message = replace(message, text=message.text.replace("this host", f"the host {self.settings.hostname}"))
-        if message.reason == "host":
+        if message.reason in ("full", "fetch-full"):
+            self.disk.on_refused(ctx, message)
+        elif message.reason == "host":
             self.health.after_count(ctx, message.container_id, partial(self.tasks.on_launch_failed, message=message))
         else:
             self.tasks.on_launch_failed(ctx, message)
@@ -486,22 +490,23 @@ class Agent(Actor):
 
     @handles(GarbageCollected, sender=Sender.PORT)
     def on_garbage_collected(self, ctx: Context, _sender: Address, message: GarbageCollected) -> None:
-        self.disk.on_collected(message)
-        counters = self.workload.counters
-        age_ms = allowed_age_ms(self.settings.gc_delay_ms, message.free_fraction_permille)
-        counters.path_removals_succeeded += len(message.removed)
-        counters.path_removals_failed += message.failed
-        counters.path_removals_pending = message.pending
-        counters.executor_directory_max_allowed_age_secs = age_ms / 1_000
-        if message.removed:
-            delete_ended(ctx, self.workload.ended.forget(message.removed))
-            self.extensions.emit("sandboxes_removed", ctx, message.removed)
-            ctx.log("garbage_collected", removed=len(message.removed), free_permille=message.free_fraction_permille)
+        self.workload.counters.path_removals_failed += message.failed
+        self.workload.counters.path_removals_pending = message.pending
+        self._forget_sandboxes(ctx, message.removed)
+        self.workload.owners.forget(ctx, message.vanished)
+
+    def _forget_sandboxes(self, ctx: Context, removed: tuple[ContainerId, ...]) -> None:
+        if removed:
+            self.workload.counters.path_removals_succeeded += len(removed)
+            delete_ended(ctx, self.workload.ended.forget(removed))
+            self.extensions.emit("sandboxes_removed", ctx, removed)
+            ctx.log("garbage_collected", removed=len(removed))
 
     @timer(GC_TIMER)
     def on_gc_timer(self, ctx: Context, _rest: str) -> None:
-        """Collect old sandboxes, except those in use. The maximum age depends on disk usage."""
-        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, self.workload.sandboxes_in_use()))
+        """Collect the sandboxes whose time is over."""
+        in_use = self.workload.sandboxes_in_use()
+        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, in_use, self.workload.owners.frameworks()))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

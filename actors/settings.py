@@ -193,7 +193,7 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """The first retry interval of an unacknowledged update, then doubled (Mesos: 10 s)."""
     update_retry_max_ms: int = 600_000
     gc_delay_ms: int = 7 * 24 * 3600 * 1000
-    """How long an ended task's sandbox stays on an empty disk. As the disk fills, this time shrinks to a seventh."""
+    """How long a sandbox stays after its task has ended. Only a full disk ends this time early."""
     gc_interval_ms: int = 60_000
     max_tasks: int = 100_000
     max_completed_tasks: int = 1_000
@@ -205,8 +205,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """Limit on tasks that wait for one executor to register; further ones are DROPPED."""
     disk_low_bytes: int = 1 << 30
     """Minimum free space on the work directory's file system (on a small file system, a twentieth of its size). With
-    less free space, an agent accepts no tasks, removes old sandboxes, and then terminates the container that has
-    written the most. The condition clears at twice this value."""
+    less free space, an agent accepts no tasks and makes room: caches go first, then old sandboxes, and last unfetched
+    results or running tasks. The condition clears at twice this value."""
     health_check_interval_ms: int = 60_000
     """The pause between two runs of the program `health_check`."""
     health_check_timeout_ms: int = 60_000

@@ -1,34 +1,27 @@
 """Replaces the sandbox of a task that has left nothing by a tombstone, which takes 32 bytes and no inode.
 
 A tombstone tells readers that the task printed nothing, which they could not tell from output that was removed.
-Tombstones are appended to BUCKETS files, so a look-up reads little. They are not synced: without its tombstone, a
-sandbox only counts as removed.
+Tombstones are not synced: without its tombstone, a sandbox only counts as removed.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
-import hashlib
 import os
 import stat
-import struct
 from itertools import islice
-from pathlib import Path
 from typing import NamedTuple
 
 from .inside import closed_after
 from .output.files import STREAMS
 from .pipeline.paths import TEMPORARY
+from .retention.tombstones import TombstoneFiles
 
-BUCKETS = 64
-MAX_BUCKET_BYTES = 512 << 10
-"""A full file replaces its predecessor. So the last one to two million tombstones are kept, in at most 64 MiB."""
 MAX_TEMPORARY_FOLDERS = 64
 """An empty /tmp may have so many empty directories: the mount points of a work directory or program in the host's."""
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
-_KEY_BYTES = 16
-_FIELDS = struct.Struct("<HHIII")
+_FILES = TombstoneFiles("empty-sandboxes", "<HHIII")
 
 
 class Tombstone(NamedTuple):
@@ -46,23 +39,10 @@ class Tombstone(NamedTuple):
         return {name: mode for name, mode in streams.items() if mode}
 
 
-def _locate(sandbox: str) -> tuple[str, bytes]:
-    """Return the file for a sandbox's tombstone, and its key there."""
-    work_dir, _, framework, container = sandbox.rsplit("/", 3)
-    key = hashlib.blake2b(f"{framework}/{container}".encode(), digest_size=_KEY_BYTES).digest()
-    return f"{work_dir}/empty-sandboxes/{key[0] % BUCKETS}", key
-
-
 def find_tombstone(sandbox: str) -> Tombstone | None:
     """Return the tombstone of a sandbox that was removed because it was empty."""
-    bucket, key = _locate(sandbox)
-    for path in (bucket, f"{bucket}.old"):
-        with contextlib.suppress(OSError, struct.error):  # no such file, or a record that a crash has cut short
-            records = Path(path).read_bytes()
-            offset = records.rfind(key)
-            if offset >= 0:
-                return Tombstone(*_FIELDS.unpack_from(records, offset + _KEY_BYTES))
-    return None
+    numbers = _FILES.find(sandbox)
+    return None if numbers is None else Tombstone(*numbers)
 
 
 def remove_if_empty(sandbox: str) -> None:
@@ -73,7 +53,7 @@ def remove_if_empty(sandbox: str) -> None:
         if tombstone is None:
             return
 
-        _write_tombstone(sandbox, tombstone)  # first, so that a reader who misses a file finds this
+        _FILES.write(sandbox, tombstone)  # first, so that a reader who misses a file finds this
         for name in tombstone.modes():
             os.unlink(name, dir_fd=directory)
     os.rmdir(sandbox)  # noqa: PTH106 - once for every task: a Path would cost as much as the call
@@ -120,18 +100,3 @@ def _remove_folders(parent: int, name: str, allowed: int) -> int:
 
     os.rmdir(name, dir_fd=parent)
     return allowed
-
-
-def _write_tombstone(sandbox: str, tombstone: Tombstone) -> None:
-    bucket, key = _locate(sandbox)
-    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
-    try:
-        descriptor = os.open(bucket, flags, 0o600)
-    except FileNotFoundError:
-        Path(bucket).parent.mkdir(0o700)
-        descriptor = os.open(bucket, flags, 0o600)
-
-    with closed_after(descriptor):
-        os.write(descriptor, key + _FIELDS.pack(*tombstone))
-        if os.lseek(descriptor, 0, os.SEEK_CUR) >= MAX_BUCKET_BYTES:
-            Path(bucket).replace(f"{bucket}.old")

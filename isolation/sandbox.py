@@ -2,8 +2,7 @@
 
 Reads follow only symlinks that stay in the sandbox. A task can hold its files' locks for any time, so each team has
 a thread for its reads. An empty sandbox that has gone is read from its tombstone, as if it were still there.
-
-Sandboxes go oldest first. That is throttled, because thousands of deletions at once halve the launch rate on ext4.
+Deletions run on one thread (retention/).
 """
 
 from __future__ import annotations
@@ -13,9 +12,7 @@ import errno
 import heapq
 import os
 import stat
-import threading
-import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -27,27 +24,28 @@ from ..protocol.messages.bounds import MAX_FEW
 from ..protocol.messages.containers import (
     ASK_LATER,
     MAX_LISTINGS,
-    REMOVED,
     CollectGarbage,
     DirectoryEntry,
     FileData,
     FileList,
+    FindRemovals,
     GarbageCollected,
     ListFiles,
+    MakeRoom,
     ReadFile,
+    RemovalsFound,
 )
 from ..protocol.ports import Outlet
-from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender, may_send
-from .disk.space import space_of
+from ..runtime.removal_text import removal_error
 from .empty_sandboxes import find_tombstone
 from .host_paths.owner_names import owner_names
-from .inside import INNER_LINKS, closed_after, open_inside, remove_tree
+from .inside import INNER_LINKS, closed_after, open_inside
 from .launcher.process_tree import boot_id
 from .output.files import STREAMS, OutputFiles, Span, open_sandbox
-from .pipeline.paths import directory_name, sandbox_of, sandboxes_of
+from .pipeline.paths import sandbox_of
 from .pipeline.threads import Threads
-from .sandbox_ages import SandboxAges
+from .retention.collector import Collector, ShrinkCache
 
 MAX_SCANNED = 1_000_000
 """A directory with more entries cannot be listed."""
@@ -108,10 +106,6 @@ def _former_file(sandbox: str, path: str) -> DirectoryEntry | None:
     return (_former_files(sandbox) or {}).get(os.path.normpath(path))
 
 
-def _is_readable(sandbox: str) -> bool:
-    return os.path.lexists(sandbox) or find_tombstone(sandbox) is not None
-
-
 def _list_page(sandbox: str, path: str, limit: int, after: bytes) -> tuple[tuple[DirectoryEntry, ...], bytes]:
     found = []
     with _opened(sandbox, path or ".", os.O_RDONLY | os.O_DIRECTORY) as directory, os.scandir(directory) as scan:
@@ -138,35 +132,16 @@ def _entry(name: bytes, about: os.stat_result) -> DirectoryEntry:
     return DirectoryEntry(text, about.st_mode, about.st_nlink, about.st_size, int(about.st_mtime), *owner)
 
 
-MAX_DELETIONS = 10_000
-"""Maximum sandboxes deleted per CollectGarbage; the next request continues."""
-
-
-def _is_urgent(message: CollectGarbage) -> bool:
-    """Whether the disk is full, and the collection is to end as soon as it is not."""
-    return bool(message.until_free_bytes or message.missing_inodes)
-
-
-def _names_of(ids: Iterable[str]) -> set[str]:
-    names = set()
-    for identifier in ids:
-        with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
-            names.add(directory_name("id", identifier))
-    return names
-
-
 MAX_READ_BYTES = 256 << 10
 """Maximum file bytes per reply."""
 MAX_WAITING_READS = 1_000
 """Reads that may wait for a team's thread."""
 TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; {ASK_LATER}"
 
-DELETIONS_PER_S = 100
-MAX_PAUSES_S = 10.0
-"""The pauses of one collection in all. A backlog goes faster, or a busy agent would fill its disk."""
-
 MAX_PATH_BYTES = 4_096
-ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((ReadFile, ListFiles, CollectGarbage), Sender.PORT)
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
+    (ReadFile, ListFiles, FindRemovals, CollectGarbage, MakeRoom), Sender.PORT
+)
 """Only the agent may send requests, because it authorizes reads."""
 
 
@@ -222,40 +197,22 @@ def _of_stream(sandbox: str, name: str, offset_bytes: int, length_bytes: int) ->
         return None if files.is_whole() else files.read(offset_bytes, min(length_bytes, MAX_READ_BYTES))
 
 
-def free_permille_of(path: Path) -> int:
-    """The share of the file system's bytes or inodes that is free for us, whichever is less, in thousandths."""
-    space = space_of(path)
-    free_permille = 1_000 * space.free_bytes // max(1, space.size_bytes)
-    if not space.inodes:  # btrfs has no fixed number
-        return free_permille
-    return min(free_permille, 1_000 * space.free_inodes // space.inodes)
-
-
 class FileSandbox:
     """Manages `<work_dir>/sandboxes`. `is_live` returns whether a container is in use, and must be thread-safe.
-    `drop_caches` is called on a thread when the disk is nearly full."""
+    `caches` are shrunk on a thread when room is needed, in their order."""
 
     def __init__(
-        self,
-        work_dir: Path,
-        is_live: Callable[[ContainerId], bool],
-        deletions_per_s: int = DELETIONS_PER_S,
-        free_permille: Callable[[Path], int] = free_permille_of,
-        drop_caches: Callable[[], None] = lambda: None,
+        self, work_dir: Path, is_live: Callable[[ContainerId], bool], caches: Sequence[ShrinkCache] = ()
     ) -> None:
-        self._drop_caches = drop_caches
         self._work_dir = work_dir.absolute()
-        self._is_live = is_live
-        self._ages = SandboxAges(sandboxes_of(self._work_dir))
-        self._pause_s = 1 / deletions_per_s
-        self._free_permille = free_permille
+        self._collector = Collector(self._work_dir, is_live, caches)
+        self._removals = self._collector.removals
         #: Requesters waiting for the running collection. New requests join it.
         self._askers: list[Address] = []
-        self._stop = threading.Event()
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
-        self._stop.clear()
+        self._collector.stop.clear()
         self._askers.clear()
         self._threads = Threads(1, "garbage")
         self._readers = Threads(1, "reads")
@@ -270,10 +227,16 @@ class FileSandbox:
             self._list(sender, message)
         elif isinstance(message, CollectGarbage):
             self._collect_for(sender, message)
+        elif isinstance(message, FindRemovals):
+            reply = partial(self._outlet.send, sender)
+            self._threads.run(partial(self._find_removals, message), reply, "removals")
+        elif isinstance(message, MakeRoom):
+            self._collector.hurry.set()
+            self._threads.run(partial(self._collector.make_room, message), partial(self._report, [sender]))
 
     def close(self) -> None:
         """Stop deleting after the current file."""
-        self._stop.set()
+        self._collector.stop.set()
         self._readers.close()
         self._threads.close()
 
@@ -291,7 +254,9 @@ class FileSandbox:
             sandbox = sandbox_of(self._work_dir, message.framework_id, message.container_id)
             begin, size, data = read_piece(sandbox, message.path, message.offset_bytes, message.length_bytes)
         except (InvalidInput, ReadError) as error:
-            text = str(error) if not sandbox or _is_readable(sandbox) else REMOVED
+            text = str(error)
+            if sandbox and not self._is_readable(sandbox):
+                text = removal_error(self._removals.find(sandbox, message.container_id))
             return FileData(message.operation_id, message.offset_bytes, 0, error=text)
         return FileData(message.operation_id, begin, size, data, boot_id=_BOOT_ID)
 
@@ -301,8 +266,13 @@ class FileSandbox:
                 sandbox = sandbox_of(self._work_dir, message.framework_id, message.container_id)
             except InvalidInput as error:
                 return FileList(message.operation_id, error=str(error))
-            is_there = _is_readable(sandbox)
-            return list_files(sandbox, message) if is_there else FileList(message.operation_id, error=REMOVED)
+
+            listing = list_files(sandbox, message)
+            if self._is_readable(sandbox):  # asked afterwards, since a removal may have begun during the listing
+                return listing
+            return FileList(
+                message.operation_id, error=removal_error(self._removals.find(sandbox, message.container_id))
+            )
 
         def reply(answer: FileList) -> None:
             self._listings -= 1
@@ -314,78 +284,34 @@ class FileSandbox:
         else:
             self._threads.run(work, reply, f"list {message.framework_id}")  # a large one delays no other
 
+    def _is_readable(self, sandbox: str) -> bool:
+        if self._removals.has_begun(sandbox):
+            return False
+        return os.path.lexists(sandbox) or find_tombstone(sandbox) is not None
+
+    def _find_removals(self, message: FindRemovals) -> RemovalsFound:
+        removals = []
+        for container_id in message.containers:
+            with contextlib.suppress(InvalidInput):  # an invalid id never had a sandbox
+                sandbox = sandbox_of(self._work_dir, message.framework_id, container_id)
+                # The agent forgets a job's owner with the job's directory, which ends the time of empty sandboxes too.
+                if not (os.path.lexists(sandbox.rpartition("/")[0]) and self._is_readable(sandbox)):
+                    removals.append(self._removals.find(sandbox, container_id))
+        return RemovalsFound(message.operation_id, tuple(removals))
+
     def _collect_for(self, sender: Address, message: CollectGarbage) -> None:
         is_running = bool(self._askers)
         if sender not in self._askers:
             self._askers.append(sender)
         if not is_running:
-            self._threads.run(partial(self._collect, message), lambda result: self._collected(*result))
+            self._threads.run(partial(self._collector.collect, message), self._on_collected)
 
-    def _collect(self, message: CollectGarbage) -> tuple[GarbageCollected, list[str]]:
-        """Remove the sandboxes that `message` asks for. Returns the answer, and the paths that could not be removed.
-        Runs on a thread. After `close`, a removal ends with its current file."""
-        if _is_urgent(message):
-            self._drop_caches()
-        newest_s = time.time() - allowed_age_ms(max(0, message.max_age_ms), self._free()) / 1000
-        keep = _names_of(message.keep)
-
-        def is_kept(name: str) -> bool:
-            return name in keep or self._is_live(ContainerId(name)) or self._stop.is_set()
-
-        has_scanned = self._ages.refresh(newest_s, is_kept)
-        removed, failed = self._remove_due(message, newest_s, is_kept)
-        if _is_urgent(message) and not (removed or has_scanned):
-            # The agent kills a task if nothing can be removed, so that answer must not rest on an earlier scan.
-            self._ages.scan(newest_s, is_kept)
-            removed, failed = self._remove_due(message, newest_s, is_kept)
-
-        self._ages.count -= len(removed)
-        return GarbageCollected(tuple(removed), self._free(), len(failed), self._ages.count), failed
-
-    def _remove_due(
-        self, message: CollectGarbage, newest_s: float, is_kept: Callable[[str], bool]
-    ) -> tuple[list[ContainerId], list[str]]:
-        """Return the sandboxes that were removed, and the paths that could not be."""
-        due = self._ages.count_due(newest_s, MAX_DELETIONS)
-        removed: list[ContainerId] = []
-        failed: list[str] = []
-        try:
-            wanted_inodes = 0
-            if message.missing_inodes:
-                wanted_inodes = space_of(self._work_dir).free_inodes + message.missing_inodes
-
-            for _ in range(due):
-                if self._stop.is_set():
-                    break
-                path = self._ages.take_oldest(newest_s)
-                if path is None or is_kept(path.name):
-                    continue
-
-                if remove_tree(path, self._stop.is_set):
-                    removed.append(ContainerId(path.name))
-                else:
-                    failed.append(str(path))
-
-                if _is_urgent(message) and self._has_free(message.until_free_bytes, wanted_inodes):
-                    break
-                self._stop.wait(min(self._pause_s, MAX_PAUSES_S / due))
-        except OSError as error:
-            failed.append(f"{error.filename}: {error.strerror}")
-        return removed, failed
-
-    def _has_free(self, wanted_bytes: int, wanted_inodes: int) -> bool:
-        space = space_of(self._work_dir)
-        return space.free_bytes >= wanted_bytes and space.free_inodes >= wanted_inodes
-
-    def _collected(self, answer: GarbageCollected, failed: list[str]) -> None:
+    def _on_collected(self, answer: GarbageCollected) -> None:
         askers, self._askers = self._askers, []
-        for path in failed:
-            self._outlet.log("sandbox_not_removed", level="warning", path=path)
+        self._report(askers, answer)
+
+    def _report(self, askers: Sequence[Address], answer: Message) -> None:
+        while self._collector.errors:
+            self._outlet.log("sandbox_not_removed", level="warning", path=self._collector.errors.popleft())
         for asker in askers:
             self._outlet.send(asker, answer)
-
-    def _free(self) -> int:
-        try:
-            return self._free_permille(self._work_dir)
-        except OSError:
-            return 0

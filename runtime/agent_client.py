@@ -105,7 +105,7 @@ class SandboxClient:
         if answer is None:
             return await self.client.read_saved(of_leader)
         # A new agent at the same address knows neither the sandbox nor its owner.
-        if not isinstance(answer, FileData | FileList) or answer.error == REMOVED:
+        if not isinstance(answer, FileData | FileList) or answer.error.startswith(REMOVED):
             return await self._find_saved(of_leader) or answer
         return answer
 

@@ -18,9 +18,11 @@ from ...protocol.messages.containers import (
     ContainerUsage,
     FileData,
     FileList,
+    FindRemovals,
     ListFiles,
     MeasureContainers,
     ReadFile,
+    RemovalsFound,
     Usage,
     WriteFile,
 )
@@ -32,7 +34,7 @@ from ...protocol.senders import Sender
 from ..actor import Context, handles
 from .gpu_use import GpuUse
 from .launches import CONTAINERIZER
-from .workload import TaskRun, Workload
+from .workload import UNKNOWN, TaskRun, Workload
 
 SANDBOX = local("sandbox")
 MAX_WAITING = 1_000
@@ -69,7 +71,8 @@ class CompletedRow(msgspec.Struct, frozen=True, omit_defaults=True):
     state: str
 
 
-Request = ListFiles | ReadFile | WriteFile | Query
+SlowRequest = ListFiles | FindRemovals
+Request = SlowRequest | ReadFile | WriteFile | Query
 OnFile = Callable[[Context, FileData | FileList], None]
 OnUsage = Callable[[Context, Mapping[ContainerId, Usage]], None]
 
@@ -108,7 +111,9 @@ class _Pending(msgspec.Struct, frozen=True):
 class ClientRequests:
     """Pending requests, oldest first, and the latest usage measurement."""
 
-    def __init__(self, workload: Workload, gpu_use: GpuUse) -> None:
+    def __init__(self, workload: Workload, gpu_use: GpuUse, kept_ms: int) -> None:
+        self.kept_ms = kept_ms
+        """How long a sandbox stays after its task's end."""
         self._gpu_use = gpu_use
         self._load_rows: tuple[str, ...] = ()
         self._workload = workload
@@ -124,12 +129,12 @@ class ClientRequests:
         for name, waiting in list(self._waiting.items()):
             if ctx.now_us - waiting.since_us < DEADLINE_US:
                 break
-            if not isinstance(waiting.request, ListFiles):  # a slow listing still has its place in the port
+            if not isinstance(waiting.request, SlowRequest):  # a slow listing still has its place in the port
                 del self._waiting[name]
         alike = list(self._waiting.values())
         limit = MAX_WAITING
-        if isinstance(request, ListFiles):
-            alike = [pending for pending in alike if isinstance(pending.request, ListFiles)]
+        if isinstance(request, SlowRequest):
+            alike = [pending for pending in alike if isinstance(pending.request, SlowRequest)]
             limit = MAX_LISTINGS
         if self._workload.access.is_full_for(
             ctx.principal, len(alike), limit, (pending.principal for pending in alike)
@@ -160,6 +165,23 @@ class ClientRequests:
                 length_bytes = max(0, min(message.length_bytes, MAX_READ_BYTES))
                 message = replace(message, length_bytes=length_bytes, team_name=team)
             ctx.send(SANDBOX, replace(message, operation_id=name))
+
+    @handles(FindRemovals, sender=Sender.ANYBODY)
+    def on_find_removals(self, ctx: Context, sender: Address, message: FindRemovals) -> None:
+        """A job's owner is forgotten after the job's last sandbox, and must still learn what has happened. So without
+        a known owner, any user who has a container's id is told whether, when and why its sandbox was removed."""
+        is_unowned = _info_of(self._workload, message.framework_id) is UNKNOWN
+        is_allowed = is_unowned or may_see(self._workload, ctx.principal, message.framework_id, ContainerId(""))
+        if not is_allowed or ctx.principal.startswith(EXECUTOR_PRINCIPAL):
+            self._refuse(ctx, sender, message, "unauthorized", read_refusal_text(ctx.principal))
+        elif (name := self._add_pending(ctx, sender, message)) is not None:
+            ctx.send(SANDBOX, replace(message, operation_id=name))
+
+    @handles(RemovalsFound, sender=Sender.PORT)
+    def on_removals_found(self, ctx: Context, _sender: Address, message: RemovalsFound) -> None:
+        waiting = self._waiting.pop(message.operation_id, None)
+        if waiting is not None:
+            ctx.send(waiting.sender, RemovalsFound(waiting.request.operation_id, message.removals, self.kept_ms))
 
     def read_own(self, ctx: Context, request: ReadFile | ListFiles, then: OnFile) -> None:
         """Read a sandbox for a part of this agent, which must bound its open requests."""

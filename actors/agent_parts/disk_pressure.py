@@ -1,54 +1,85 @@
 """Disk pressure: while the disk of its work directory is full, the agent frees space and accepts no new tasks.
 
-It first removes old sandboxes, oldest first. If that is not enough, it terminates the container that exceeds its disk
-request the most and removes its sandbox, then the next one. Orders to the ports do not wait for the agent's pending
-writes, because those writes need the space that the orders free.
+The port `sandbox` decides what goes (protocol/retention.py). It is first asked without the sizes of the running tasks,
+which take long to measure. If that frees nothing, the tasks are measured, and the port is asked again. Orders to the
+ports do not wait for the agent's pending writes, because those writes need the space that the orders free.
+
+A launch can run out of space on a disk that does not count as full. Then the port is asked as well, and if it has made
+room, the task is reported as dropped, so that its job launches it again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable
 
-from ...protocol.ids import Address, ContainerId, local
+from msgspec.structs import replace
+
+from ...protocol.ids import Address, ContainerId, FrameworkId, local
 from ...protocol.messages.containers import (
-    CollectGarbage,
+    ContainerFailed,
     DiskSpace,
-    GarbageCollected,
     KillContainer,
     LookAtDisk,
+    MakeRoom,
     MeasureSandboxes,
+    RoomMade,
     SandboxSize,
     SandboxSizes,
 )
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..conditions import Conditions
+from ..settings import AgentSettings
 from .client_requests import SANDBOX
 from .launches import CONTAINERIZER
-from .workload import Executor, Workload
+from .workload import Executor, TaskRun, Workload
 
 DISK = local("disk")
 CONDITION = "disk-full"
 MEASURE_AGAIN_US = 10_000_000
-"""Delay before sandboxes are measured again, when no container was worth terminating."""
-MIN_FREED_SHARE = 10
-"""A container is terminated only if that frees at least 1/MIN_FREED_SHARE of the missing space."""
+"""Delay before the next attempt, when nothing was worth deleting or killing."""
+LAUNCH_ROOM = 4
+"""Failed launches free at most this many times `disk_low_bytes`. A larger download takes so long that the disk is seen
+to fill, and room is made while the download runs."""
+MAX_RELAUNCHES = 5
+MAX_RELAUNCHED_JOBS = 100
+"""A job's fetches get another chance so many times, which is counted for so many jobs. Some files never fit."""
 
 
 class DiskPressure:
-    """Tracks whether the disk is full, and the pending requests to free space."""
+    """Tracks whether the disk is full, and the pending requests to free space. `on_removed` is told of removed
+    sandboxes, and `report_failure` ends the task of a failed launch."""
 
-    def __init__(self, workload: Workload, conditions: Conditions) -> None:
+    def __init__(
+        self,
+        settings: AgentSettings,
+        workload: Workload,
+        conditions: Conditions,
+        on_removed: Callable[[Context, tuple[ContainerId, ...]], None],
+        report_failure: Callable[[Context, ContainerFailed], None],
+    ) -> None:
         #: The latest report. An empty `lacking` means that there is enough space.
         self.space = DiskSpace(0, 0)
+        self.unfetched: Callable[[], Iterable[ContainerId]] = tuple
+        """Set by the extension that knows which sandboxes hold the only copy of declared files."""
+        self.low_bytes = settings.disk_low_bytes
         self._workload = workload
         self._conditions = conditions
+        self._on_removed = on_removed
+        self._report_failure = report_failure
+        #: The order that the port has not answered yet.
+        self._order: MakeRoom | None = None
         #: The container that is being terminated to free space.
-        self._ending = ContainerId("")
-        self._collecting = self._measuring = False
-        #: Whether the last collection has found something to remove.
-        self._collected = True
+        self._ending: tuple[FrameworkId, ContainerId] | None = None
+        self._is_measuring = False
+        self._must_measure = False
+        self._sizes: dict[ContainerId, SandboxSize] = {}
         self._not_before_us = 0
+        self._freed_us = -1
+        self._launch_needs_room = False
+        #: The fetches that ran out of space. Their tasks' ends depend on whether room can be made.
+        self._failed_fetches: list[ContainerFailed] = []
+        self._relaunches: dict[FrameworkId, int] = {}
 
     @property
     def full(self) -> bool:
@@ -57,80 +88,135 @@ class DiskPressure:
     @handles(DiskSpace, sender=Sender.PORT)
     def on_space(self, ctx: Context, _sender: Address, message: DiskSpace) -> None:
         """Record the free space, and take the next step if the disk is full."""
-        changed = bool(message.lacking) != self.full
+        was_full = self.full
         self.space = message
-        if changed and message.lacking:
-            self._collecting = self._measuring = False
-            self._collected = True
+        if not self.full:
+            self._ending = None
+            self._conditions.clear(ctx, CONDITION)
+            return
+
+        if not was_full:
+            self._is_measuring = self._must_measure = False
             self._not_before_us = 0
             self._conditions.report(ctx, CONDITION, f"{message.text}; the agent makes room", blocks_launches=True)
-        elif not message.lacking:
-            self._conditions.clear(ctx, CONDITION)
-        if message.lacking:
-            self._make_room(ctx)
+        self._take_next_step(ctx)
 
-    def on_refused(self, ctx: Context, text: str) -> None:
-        """A launch ran out of space. Assume a full disk until it is measured: further launches would fail too."""
-        if not self.full:
-            self._conditions.report(ctx, CONDITION, text, blocks_launches=True)
-            ctx.send_at_once(DISK, LookAtDisk())
-
-    def _make_room(self, ctx: Context) -> None:
-        if self._ending in self._workload.containers or self._collecting or self._measuring:
+    def _take_next_step(self, ctx: Context) -> None:
+        is_killing = self._ending is not None and self._ending[1] in self._workload.containers
+        if is_killing or self._order is not None or self._is_measuring or ctx.now_us < self._not_before_us:
             return
-        if self._collected or self._ending:
-            self._ending = ContainerId("")
-            self._collecting = True
-            wanted_bytes = self.space.free_bytes + self.space.missing_bytes
-            in_use = self._workload.sandboxes_in_use()
-            ctx.send_at_once(SANDBOX, CollectGarbage(0, in_use, wanted_bytes, self.space.missing_inodes))
-        elif ctx.now_us >= self._not_before_us and self._workload.containers:
-            self._measuring = True
+
+        if self._must_measure:
+            self._is_measuring = True
             sandboxes = tuple((entry.framework_id, name) for name, entry in self._workload.containers.items())
             ctx.send_at_once(DISK, MeasureSandboxes(sandboxes))
+            return
 
-    def on_collected(self, message: GarbageCollected) -> None:
-        """Old sandboxes were removed. The next DiskSpace shows whether that was enough."""
-        if self._collecting:
-            self._collecting = False
-            self._collected = bool(message.removed)
+        order = self._order_for_full_disk()
+        if self._ending is not None and self._ending[1] not in self._workload.sandboxes_in_use():
+            order = replace(order, discard=(self._ending,))
+        self._ending = None
+        self._send(ctx, order)
+
+    def _order_for_full_disk(self) -> MakeRoom:
+        if self.space.lacking == "inodes":
+            return MakeRoom(self.space.free_inodes + self.space.missing_inodes, counts_inodes=True)
+        return MakeRoom(self.space.free_bytes + self.space.missing_bytes)
+
+    def _send(self, ctx: Context, order: MakeRoom) -> None:
+        self._order = replace(order, keep=self._workload.sandboxes_in_use(), unfetched=tuple(self.unfetched()))
+        ctx.send_at_once(SANDBOX, self._order)
 
     @handles(SandboxSizes, sender=Sender.PORT)
     def on_sizes(self, ctx: Context, _sender: Address, message: SandboxSizes) -> None:
-        """Terminate the container that has written the most, if the disk is still full."""
-        if not self._measuring:
+        """Ask the port again, now with the running tasks, if the disk is still full."""
+        was_measuring, self._is_measuring = self._is_measuring, False
+        if not was_measuring or not self.full or self._order is not None:
             return
-        self._measuring = False
-        if not self.full:
+
+        order = self._order_for_full_disk()
+        self._sizes = {size.container_id: size for size in message.sizes}
+        excesses = tuple(
+            (name, size.inodes if order.counts_inodes else size.used_bytes - self._requested_bytes(name))
+            for name, size in self._sizes.items()
+            if name in self._workload.containers
+        )
+        self._send(ctx, replace(order, excesses=excesses))
+
+    @handles(RoomMade, sender=Sender.PORT)
+    def on_room_made(self, ctx: Context, _sender: Address, message: RoomMade) -> None:
+        """The port has done what it could. The next DiskSpace shows whether that was enough."""
+        self._on_removed(ctx, message.removed)
+        order, self._order = self._order, None
+        if order is None:  # the agent has restarted since
             return
-        asked = {name: self._requested_bytes(name) for name in self._workload.containers}
-        sizes = [size for size in message.sizes if size.container_id in asked]
-        missing = self.space.missing_inodes or self.space.missing_bytes
-        found = biggest_writer(sizes, asked, self.space.lacking, missing)
-        if found is None:
+
+        if message.has_freed:
+            self._freed_us = ctx.now_us
+        if order.is_for_launch:
+            self._end_failed_fetches(ctx)
+            ctx.send_at_once(DISK, LookAtDisk())
+            return
+
+        self._must_measure = not (message.has_freed or message.removed or message.to_kill)
+        if self.full and message.to_kill in self._workload.containers and message.to_kill in self._sizes:
+            self._kill(ctx, self._sizes[message.to_kill])
+        elif self.full and self._must_measure and order.excesses is not None:
             self._not_before_us = ctx.now_us + MEASURE_AGAIN_US
             text = f"{self.space.text}; the tasks use little of this disk: free some space"
             self._conditions.report(ctx, CONDITION, text, blocks_launches=True)
-            return
-        self._ending = found.container_id
-        text = f"{self.space.text}, and nothing else here had written as much: {found.text}"
-        ctx.warn("biggest_writer_ended", container=found.container_id, text=text)
-        ctx.send_at_once(CONTAINERIZER, KillContainer(found.container_id, 0, "disk", text))
+
+        if self._launch_needs_room:
+            self._ask_for_launch(ctx)
+
+    def _kill(self, ctx: Context, writer: SandboxSize) -> None:
+        name = writer.container_id
+        self._ending = (self._workload.containers[name].framework_id, name)
+        text = f"{self.space.text}, and nothing else here had written as much: {writer.text}"
+        ctx.warn("biggest_writer_ended", container=name, text=text)
+        ctx.send_at_once(CONTAINERIZER, KillContainer(name, 0, "disk", text))
 
     def _requested_bytes(self, name: ContainerId) -> int:
         entry = self._workload.containers[name]
         resources = entry.total.now()[0] if isinstance(entry, Executor) else entry.task.resources
         return resources.disk_bytes()
 
+    # -- launches ---------------------------------------------------------------------------------------------------
 
-def biggest_writer(
-    sizes: Sequence[SandboxSize], requested_bytes: Mapping[ContainerId, int], what: str, missing: int
-) -> SandboxSize | None:
-    """Return the sandbox that exceeds its disk request the most, or that has the most files if `what` is `inodes`. None
-    if terminating its container would not help."""
+    def on_refused(self, ctx: Context, failure: ContainerFailed) -> None:
+        """A launch ran out of space. Assume a full disk until room is made: further launches would fail too. The
+        condition is reported before the task's end, which may trigger a relaunch."""
+        if not self.full:
+            self._conditions.report(ctx, CONDITION, failure.text, blocks_launches=True)
 
-    def excess(size: SandboxSize) -> int:
-        return size.inodes if what == "inodes" else size.used_bytes - requested_bytes.get(size.container_id, 0)
+        if failure.reason == "fetch-full":
+            self._failed_fetches.append(failure)
+        else:
+            self._report_failure(ctx, failure)
 
-    found = max(sizes, key=excess, default=None)
-    return found if found is not None and excess(found) > 0 and excess(found) * MIN_FREED_SHARE >= missing else None
+        self._launch_needs_room = True
+        if self._order is None:
+            self._ask_for_launch(ctx)
+
+    def _ask_for_launch(self, ctx: Context) -> None:
+        entries = (self._workload.containers.get(failure.container_id) for failure in self._failed_fetches)
+        # The other members of a group may use the sandbox.
+        alone = (entry for entry in entries if isinstance(entry, TaskRun) and not entry.group_container)
+        discard = tuple((run.framework_id, run.container_id) for run in alone)
+        self._send(ctx, MakeRoom(LAUNCH_ROOM * self.low_bytes, is_for_launch=True, discard=discard))
+
+    def _end_failed_fetches(self, ctx: Context) -> None:
+        self._launch_needs_room = False
+        failures, self._failed_fetches = self._failed_fetches, []
+        counts = dict(self._relaunches)
+        for failure in failures:
+            run = self._workload.containers.get(failure.container_id)
+            if isinstance(run, TaskRun) and self._freed_us >= run.stream.launched_us:
+                count = counts.get(run.framework_id, 0)
+                if count < MAX_RELAUNCHES:
+                    self._relaunches[run.framework_id] = count + 1
+                    failure = replace(failure, reason="full")
+            self._report_failure(ctx, failure)
+
+        while len(self._relaunches) > MAX_RELAUNCHED_JOBS:
+            del self._relaunches[next(iter(self._relaunches))]

@@ -30,7 +30,6 @@ from ...protocol.ids import (
     Role,
     TaskId,
     UpdateId,
-    id_number,
     node_of,
 )
 from ...protocol.messages.agents import MAX_SLOW_STARTS, ExecutorReport, SlowStart
@@ -137,18 +136,20 @@ class EndedTasks:
 
 
 OWNER_PREFIX = "owner/"
-MAX_OWNERS = 5_000
-"""Limit on remembered frameworks. Only operators can read the sandboxes of older ones."""
 UNKNOWN = FrameworkInfo("", principal=LOCAL)
 
 
 class SandboxOwners:
     """Framework -> its principal and roles, with one write per framework. An operator's framework needs no entry,
-    unless it has a team's role."""
+    unless it has a team's role. An entry lives as long as the framework's sandboxes, so the disk bounds them."""
 
-    def __init__(self, team_of: Callable[[str], str]) -> None:
-        self._home_of = team_of
+    def __init__(self) -> None:
         self._owners: dict[FrameworkId, FrameworkInfo] = {}
+        #: The frameworks that have had tasks since the last collection's answer. The next may not have seen those.
+        self._recent: set[FrameworkId] = set()
+
+    def frameworks(self) -> tuple[FrameworkId, ...]:
+        return tuple(self._owners)
 
     def of(self, framework_id: FrameworkId) -> FrameworkInfo:
         """The owner and roles of a framework's sandboxes; the owner is the agent itself if none is known."""
@@ -158,16 +159,19 @@ class SandboxOwners:
         """Persist the owner of a framework whose own record is deleted in this turn."""
         if not info.principal or (info.principal in TRUSTED and info.roles == UNKNOWN.roles):
             return
+        self._recent.add(framework_id)
         kept = FrameworkInfo("", roles=info.roles, principal=info.principal)
         if self._owners.get(framework_id) == kept:
             return
         self._owners[framework_id] = kept
         ctx.persist(OWNER_PREFIX + framework_id, AgentFrameworkRecord(framework_id, kept))
-        if len(self._owners) > MAX_OWNERS:
-            (at,) = evicted([self._home_of(owner.principal) for owner in self._owners.values()], 1)
-            oldest = list(self._owners)[at]
-            del self._owners[oldest]
-            ctx.persist(OWNER_PREFIX + oldest, None)
+
+    def forget(self, ctx: Context, vanished: Iterable[FrameworkId]) -> None:
+        """Delete the owners of the frameworks of which a collection has found nothing left."""
+        for framework_id in vanished:
+            if framework_id not in self._recent and self._owners.pop(framework_id, None) is not None:
+                ctx.persist(OWNER_PREFIX + framework_id, None)
+        self._recent.clear()
 
     def restore(self, records: Mapping[str, Record]) -> None:
         """Load the owners from an agent's records."""
@@ -176,7 +180,6 @@ class SandboxOwners:
             for key, record in records.items()
             if isinstance(record, AgentFrameworkRecord) and key.startswith(OWNER_PREFIX)
         ]
-        mine.sort(key=lambda record: id_number(record.framework_id))
         self._owners = {record.framework_id: record.info for record in mine}
 
 
@@ -437,7 +440,7 @@ class Workload:
         self.task_bytes = 0
         self.former_frameworks: dict[FrameworkId, FrameworkInfo] = {}
         self.access = Access()
-        self.owners = SandboxOwners(self.access.team_of)
+        self.owners = SandboxOwners()
         self.counters = Counters()
         #: Whether an ephemeral agent has got a notice.
         self.is_host_ending = False

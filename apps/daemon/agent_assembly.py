@@ -172,9 +172,7 @@ class AgentAssembly:
 
             self.http = AgentHttp(runtime, config, work_dir, keys, listen, self._executor_keys.valid)
         runtime.add_port("containerizer", KeyTrackingContainerizer(containers, self._executor_keys))
-        runtime.add_port(
-            "sandbox", FileSandbox(work_dir, containers.is_live, drop_caches=lambda: self.downloads.shrink(0))
-        )
+        runtime.add_port("sandbox", FileSandbox(work_dir, containers.is_live, (self.downloads.free,)))
         runtime.add_port("workdirs", self._workdirs)
         runtime.add_port("exec", sessions)
         has_keys = keys is not None and (config.http or not self._has_master)

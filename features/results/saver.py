@@ -69,6 +69,7 @@ class Saver:
         self._order: Vacate | None = None
         self._last_end_us = 0
         agent.unsaved_results = self._unsaved
+        agent.disk.unfetched = self._unsaved.keys
 
     # -- what there is to save ----------------------------------------------------------------------------------------
 

@@ -140,7 +140,7 @@ class Upload:
         """What nobody could read on the host is no loss, and its readers get the same error as there."""
         if error.endswith(ASK_LATER):
             self.problems[sandbox.container_id] = error
-        elif error != REMOVED and path != STEP_LOG:  # most tasks have no steps
+        elif not error.startswith(REMOVED) and path != STEP_LOG:  # most tasks have no steps
             yield from self._add(sandbox, path, 0, FileList(_UNSET, error=error))
 
     def _note_entry(self, path: str, entry: DirectoryEntry) -> None:

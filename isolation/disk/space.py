@@ -144,7 +144,8 @@ class DiskSpacePort:
         what, missing = lacking(now, self.low_bytes[listener], was)
         if self._refused and not what:
             what = "space"
-            missing = now.free_bytes // LOW_SHARE  # the space left under a quota is not reported
+            # The space left under a quota is not reported.
+            missing = min(now.free_bytes // LOW_SHARE, self.low_bytes[listener])
         self._lacking[listener] = what
         if what or was or self._asked:
             self._outlet.send(listener, _space_report(self._work_dir, now, what, missing))
@@ -204,7 +205,7 @@ def _size(container_id: ContainerId, usage: DiskUsage, download_bytes: int) -> S
 def _space_report(work_dir: Path, now: Space, what: Lacking, missing: int) -> DiskSpace:
     if what == "inodes":
         text = f"the disk of {work_dir} is full: {now.free_inodes} of {now.inodes} inodes are free"
-        return DiskSpace(now.free_bytes, 0, what, missing, text)
+        return DiskSpace(now.free_bytes, 0, what, missing, text, now.free_inodes)
     state = "is full" if what else "has room again"
     text = f"the disk of {work_dir} {state}: {shown_size(now.free_bytes)} of {shown_size(now.size_bytes)} are free"
     return DiskSpace(now.free_bytes, missing, what, 0, text)

@@ -124,6 +124,13 @@ class Downloads:
                     self.shrink(limit_bytes)
             return file
 
+    def free(self, missing_bytes: int) -> bool:
+        """Evict files of this size in all, or else every file. Returns whether any was cached."""
+        with self._changed:
+            cached_bytes = sum(size for _, size in self._entries.values())
+            self.shrink(max(0, cached_bytes - missing_bytes))
+        return cached_bytes > 0
+
     def shrink(self, limit_bytes: int) -> None:
         """Evict files above the limit, each time the least recently used one of the principal that has most. A file
         that is being copied stays readable."""

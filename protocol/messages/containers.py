@@ -323,10 +323,8 @@ class ReadFile(Message, frozen=True):
     """For the leader, which answers from the results that this agent has saved."""
 
 
-REMOVED = (
-    "its sandbox is not there any more: an agent removes those of ended tasks by and by, and at once on a full disk"
-)
-"""The error of a read in a sandbox that its agent has removed."""
+REMOVED = "its sandbox is not there any more"
+"""How the error of a read begins if the agent does not have the sandbox. The rest says when and why it went."""
 NOT_SAVED = "it is lost with its host; the masters have no copy"
 """The leader's error for what is not among the saved results."""
 ASK_LATER = "ask again later"
@@ -409,27 +407,77 @@ class FileList(Message, frozen=True):
     error: Text = ""
 
 
+class Removal(Value, frozen=True):
+    """When and why an agent has removed a sandbox."""
+
+    container_id: Id[ContainerId]
+    removed_s: int = 0
+    """Unix time; 0 if the agent has no record of the sandbox."""
+    is_for_room: bool = False
+    """Whether a full disk was the cause. Otherwise the sandbox's time was over."""
+
+
+class FindRemovals(Message, frozen=True):
+    """Asks an agent which of a job's sandboxes it no longer has. Answer: RemovalsFound."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+    containers: Few[Id[ContainerId]]
+
+
+class RemovalsFound(Message, frozen=True):
+    """The sandboxes that are gone. The others stay for `kept_ms` after their tasks' ends, unless the disk fills."""
+
+    operation_id: Id[OperationId]
+    removals: Few[Removal] = ()
+    kept_ms: int = 0
+
+
 class CollectGarbage(Message, frozen=True):
-    """Remove the sandboxes of ended containers older than `max_age_ms` at full free space, sooner as the disk fills
-    (Mesos: --gc_delay, --gc_disk_headroom). `keep` are never touched. Answer: GarbageCollected."""
+    """Remove the sandboxes whose containers ended at least `max_age_ms` ago (Mesos: --gc_delay). `keep` are never
+    touched. Answer: GarbageCollected."""
 
     max_age_ms: int
     keep: tuple[ContainerId, ...] = ()
-    until_free_bytes: int = 0
-    """If not 0, stop when this much is free, leaving the newest sandboxes."""
-    missing_inodes: int = 0
-    """If not 0, stop only when this many more inodes are free as well."""
+    frameworks: tuple[FrameworkId, ...] = ()
+    """Those whose owners the agent remembers."""
 
 
 class GarbageCollected(Message, frozen=True):
-    """Reports the removed sandboxes and the free share of the file system, in thousandths."""
+    """Reports the removed sandboxes."""
 
     removed: tuple[ContainerId, ...]
-    free_fraction_permille: int
     failed: int = 0
     """The number of sandboxes that could not be removed."""
     pending: int = 0
     """The number of sandboxes of ended containers that are left."""
+    vanished: tuple[FrameworkId, ...] = ()
+    """Those of the order's `frameworks` of which nothing is left to read."""
+
+
+class MakeRoom(Message, frozen=True):
+    """Free room on the disk by the rules of protocol/retention.py. `keep` are in use. Answer: RoomMade."""
+
+    wanted: int
+    """How much shall be free: bytes, or inodes with `counts_inodes`. For a launch, this is only an upper bound."""
+    counts_inodes: bool = False
+    is_for_launch: bool = False
+    keep: tuple[ContainerId, ...] = ()
+    unfetched: tuple[ContainerId, ...] = ()
+    """The sandboxes with the only copy of declared output files."""
+    discard: tuple[tuple[FrameworkId, ContainerId], ...] = ()
+    """Sandboxes that go in any case: their containers were killed for room, or did not start for lack of room."""
+    excesses: tuple[tuple[ContainerId, int], ...] | None = None
+    """How far each running container is above its disk request. None: spare running tasks and unfetched results."""
+
+
+class RoomMade(Message, frozen=True):
+    """Reports the removed sandboxes, or the container that the agent must kill."""
+
+    removed: tuple[ContainerId, ...] = ()
+    has_freed: bool = False
+    """Whether anything has gone besides the order's `discard`."""
+    to_kill: ContainerId = ContainerId("")
 
 
 class ReportCondition(Message, frozen=True):
@@ -454,6 +502,8 @@ class DiskSpace(Message, frozen=True):
     missing_inodes: int = 0
     text: str = ""
     """A human-readable description."""
+    free_inodes: int = 0
+    """Set if inodes are lacking."""
 
 
 class LookAtDisk(Message, frozen=True):

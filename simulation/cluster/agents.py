@@ -141,7 +141,7 @@ class SimAgent:
         self.host.when_power_lost = self._power_lost
         self.host.when_stuck = self._stuck
         self.host.add_port("containerizer", self._power_on, survives=True)
-        self.host.add_port("sandbox", lambda: FakeSandbox(self.survivors))
+        self.host.add_port("sandbox", lambda: FakeSandbox(self.survivors, self.space))
         self.host.add_port("disk", self._disk)
         self.host.when_disk_changed = self.survivors.when_written = lambda: look_at_disk(self.host)
         self.host.add_port("exec", lambda: FakeExec(self._signal))

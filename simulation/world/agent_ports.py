@@ -297,7 +297,8 @@ class FakeDisk:
             text = f"the disk {'is full' if self._lacking else 'has room again'}: {space.free_bytes} bytes are free"
             missing_bytes, missing_inodes = (0, missing) if self._lacking == "inodes" else (missing, 0)
             self._outlet.send(
-                self._listener, DiskSpace(space.free_bytes, missing_bytes, self._lacking, missing_inodes, text)
+                self._listener,
+                DiskSpace(space.free_bytes, missing_bytes, self._lacking, missing_inodes, text, space.free_inodes),
             )
         if self._lacking and not self._waits:
             self._waits = True

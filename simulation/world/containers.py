@@ -6,12 +6,13 @@ ports of the restarted agent, and they recover the containers, whether still run
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Protocol
 
 import msgspec
 
+from ...isolation.disk.fullness import Space
 from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES
 from ...isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, recovered_of
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal, local
@@ -27,6 +28,7 @@ from ...protocol.messages.containers import (
     FileData,
     FileList,
     FindDigest,
+    FindRemovals,
     ForgetContainer,
     GarbageCollected,
     ImageFacts,
@@ -34,18 +36,23 @@ from ...protocol.messages.containers import (
     KillContainer,
     LaunchContainer,
     ListFiles,
+    MakeRoom,
     MeasureContainers,
     ReadFile,
     RecoverContainers,
+    Removal,
+    RemovalsFound,
     ReportCondition,
+    RoomMade,
     UpdateContainer,
     Usage,
     WriteFile,
 )
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
-from ...protocol.sandbox_age import allowed_age_ms
+from ...protocol.retention import Action, decide_what_goes, wanted_room
 from ...protocol.validation.network import published_error
+from ...runtime.removal_text import removal_error
 
 SPAWN_US = 1_000
 """From a launch to ContainerStarted, and from a signal to the end."""
@@ -197,8 +204,8 @@ class Survivors:
         self.kept_from: dict[tuple[FrameworkId, ContainerId], int] = {}
         #: When each container ended, for the garbage collection.
         self.ended_us: dict[ContainerId, int] = {}
-        #: Share of the disk that is free, in thousandths.
-        self.free_permille = 1_000
+        #: When and why each sandbox was removed.
+        self.removals: dict[ContainerId, Removal] = {}
         #: Disk usage of large sandboxes.
         self.written_bytes: dict[ContainerId, int] = {}
         self.written_files: dict[ContainerId, int] = {}
@@ -557,9 +564,11 @@ class FakeContainerizer:
 
 
 class FakeSandbox:
-    """The `sandbox` port over the files that `Survivors` holds."""
+    """The `sandbox` port over the files that `Survivors` holds, on a disk with `space`. A simulated host has no
+    caches."""
 
-    def __init__(self, survivors: Survivors) -> None:
+    def __init__(self, survivors: Survivors, space: Callable[[], Space] = lambda: Space(0, 0)) -> None:
+        self._space = space
         self._survivors = survivors
 
     def start(self, outlet: Outlet) -> None:
@@ -572,6 +581,11 @@ class FakeSandbox:
             self._outlet.send(sender, self._list(message))
         elif isinstance(message, CollectGarbage) and principal == LOCAL:
             self._outlet.send(sender, self._collect(message))
+        elif isinstance(message, MakeRoom) and principal == LOCAL:
+            self._outlet.send(sender, self._make_room(message))
+        elif isinstance(message, FindRemovals) and principal == LOCAL:
+            removals = filter(None, map(self._survivors.removals.get, message.containers))
+            self._outlet.send(sender, RemovalsFound(message.operation_id, tuple(removals)))
         else:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
 
@@ -579,6 +593,9 @@ class FakeSandbox:
         """Do nothing: there are no resources to release."""
 
     def _read(self, message: ReadFile) -> FileData:
+        if removal := self._survivors.removals.get(message.container_id):
+            return FileData(message.operation_id, message.offset_bytes, 0, error=removal_error(removal))
+
         files = self._survivors.files.get((message.framework_id, message.container_id), {})
         content = files.get(message.path)
         if content is None:
@@ -594,6 +611,9 @@ class FakeSandbox:
 
     def _list(self, message: ListFiles) -> FileList:
         """A simulated sandbox has no subdirectories, and fits in one page."""
+        if removal := self._survivors.removals.get(message.container_id):
+            return FileList(message.operation_id, error=removal_error(removal))
+
         files = self._survivors.files.get((message.framework_id, message.container_id), {})
         if message.path and message.path not in files:
             return FileList(
@@ -603,21 +623,59 @@ class FakeSandbox:
         entries = tuple(DirectoryEntry(name, 0o100644, 1, len(files[name]), 0, "root", "root") for name in names)
         return FileList(message.operation_id, entries, is_directory=not message.path)
 
-    def _collect(self, message: CollectGarbage) -> GarbageCollected:
-        removed = []
-        for container_id in self._expired(message):
-            removed.append(container_id)
-            del self._survivors.ended_us[container_id]
-            self._survivors.written_bytes.pop(container_id, None)
-            self._survivors.written_files.pop(container_id, None)
+    def _collect(self, order: CollectGarbage) -> GarbageCollected:
+        removed = self._expired(order)
+        self._remove(removed, is_for_room=False)
 
-        gone = set(removed)
-        for key in [key for key in self._survivors.files if key[1] in gone]:
-            del self._survivors.files[key]
-            self._survivors.kept_from.pop(key, None)
-        return GarbageCollected(tuple(removed), self._survivors.free_permille, 0, len(self._survivors.ended_us))
+        present = {framework_id for framework_id, _ in self._survivors.files}
+        vanished = tuple(framework_id for framework_id in order.frameworks if framework_id not in present)
+        return GarbageCollected(tuple(removed), 0, len(self._survivors.ended_us), vanished)
 
-    def _expired(self, message: CollectGarbage) -> list[ContainerId]:
-        age_us = allowed_age_ms(message.max_age_ms, self._survivors.free_permille) * 1_000
-        oldest_us = self._outlet.now_us() - age_us
-        return [name for name, at in self._survivors.ended_us.items() if at < oldest_us and name not in message.keep]
+    def _expired(self, order: CollectGarbage) -> list[ContainerId]:
+        newest_us = self._true_us() - order.max_age_ms * 1_000
+        return [name for name in self._ended(order.keep) if self._survivors.ended_us[name] < newest_us]
+
+    def _make_room(self, order: MakeRoom) -> RoomMade:
+        survivors = self._survivors
+        discarded = [name for _, name in order.discard if name in survivors.ended_us]
+        self._remove(discarded, is_for_room=True)
+
+        def size_of(name: ContainerId) -> int:
+            if order.counts_inodes:
+                return 1 + survivors.written_files.get(name, 0)
+            return survivors.written_bytes.get(name, 0)
+
+        free = self._space().free_inodes if order.counts_inodes else self._space().free_bytes
+        missing = wanted_room(order, free) - free
+        decision = decide_what_goes(order, missing, has_caches=False, ended=self._ended(order.keep), size_of=size_of)
+        if decision.action is Action.KILL_TASK:
+            return RoomMade(tuple(discarded), to_kill=decision.containers[0])
+
+        self._remove(decision.containers, is_for_room=True)
+        return RoomMade((*discarded, *decision.containers), has_freed=bool(decision.containers))
+
+    def _ended(self, keep: Iterable[ContainerId]) -> list[ContainerId]:
+        """Return the sandboxes that are not in use, oldest first."""
+        ended_us = self._survivors.ended_us
+        for _, name in self._survivors.files:
+            if name not in ended_us and name not in self._survivors.containers:  # a power cut has ended it
+                ended_us[name] = self._true_us()
+
+        kept = set(keep)
+        return sorted((name for name in ended_us if name not in kept), key=ended_us.__getitem__)
+
+    def _remove(self, names: Sequence[ContainerId], is_for_room: bool) -> None:
+        survivors = self._survivors
+        for name in names:
+            del survivors.ended_us[name]
+            survivors.written_bytes.pop(name, None)
+            survivors.written_files.pop(name, None)
+            survivors.removals[name] = Removal(name, max(1, self._outlet.now_us() // 1_000_000), is_for_room)
+
+        gone = set(names)
+        for key in [key for key in survivors.files if key[1] in gone]:
+            del survivors.files[key]
+            survivors.kept_from.pop(key, None)
+
+    def _true_us(self) -> int:
+        return (self._survivors.true_us or self._outlet.now_us)()

@@ -55,6 +55,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
     RecoveredContainer,
     ReportCondition,
+    RoomMade,
     UpdateContainer,
     Usage,
     WriteFile,
@@ -523,6 +524,8 @@ def test_a_command_that_never_ran_has_failed(bench: Bench, reason: str, told: st
     container = launch(bench, command("t"))
 
     messages = bench.port(ContainerFailed(container, reason, "no such file"))
+    if reason == "fetch-full":
+        messages = bench.port(RoomMade())
 
     assert updates(messages) == [("t", "FAILED", told)]
     assert ForgetContainer(container) in messages

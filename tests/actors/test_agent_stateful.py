@@ -475,7 +475,7 @@ class Cluster(RuleBasedStateMachine):
         assert self.remembers_ends_only()
         assert self.containers == {}
         sandboxes = tuple({task.container_id for task in self.agent.workload.ended})
-        self.handle(PORT, GarbageCollected(sandboxes, 1_000), None)
+        self.handle(PORT, GarbageCollected(sandboxes), None)
         assert list(self.disk) == ["identity"]
         for task_id in self.accepted:
             assert len(self.ends[task_id]) == 1, task_id

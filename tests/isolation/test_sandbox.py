@@ -11,17 +11,19 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.isolation import empty_sandboxes, sandbox_ages
+from mesos_actor.isolation import empty_sandboxes
 from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.isolation.inside import remove_tree
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
-from mesos_actor.isolation.sandbox import MAX_READ_BYTES, FileSandbox, free_permille_of
+from mesos_actor.isolation.retention import ages, collector, tombstones
+from mesos_actor.isolation.sandbox import MAX_READ_BYTES, FileSandbox
 from mesos_actor.isolation.sandbox_browser import inspect_path
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, OperationId, Principal
@@ -30,12 +32,18 @@ from mesos_actor.protocol.messages.containers import (
     REMOVED,
     CollectGarbage,
     FileData,
+    FileList,
+    FindRemovals,
     GarbageCollected,
     ListFiles,
+    MakeRoom,
     ReadFile,
+    Removal,
+    RemovalsFound,
+    RoomMade,
 )
 from mesos_actor.protocol.messages.http import InspectPath
-from mesos_actor.protocol.sandbox_age import allowed_age_ms
+from mesos_actor.runtime.removal_text import removal_error
 from tests.patience import PATIENCE_S
 
 # Listing and reading a sandbox never leaves it, and never blocks.
@@ -75,19 +83,19 @@ class Files:
 
     def __init__(self, work_dir: Path) -> None:
         self.live: set[ContainerId] = set()
-        self.free_permille = 1_000
+        self.caches: list[collector.ShrinkCache] = []
         self.answers: list[Message] = []
         self.work_dir = work_dir
         self.loop = asyncio.new_event_loop()
-        self.port = FileSandbox(work_dir, self.live.__contains__, deletions_per_s=10_000, free_permille=self._free)
+        self.start()
+
+    def start(self) -> None:
+        self.port = FileSandbox(self.work_dir, self.live.__contains__, self.caches)
 
         async def start() -> None:
             self.port.start(self)  # type: ignore[arg-type]
 
         self.loop.run_until_complete(start())
-
-    def _free(self, _: Path) -> int:
-        return self.free_permille
 
     def send(self, to: Address, message: Message, cause: str = "") -> None:
         self.answers.append(message)
@@ -114,19 +122,20 @@ class Files:
 
         return self.loop.run_until_complete(asyncio.wait_for(until_told(), PATIENCE_S))
 
-    def carry_out(self, order: CollectGarbage) -> set[str]:
+    def carry_out(self, order: CollectGarbage | MakeRoom) -> set[str]:
         answer = self.ask(order)
-        assert isinstance(answer, GarbageCollected)
-        assert answer.free_fraction_permille == self.free_permille
+        assert isinstance(answer, GarbageCollected | RoomMade)
         return set(answer.removed)
 
     def make(self, container: ContainerId, age_s: float = 0) -> Path:
+        """Make a sandbox that was last written `age_s` ago. Unless its container is live, that ended then too."""
         sandbox = Path(sandbox_of(self.work_dir, FRAMEWORK, container))
         sandbox.mkdir(parents=True)
         then = time.time() - age_s
         (sandbox / "stdout").write_text("0123456789")
         for path in (sandbox / "stdout", sandbox):
             os.utime(path, (then, then))
+        list(ages.SandboxAges(self.work_dir, pytest.fail).scan(then, 0, self.live.__contains__))
         return sandbox
 
 
@@ -182,7 +191,7 @@ def test_a_sandbox_that_was_removed_is_told_apart_from_a_file_that_never_was(fil
     assert "No such file" in files.read("other").error
     shutil.rmtree(sandbox)
 
-    assert files.read("stdout").error == REMOVED
+    assert files.read("stdout").error == removal_error(Removal(A))
 
 
 def test_only_the_agent_may_have_sandboxes_removed(files: Files) -> None:
@@ -254,8 +263,9 @@ def test_deletions_are_paced_but_a_backlog_takes_no_longer(
     files: Files, monkeypatch: pytest.MonkeyPatch, count: int, paused_s: float
 ) -> None:
     pauses: list[float] = []
-    monkeypatch.setattr("mesos_actor.isolation.sandbox.MAX_PAUSES_S", 0.001)
-    monkeypatch.setattr(files.port._stop, "wait", pauses.append)
+    monkeypatch.setattr(collector, "MAX_PAUSES_S", 0.001)
+    monkeypatch.setattr(collector, "DELETIONS_PER_S", 10_000)
+    monkeypatch.setattr(files.port._collector.hurry, "wait", pauses.append)
     for number in range(count):
         files.make(ContainerId(f"old.{number:012}"), age_s=100)
 
@@ -263,15 +273,48 @@ def test_deletions_are_paced_but_a_backlog_takes_no_longer(
     assert sum(pauses) == pytest.approx(paused_s)
 
 
-@pytest.mark.parametrize("free_permille", [101, 100, 1])
-def test_a_filling_disk_makes_sandboxes_go_sooner_but_keeps_recent_results(files: Files, free_permille: int) -> None:
-    files.make(A, age_s=600)
-    files.make(B, age_s=60)
-    files.free_permille = free_permille
+@pytest.mark.parametrize("end", ["seen", "while the agent was down", "stamp lost"])
+def test_age_counts_from_the_end_and_not_from_the_last_write(files: Files, end: str) -> None:
+    files.live.add(A)
+    files.make(A, age_s=1_000_000)
+    if end != "while the agent was down":  # which is also how the sandboxes of an older release are found
+        assert not files.collect(3_600_000)
+    files.live.clear()
+    if end == "stamp lost":
+        files.collect(3_600_000)
+        (files.work_dir / "sandbox-ends" / FRAMEWORK).write_bytes(b"")
 
-    assert files.collect(3_600_000) == {A}
-    files.live.add(B)
-    assert not files.collect(0)
+    now_s = time.time()
+    removed = []
+    for later_s in (0, 3_599, 3_601):
+        files.port.close()
+        files.start()
+        with mock.patch("time.time", return_value=now_s + later_s):
+            removed.append(files.collect(3_600_000))
+
+    assert removed == [set(), set(), {A}]
+
+
+@pytest.mark.parametrize(
+    ("order", "why"),
+    [(CollectGarbage(0, (B,)), "(gc_delay) was over"), (MakeRoom(0, discard=((FRAMEWORK, A),)), "disk was full")],
+)
+def test_readers_learn_when_and_why_a_sandbox_went(files: Files, order: CollectGarbage | MakeRoom, why: str) -> None:
+    files.make(A)
+    files.make(B)
+    with mock.patch("time.time", return_value=4_102_444_800):
+        files.carry_out(order)
+    files.port.close()
+    files.start()
+
+    error = files.read("stdout").error
+    found = files.ask(FindRemovals(OperationId("f"), FRAMEWORK, (A, B)))
+
+    assert "2100-01-01 00:00:00 UTC" in error
+    assert why in error
+    assert files.ask(ListFiles(OperationId("l"), FRAMEWORK, A)) == FileList(OperationId("l"), error=error)
+    assert isinstance(found, RemovalsFound)
+    assert [removal_error(removal) for removal in found.removals] == [error]
 
 
 @pytest.mark.parametrize("streams", [("stdout", "stderr"), ("stderr",), ()])
@@ -294,7 +337,7 @@ def test_no_reader_can_tell_that_an_empty_sandbox_has_gone(files: Files, streams
 
     assert not sandbox.exists()
     assert list(read_all()) == before
-    assert files.read("stdout", container=B).error == REMOVED
+    assert files.read("stdout", container=B).error.startswith(REMOVED)
 
 
 @pytest.mark.parametrize("left", ["nothing", "file", "link", "many"])
@@ -319,45 +362,46 @@ def test_mount_points_in_its_tmp_do_not_keep_a_sandbox(files: Files, left: str) 
 
 
 def test_the_oldest_tombstones_make_room(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(empty_sandboxes, "BUCKETS", 1)
-    monkeypatch.setattr(empty_sandboxes, "MAX_BUCKET_BYTES", 64)
+    monkeypatch.setattr(tombstones, "BUCKETS", 1)
+    monkeypatch.setattr(tombstones, "MAX_BUCKET_BYTES", 64)
     for name in "abcde":
         sandbox = files.make(ContainerId(name))
         (sandbox / "stdout").write_text("")
         empty_sandboxes.remove_if_empty(str(sandbox))
 
-    assert [files.read("stdout", container=name).error for name in "abcde"] == [REMOVED, REMOVED, "", "", ""]
+    assert [files.read("stdout", container=name).error for name in "abcde"] == [removal_error(Removal(A))] * 2 + [
+        ""
+    ] * 3
 
 
-@pytest.mark.parametrize(
-    ("space", "permille"), [(Space(100, 90, 100, 20), 200), (Space(100, 30, 100, 90), 300), (Space(100, 90, 0, 0), 900)]
-)
-def test_the_scarcer_of_bytes_and_inodes_counts(monkeypatch: pytest.MonkeyPatch, space: Space, permille: int) -> None:
-    monkeypatch.setattr("mesos_actor.isolation.sandbox.space_of", lambda _: space)
-
-    assert free_permille_of(Path()) == permille
-
-
-@pytest.mark.parametrize("order", [CollectGarbage(0, (), 106), CollectGarbage(0, (), 100, missing_inodes=6)])
-def test_one_collection_frees_what_is_missing(
-    files: Files, monkeypatch: pytest.MonkeyPatch, order: CollectGarbage
+@pytest.mark.parametrize("counts_inodes", [False, True])
+@pytest.mark.parametrize(("cached", "removed"), [(0, {"50", "40", "30"}), (2, {"50"}), (3, set())])
+def test_one_order_frees_what_is_missing_and_begins_with_the_caches(
+    files: Files, monkeypatch: pytest.MonkeyPatch, counts_inodes: bool, cached: int, removed: set[str]
 ) -> None:
     sandboxes = [files.make(ContainerId(str(age_s)), age_s) for age_s in (10, 20, 30, 40, 50)]
+    each = 2 if counts_inodes else sum(512 * path.stat().st_blocks for path in (sandboxes[0], sandboxes[0] / "stdout"))
+    dropped: list[int] = []
+
+    def shrink(_missing_bytes: int) -> bool:
+        dropped.append(cached)
+        return bool(cached)
 
     def space_of(_: Path) -> Space:
-        free = 110 - 2 * sum(sandbox.exists() for sandbox in sandboxes)
-        return Space(1_000, free, 1_000, free)
+        free = each * (sum(dropped) + sum(not sandbox.exists() for sandbox in sandboxes))
+        return Space(1 << 30, free, 1_000, free)
 
-    monkeypatch.setattr("mesos_actor.isolation.sandbox.space_of", space_of)
+    files.caches.append(shrink)
+    monkeypatch.setattr(collector, "space_of", space_of)
 
-    assert files.carry_out(order) == {"50", "40", "30"}
+    assert files.carry_out(MakeRoom(3 * each, counts_inodes)) == removed
 
 
 @pytest.fixture
 def crowded(files: Files, monkeypatch: pytest.MonkeyPatch) -> Files:
     """More sandboxes than a scan remembers, named by their ages of 1 to 20 hours."""
-    monkeypatch.setattr(sandbox_ages, "SCANNED_PER_COLLECTION", 1)
-    monkeypatch.setattr(sandbox_ages, "MAX_REMEMBERED", 4)
+    monkeypatch.setattr(ages, "SCANNED_PER_COLLECTION", 1)
+    monkeypatch.setattr(ages, "MAX_REMEMBERED", 4)
     for hours in range(1, 21):
         files.make(ContainerId(str(hours)), hours * 3_600)
     assert not files.collect(10**9)
@@ -365,31 +409,26 @@ def crowded(files: Files, monkeypatch: pytest.MonkeyPatch) -> Files:
 
 
 def test_sandboxes_that_are_not_due_are_seldom_examined(crowded: Files, monkeypatch: pytest.MonkeyPatch) -> None:
-    examined = []
-
-    def last_change_s(sandbox: str) -> float:
-        examined.append(sandbox)
-        return time.time()
-
-    monkeypatch.setattr(sandbox_ages, "_last_change_s", last_change_s)
+    read_stamps = mock.Mock(wraps=ages._read_stamps)
+    monkeypatch.setattr(ages, "_read_stamps", read_stamps)
     for _ in range(20):
-        assert crowded.ask(CollectGarbage(10**9)) == GarbageCollected((), 1_000, pending=20)
+        assert crowded.ask(CollectGarbage(10**9)) == GarbageCollected((), pending=20)
 
-    assert len(examined) == 20
+    assert read_stamps.call_count == 1
 
 
 def test_what_falls_due_between_scans_goes_unless_it_is_used_again(crowded: Files) -> None:
-    os.utime(sandbox_of(crowded.work_dir, FRAMEWORK, ContainerId("20")))
-    crowded.live.add(ContainerId("19"))
+    crowded.live.update((ContainerId("19"), ContainerId("20")))
 
     assert [crowded.collect(14 * 3_600_000 + 1_800_000) for _ in range(3)] == [{"18", "17"}, {"16", "15"}, set()]
 
 
-def test_a_full_disk_does_not_rely_on_an_earlier_scan(crowded: Files) -> None:
+def test_a_full_disk_does_not_rely_on_an_earlier_scan(crowded: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(collector, "space_of", lambda _: Space(1_000, 0))
     for hours in range(17, 21):
         shutil.rmtree(sandbox_of(crowded.work_dir, FRAMEWORK, ContainerId(str(hours))))
 
-    assert crowded.carry_out(CollectGarbage(0, (), until_free_bytes=1)) == {"16"}
+    assert crowded.carry_out(MakeRoom(1)) == {"16"}
 
 
 def test_links_are_removed_not_followed(files: Files, tmp_path: Path) -> None:
@@ -428,18 +467,12 @@ def test_closed_directories_are_removed(tmp_path: Path) -> None:
 
 def test_empty_framework_directory_goes_at_the_next_collection(files: Files) -> None:
     sandbox = files.make(A, age_s=100)
-    files.collect(50_000)
+    order = CollectGarbage(50_000, frameworks=(FRAMEWORK,))
+    assert files.ask(order) == GarbageCollected((A,))
     os.utime(sandbox.parent, (0, 0))
-    files.collect(50_000)
 
+    assert files.ask(order) == GarbageCollected((), vanished=(FRAMEWORK,))
     assert not sandbox.parent.exists()
-
-
-@given(max_age_ms=st.integers(0, 10**12), free=st.integers(0, 1000))
-def test_age_shrinks_with_the_free_space(max_age_ms: int, free: int) -> None:
-    assert allowed_age_ms(max_age_ms, 1_000) == max_age_ms
-    assert allowed_age_ms(max_age_ms, min(free, 100)) == max_age_ms // 7
-    assert allowed_age_ms(max_age_ms, free) <= allowed_age_ms(max_age_ms, min(1_000, free + 1))
 
 
 @given(st.text(max_size=400))

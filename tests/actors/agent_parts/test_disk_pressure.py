@@ -2,30 +2,33 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
+from mesos_actor import Resources
 from mesos_actor.actors.actor import SendAtOnce
-from mesos_actor.actors.agent_parts.disk_pressure import MEASURE_AGAIN_US, biggest_writer
+from mesos_actor.actors.agent_parts.disk_pressure import MAX_RELAUNCHES, MEASURE_AGAIN_US
 from mesos_actor.protocol.ids import AgentId, ContainerId
 from mesos_actor.protocol.messages.agents import Pong
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import (
-    CollectGarbage,
     ContainerExited,
     ContainerFailed,
     DiskSpace,
-    GarbageCollected,
     KillContainer,
     LookAtDisk,
+    MakeRoom,
     MeasureSandboxes,
+    RoomMade,
     SandboxSize,
     SandboxSizes,
 )
 from mesos_actor.protocol.messages.scheduler import Update
-from tests.actors.agent_bench import FULL, M1, Bench, bench, command, launch, only, updates
+from mesos_actor.protocol.retention import decide_what_goes
+from tests.actors.agent_bench import FULL, M1, Bench, acknowledge_all, bench, command, launch, only, updates
 
 __all__ = ["bench"]
 
 MIB, GIB = 1 << 20, 1 << 30
-A, B = ContainerId("a"), ContainerId("b")
 ROOM = DiskSpace(2_000, 0)
 
 
@@ -37,7 +40,12 @@ def measured(bench: Bench, **used_bytes: int) -> list[Message]:
     """Let the disk be full of these, after no old sandbox was found."""
     names = {run.task.task_id: name for name, run in bench.agent.workload.containers.items()}  # type: ignore[union-attr]
     sizes = (SandboxSize(names[task], size, 1, f"{size} bytes in x/y") for task, size in used_bytes.items())
-    return bench.port(SandboxSizes(tuple(sizes)))
+    messages = bench.port(SandboxSizes(tuple(sizes)))
+    if not messages:
+        return []
+
+    decision = decide_what_goes(only(MakeRoom, messages), FULL.missing_bytes, False, (), len)
+    return bench.port(RoomMade(to_kill=next(iter(decision.containers), ContainerId(""))))
 
 
 def test_a_full_disk_removes_old_sandboxes_first_and_accepts_no_tasks(bench: Bench) -> None:
@@ -47,16 +55,16 @@ def test_a_full_disk_removes_old_sandboxes_first_and_accepts_no_tasks(bench: Ben
     messages = bench.port(FULL)
     (condition,) = only(Pong, messages).conditions
     assert (condition.kind, condition.blocks_launches, "/w is full" in condition.text) == ("disk-full", True, True)
-    assert only(CollectGarbage, messages) == CollectGarbage(0, (name,), until_free_bytes=2_000)
+    assert only(MakeRoom, messages) == MakeRoom(2_000, keep=(name,))
     assert [type(effect.message) for effect in bench.ctx.effects if isinstance(effect, SendAtOnce)] == [
         Pong,
-        CollectGarbage,
+        MakeRoom,
     ]
     assert bench.port(FULL) == []  # that takes its time
 
-    bench.port(GarbageCollected((ContainerId("old"),), 1))
-    assert kinds(bench.port(FULL)) == [CollectGarbage]
-    bench.port(GarbageCollected((), 1))
+    bench.port(RoomMade((ContainerId("old"),), has_freed=True))
+    assert kinds(bench.port(FULL)) == [MakeRoom]
+    bench.port(RoomMade())
     assert bench.port(ROOM) == [Pong(AgentId("c-S1"), bench.agent.workload.serving())]
 
 
@@ -64,7 +72,7 @@ def test_a_disk_that_stays_full_ends_the_biggest_writer_and_removes_its_sandbox(
     launch(bench, command("a"))
     launch(bench, command("b"))
     bench.port(FULL)
-    bench.port(GarbageCollected((), 1))
+    bench.port(RoomMade())
     assert len(only(MeasureSandboxes, bench.port(FULL)).containers) == 2
     assert bench.port(FULL) == []
 
@@ -76,13 +84,13 @@ def test_a_disk_that_stays_full_ends_the_biggest_writer_and_removes_its_sandbox(
 
     told = bench.port(ContainerExited(kill.container_id, signal=9, text=kill.text, limitation="disk"))
     assert updates(told) == [("b", "FAILED", "CONTAINER_LIMITATION_DISK")]
-    assert kinds(bench.port(FULL)) == [CollectGarbage]
+    assert [name for _, name in only(MakeRoom, bench.port(FULL)).discard] == [kill.container_id]
 
 
 def test_no_task_is_ended_for_data_that_other_programs_wrote(bench: Bench) -> None:
     launch(bench, command("a"))
     bench.port(FULL)
-    bench.port(GarbageCollected((), 1))
+    bench.port(RoomMade())
     bench.port(FULL)
 
     (condition,) = only(Pong, measured(bench, a=10)).conditions
@@ -99,12 +107,27 @@ def test_a_launch_without_room_is_for_another_agent_and_no_more_come(bench: Benc
     messages = bench.port(ContainerFailed(name, "full", "cannot make the sandbox: No space left on device"))
 
     assert updates(messages) == [("a", "DROPPED", "STORAGE_FULL")]
-    assert [kind for kind in kinds(messages) if kind in (Pong, LookAtDisk, Update)] == [Pong, LookAtDisk, Update]
+    assert [kind for kind in kinds(messages) if kind in (Pong, Update, MakeRoom)] == [Pong, Update, MakeRoom]
     assert only(Pong, messages).conditions[0].blocks_launches
+    assert kinds(bench.port(RoomMade())) == [LookAtDisk]
     assert only(Pong, bench.port(ROOM)).conditions == ()
     (name,) = launched(bench, "b")
     messages = bench.port(ContainerFailed(name, "fetch-full", "what it fetches is too long"))
-    assert updates(messages) == [("b", "FAILED", "STORAGE_FULL")]
+    assert [discarded for _, discarded in only(MakeRoom, messages).discard] == [name]
+    assert updates(bench.port(RoomMade((name,)))) == [("b", "FAILED", "STORAGE_FULL")]
+
+
+def test_a_fetch_for_which_room_was_made_is_launched_again_but_not_for_ever(bench: Bench) -> None:
+    states = []
+    for attempt in range(MAX_RELAUNCHES + 1):
+        (name,) = launched(bench, f"a{attempt}")
+        bench.port(ContainerFailed(name, "fetch-full", "No space left on device"))
+        told = bench.port(RoomMade(has_freed=True))
+        states += [state for _, state, _ in updates(told)]
+        acknowledge_all(bench, told)
+        bench.port(ROOM)
+
+    assert states == ["DROPPED"] * MAX_RELAUNCHES + ["FAILED"]
 
 
 def launched(bench: Bench, task_id: str) -> list[ContainerId]:
@@ -118,24 +141,18 @@ def test_others_cannot_say_that_the_disk_is_full(bench: Bench) -> None:
     assert not bench.agent.disk.full
 
 
-def test_the_task_that_exceeds_its_disk_request_most_is_ended() -> None:
-    sizes = (SandboxSize(A, 10 * GIB, 5), SandboxSize(B, 3 * GIB, 900))
+def test_only_what_exceeds_its_disk_request_counts_against_a_task(bench: Bench) -> None:
+    name = launch(bench, replace(command("a"), resources=Resources.parse("cpus:0.1;mem:32;disk:3")))
+    bench.port(FULL)
+    bench.port(RoomMade())
+    bench.port(FULL)
 
-    assert biggest_writer(sizes, {A: 0, B: 0}, "space", GIB) == sizes[0]
-    assert biggest_writer(sizes, {A: 9 * GIB, B: 0}, "space", GIB) == sizes[1]
-    assert biggest_writer(sizes, {A: 20 * GIB, B: 4 * GIB}, "space", GIB) is None  # both keep to their word
-    assert biggest_writer(sizes, {}, "inodes", 1_000) == sizes[1]
+    order = only(MakeRoom, bench.port(SandboxSizes((SandboxSize(name, 5 * MIB, 1),))))
 
-
-def test_no_task_is_ended_if_that_would_not_free_the_disk() -> None:
-    sizes = (SandboxSize(A, 99 * MIB, 5),)
-
-    assert biggest_writer(sizes, {}, "space", 1_000 * MIB) is None
-    assert biggest_writer(sizes, {}, "space", 990 * MIB) == sizes[0]
-    assert biggest_writer((), {}, "space", 0) is None
+    assert order.excesses == ((name, 2 * MIB),)
 
 
 def test_all_missing_inodes_are_asked_for_at_once(bench: Bench) -> None:
-    messages = bench.port(DiskSpace(GIB, 0, "inodes", 1_000, "full"))
+    messages = bench.port(DiskSpace(GIB, 0, "inodes", 1_000, "full", free_inodes=5))
 
-    assert only(CollectGarbage, messages).missing_inodes == 1_000
+    assert only(MakeRoom, messages) == MakeRoom(1_005, counts_inodes=True)

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.protocol.messages.containers import (
-    CollectGarbage,
     ContainerExited,
     LaunchContainer,
+    MakeRoom,
 )
 from mesos_actor.protocol.messages.values import Command, GroupVolume, Offer
 from mesos_actor.protocol.resources.bundle import Resources
@@ -55,4 +55,4 @@ def test_an_ended_tasks_sandbox_is_kept_while_its_group_uses_its_volumes(
     first, _ = (one for one in told if isinstance(one, LaunchContainer))
     bench.port(ContainerExited(first.container_id, exit_status=0))
 
-    assert (first.container_id in only(CollectGarbage, bench.port(FULL)).keep) == bool(volumes)
+    assert (first.container_id in only(MakeRoom, bench.port(FULL)).keep) == bool(volumes)

@@ -96,6 +96,6 @@ def test_files_can_be_read_until_they_are_collected(fake: FakeBench, make_launch
     assert fake.expect(FileData) == FileData(OperationId("r"), 5, 11, b"words\n")
     fake.advance(60_000_000)
     ask(CollectGarbage(30_000))
-    assert fake.expect(GarbageCollected) == GarbageCollected((A,), 1_000)
+    assert fake.expect(GarbageCollected) == GarbageCollected((A,))
     ask(read)
-    assert "No such file" in fake.expect(FileData).error
+    assert "(gc_delay) was over" in fake.expect(FileData).error

@@ -103,11 +103,10 @@ def test_metrics_count_launch_errors_fetches_recovery_and_garbage() -> None:
     garbage = ("gc/path_removals_pending", "gc/path_removals_succeeded")
     interval_s = scene.agent.actor.settings.gc_interval_ms / 1_000
     assert after(interval_s, *launches, *garbage) == [1, 2, 1, 1, 0]
-    scene.agent.survivors.free_permille = 50
-    assert after(interval_s, *garbage, "slave/executor_directory_max_allowed_age_secs") == [1, 0, 86_400]
+    assert after(interval_s, *garbage, "slave/executor_directory_max_allowed_age_secs") == [1, 0, 7 * 86_400]
     ended_us = scene.agent.survivors.ended_us
     for container_id in ended_us:
-        ended_us[container_id] -= 86_400 * 1_000_000
+        ended_us[container_id] -= 7 * 86_400 * 1_000_000
     assert after(interval_s, *garbage) == [0, 1]
     scene.agent.crash()
     scene.agent.start()

@@ -1,0 +1,209 @@
+"""Deletes sandboxes when their time is over, and makes room on a full disk.
+
+Deletions by age are throttled, because thousands at once halve the launch rate on ext4.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import ContainerId, FrameworkId
+from ...protocol.messages.containers import CollectGarbage, GarbageCollected, MakeRoom, RoomMade
+from ...protocol.retention import Action, decide_what_goes, wanted_room
+from ..disk.space import space_of
+from ..disk.usage import DiskUsage, DiskWalk
+from ..inside import remove_tree
+from ..pipeline.paths import directory_name, sandbox_of, sandboxes_of
+from .ages import SandboxAges
+from .removals import Removals
+
+MAX_DELETIONS = 10_000
+"""Maximum sandboxes deleted per CollectGarbage; the next request continues."""
+DELETIONS_PER_S = 100
+MAX_PAUSES_S = 10.0
+"""The pauses of one collection in all. A backlog goes faster, or a busy agent would fill its disk."""
+MAX_ERRORS = 100
+EVERYTHING_BYTES = 1 << 62
+
+ShrinkCache = Callable[[int], bool]
+"""Deletes unused entries of a cache until so many bytes are freed. Returns whether any went. Raises OSError."""
+
+
+def _names_of(ids: Iterable[str]) -> dict[str, str]:
+    """Return directory name -> id."""
+    names = {}
+    for identifier in ids:
+        with contextlib.suppress(InvalidInput):  # an invalid id has no directory
+            names[directory_name("id", identifier)] = identifier
+    return names
+
+
+class Collector:
+    """Its methods block, and must run on one thread. `caches` are shrunk in their order."""
+
+    def __init__(self, work_dir: Path, is_live: Callable[[ContainerId], bool], caches: Sequence[ShrinkCache]) -> None:
+        self.removals = Removals()
+        self.errors: deque[str] = deque(maxlen=MAX_ERRORS)
+        """The latest failures, for the log."""
+        self.stop = threading.Event()
+        """Ends a removal after its current file."""
+        self.hurry = threading.Event()
+        """Ends the pauses of a collection, because something more urgent waits."""
+        self._work_dir = work_dir
+        self._is_live = is_live
+        self._caches = caches
+        self._ages = SandboxAges(work_dir, self.errors.append)
+        #: By path, until the next collection: a disk that stays full is looked at every few seconds.
+        self._usages: dict[str, DiskUsage] = {}
+
+    def collect(self, order: CollectGarbage) -> GarbageCollected:
+        """Remove the sandboxes whose time is over."""
+        self._usages.clear()
+        is_kept = self._keeping(order.keep)
+        due = self._ages.take_due(time.time(), order.max_age_ms / 1_000, is_kept, MAX_DELETIONS)
+        removed = []
+        failed = 0
+        for sandbox in due:
+            if is_kept(sandbox.name):
+                continue
+            if not os.path.lexists(sandbox.path):
+                self._ages.count -= 1
+            elif self._remove(sandbox.path, is_for_room=False):
+                removed.append(sandbox.name)
+                self.hurry.wait(min(1 / DELETIONS_PER_S, MAX_PAUSES_S / len(due)))
+            else:
+                failed += 1
+
+        self._save_removals()
+        self._ages.count -= len(removed)
+        return GarbageCollected(tuple(removed), failed, self._ages.count, self._find_vanished(order.frameworks))
+
+    def make_room(self, order: MakeRoom) -> RoomMade:
+        """Free what `decide_what_goes` allows."""
+        self.hurry.clear()
+        discarded = self._discard(order)
+        try:
+            made = self._free_room(order)
+        except OSError as error:
+            self.errors.append(f"{error.filename}: {error.strerror}")
+            made = RoomMade()
+
+        self._save_removals()
+        return RoomMade((*discarded, *made.removed), made.has_freed, made.to_kill)
+
+    def _discard(self, order: MakeRoom) -> list[ContainerId]:
+        discarded = []
+        for framework_id, name in order.discard:
+            with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
+                path = sandbox_of(self._work_dir, framework_id, name)
+                if os.path.lexists(path) and not self._is_live(name) and self._remove(path, is_for_room=True):
+                    discarded.append(name)
+        return discarded
+
+    def _free_room(self, order: MakeRoom) -> RoomMade:
+        wanted = wanted_room(order, self._free(order))
+        caches = deque(self._caches)
+        paths: dict[ContainerId, str] = {}
+        has_freed = False
+
+        def size_of(name: ContainerId) -> int:
+            usage = self._measure(paths[name])
+            return usage.entries if order.counts_inodes else usage.used_bytes
+
+        while True:
+            if not caches and self._free(order) < wanted:  # a scan takes time, in which a task may fill the disk
+                paths = self._find_ended(order)
+            missing = wanted - self._free(order)
+            decision = decide_what_goes(order, missing, bool(caches), list(paths), size_of)
+            if decision.action is not Action.SHRINK_CACHES:
+                break
+            has_freed |= self._shrink(caches.popleft(), EVERYTHING_BYTES if order.counts_inodes else missing)
+
+        if decision.action is Action.KILL_TASK:
+            return RoomMade((), has_freed, to_kill=decision.containers[0])
+
+        removed = []
+        for name in decision.containers:
+            if self._free(order) >= wanted or self.stop.is_set():  # whoever filled the disk may have cleaned up
+                break
+            if self._remove(paths[name], is_for_room=True):
+                removed.append(name)
+        return RoomMade(tuple(removed), has_freed or bool(removed))
+
+    def _find_ended(self, order: MakeRoom) -> dict[ContainerId, str]:
+        """Return the paths of the sandboxes that are not in use, oldest first."""
+        now_s = time.time()
+        empty_since_s = now_s if order.counts_inodes else 0
+        ended = sorted(self._ages.scan(now_s, empty_since_s, self._keeping(order.keep)))
+        self._ages.scan_soon()
+
+        ids = _names_of(order.unfetched)
+        return {ContainerId(ids.get(sandbox.name, sandbox.name)): sandbox.path for sandbox in ended}
+
+    def _keeping(self, keep: Iterable[ContainerId]) -> Callable[[str], bool]:
+        names = _names_of(keep)
+        return lambda name: name in names or self._is_live(ContainerId(name)) or self.stop.is_set()
+
+    def _free(self, order: MakeRoom) -> int:
+        space = space_of(self._work_dir)
+        return space.free_inodes if order.counts_inodes else space.free_bytes
+
+    def _shrink(self, cache: ShrinkCache, missing_bytes: int) -> bool:
+        try:
+            return cache(missing_bytes)
+        except OSError as error:
+            self.errors.append(f"a cache was not shrunk: {error}")
+            return False
+
+    def _measure(self, path: str) -> DiskUsage:
+        """Return what removing the sandbox would free; its own directory is among the entries."""
+        if path not in self._usages:
+            usage = None
+            try:
+                with contextlib.closing(DiskWalk(path)) as walk:
+                    while usage is None and not self.stop.is_set():
+                        usage = walk.step()
+            except FileNotFoundError:  # it was empty, and has just been swept
+                return DiskUsage(0, 0)
+            except PermissionError:
+                usage = None
+
+            if usage is None or usage.incomplete:  # a task must not protect its files by hiding their size
+                usage = DiskUsage(EVERYTHING_BYTES, EVERYTHING_BYTES)
+            self._usages[path] = DiskUsage(usage.used_bytes, usage.entries + 1)
+        return self._usages[path]
+
+    def _remove(self, path: str, is_for_room: bool) -> bool:
+        self.removals.add(path, time.time(), is_for_room)
+        with contextlib.suppress(OSError):  # tried again, and reported, when the deletions have made room
+            self.removals.save()
+
+        is_gone = remove_tree(Path(path), self.stop.is_set)
+        if not is_gone:
+            self.errors.append(path)
+            self._usages[path] = DiskUsage(0, 0)  # so that the next decision chooses another
+        return is_gone
+
+    def _save_removals(self) -> None:
+        try:
+            self.removals.save()
+        except OSError as error:
+            self.errors.append(f"removals are not recorded yet: {error}")
+
+    def _find_vanished(self, frameworks: Sequence[FrameworkId]) -> tuple[FrameworkId, ...]:
+        if not frameworks:
+            return ()
+
+        try:
+            present = {path.name for path in sandboxes_of(self._work_dir).iterdir()}
+        except OSError as error:
+            self.errors.append(f"{error.filename}: {error.strerror}")
+            return ()
+        return tuple(FrameworkId(known) for name, known in _names_of(frameworks).items() if name not in present)

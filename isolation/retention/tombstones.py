@@ -1,0 +1,60 @@
+"""Small records about sandboxes that no longer exist, which take no inode each.
+
+Records are appended to BUCKETS files, so a look-up reads little. They are not synced.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import struct
+from collections.abc import Iterable
+from pathlib import Path
+
+from ..inside import closed_after
+
+BUCKETS = 64
+MAX_BUCKET_BYTES = 512 << 10
+"""A full file replaces its predecessor. So at least the last million records of a kind are kept, in at most 64 MiB."""
+_KEY_BYTES = 16
+
+
+class TombstoneFiles:
+    """The records in `folder` of the work directory. Each holds numbers in the `layout` of the module `struct`."""
+
+    def __init__(self, folder: str, layout: str) -> None:
+        self._folder = folder
+        self._fields = struct.Struct(layout)
+
+    def find(self, sandbox: str) -> tuple[int, ...] | None:
+        """Return the latest record of the sandbox at this path."""
+        bucket, key = self._locate(sandbox)
+        for path in (bucket, f"{bucket}.old"):
+            with contextlib.suppress(OSError, struct.error):  # no such file, or a record that a crash has cut short
+                records = Path(path).read_bytes()
+                offset = records.rfind(key)
+                if offset >= 0:
+                    return self._fields.unpack_from(records, offset + _KEY_BYTES)
+        return None
+
+    def write(self, sandbox: str, numbers: Iterable[int]) -> None:
+        """Add a record. Use one thread. Raises OSError."""
+        bucket, key = self._locate(sandbox)
+        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
+        try:
+            descriptor = os.open(bucket, flags, 0o600)
+        except FileNotFoundError:
+            Path(bucket).parent.mkdir(0o700)
+            descriptor = os.open(bucket, flags, 0o600)
+
+        with closed_after(descriptor):
+            os.write(descriptor, key + self._fields.pack(*numbers))
+            if os.lseek(descriptor, 0, os.SEEK_CUR) >= MAX_BUCKET_BYTES:
+                Path(bucket).replace(f"{bucket}.old")
+
+    def _locate(self, sandbox: str) -> tuple[str, bytes]:
+        """Return the file for a sandbox's record, and its key there."""
+        work_dir, _, framework, container = sandbox.rsplit("/", 3)
+        key = hashlib.blake2b(f"{framework}/{container}".encode(), digest_size=_KEY_BYTES).digest()
+        return f"{work_dir}/{self._folder}/{key[0] % BUCKETS}", key

@@ -1,0 +1,106 @@
+"""What an agent deletes, and when. Pure: the real port `sandbox` and the simulator's both decide here.
+
+A sandbox stays for `gc_delay` after its task has ended. Only a lack of room ends that time early, in this order:
+
+1. Caches lose what nothing uses, because that can be fetched or built again.
+2. The sandboxes of ended tasks go, oldest first, if they hold a noticeable part of what is missing.
+3. Last come unfetched results and running tasks. Results go only if that ends the shortage. A task is killed only if
+   it is noticeably above its disk request. If either would help, the side that holds more gives way, so one runaway
+   task cannot wipe out everybody's results.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
+
+from .ids import ContainerId
+from .messages.containers import MakeRoom
+
+MIN_FREED_SHARE = 10
+"""A part of the missing room is noticeable if it is at least one in this many."""
+
+
+class Action(enum.Enum):
+    NOTHING = enum.auto()
+    SHRINK_CACHES = enum.auto()
+    REMOVE_SANDBOXES = enum.auto()
+    KILL_TASK = enum.auto()
+
+
+class Decision(NamedTuple):
+    """The next step against a lack of room, and the containers that the step concerns."""
+
+    action: Action
+    containers: tuple[ContainerId, ...] = ()
+
+
+def wanted_room(order: MakeRoom, free: int) -> int:
+    """Return how much shall be free after the order, in the order's unit.
+
+    A failed launch cannot say how much it needs, only that `free` was too little. So each failure doubles the room.
+    """
+    return min(order.wanted, 2 * free) if order.is_for_launch else order.wanted
+
+
+def decide_what_goes(
+    order: MakeRoom,
+    missing: int,
+    has_caches: bool,
+    ended: Sequence[ContainerId],
+    size_of: Callable[[ContainerId], int],
+) -> Decision:
+    """Decide how to free `missing` bytes, or inodes if the order counts those.
+
+    `has_caches`: the caches may still hold something unused. `ended` are the sandboxes that are not in use, oldest
+    first. `size_of` is asked about as few of them as possible, since measuring is slow.
+    """
+    if missing <= 0:
+        return Decision(Action.NOTHING)
+    if has_caches:
+        return Decision(Action.SHRINK_CACHES)
+
+    unfetched = set(order.unfetched)
+    old = _oldest_holding(missing, (name for name in ended if name not in unfetched), size_of)
+    if sum(old.values()) * MIN_FREED_SHARE >= missing:
+        return Decision(Action.REMOVE_SANDBOXES, _without_needless(old, missing))
+    if order.excesses is None:
+        return Decision(Action.NOTHING)
+
+    writer, excess = max(order.excesses, key=lambda pair: pair[1], default=(ContainerId(""), 0))
+    results = [name for name in ended if name in unfetched]
+    held = sum(_oldest_holding(max(missing, excess), results, size_of).values())
+    still_missing = missing - sum(old.values())
+    if held >= max(still_missing, excess):
+        chosen = old | _oldest_holding(still_missing, results, size_of)
+        return Decision(Action.REMOVE_SANDBOXES, _without_needless(chosen, missing))
+    if excess * MIN_FREED_SHARE >= missing:
+        return Decision(Action.KILL_TASK, (writer,))
+    return Decision(Action.NOTHING)
+
+
+def _oldest_holding(
+    amount: int, names: Iterable[ContainerId], size_of: Callable[[ContainerId], int]
+) -> dict[ContainerId, int]:
+    """Return the sizes of the first sandboxes that hold `amount` together; of all, if they hold less."""
+    sizes = {}
+    for name in names:
+        sizes[name] = size_of(name)
+        amount -= sizes[name]
+        if amount <= 0:
+            break
+    return sizes
+
+
+def _without_needless(sizes: dict[ContainerId, int], missing: int) -> tuple[ContainerId, ...]:
+    """Spare the smallest sandboxes while the others suffice: many old logs need not go before one large checkpoint."""
+    surplus = max(0, sum(sizes.values()) - missing)
+    spared = set()
+    newest_first = reversed(sizes)
+    for name in sorted(newest_first, key=sizes.__getitem__):
+        surplus -= sizes[name]
+        if surplus < 0:
+            break
+        spared.add(name)
+    return tuple(name for name in sizes if name not in spared)

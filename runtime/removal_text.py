@@ -1,0 +1,26 @@
+"""The words in which a user learns that a sandbox is gone."""
+
+from __future__ import annotations
+
+import time
+
+from ..protocol.messages.containers import REMOVED, Removal
+
+
+def utc_text(time_s: float) -> str:
+    """Return a Unix time for a reader whose time zone is unknown."""
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time_s))
+
+
+def removal_cause(removal: Removal) -> str:
+    """Say when and why the sandbox was removed."""
+    if not 0 < removal.removed_s < 1 << 32:
+        return "the agent has no record of when or why"
+
+    why = "the host's disk was full" if removal.is_for_room else "the host's time for files (gc_delay) was over"
+    return f"removed at {utc_text(removal.removed_s)}, because {why}"
+
+
+def removal_error(removal: Removal) -> str:
+    """Return the error of a read in the sandbox."""
+    return f"{REMOVED}: {removal_cause(removal)}"

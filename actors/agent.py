@@ -56,6 +56,7 @@ from .agent_parts.disk_pressure import DiskPressure
 from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
+from .agent_parts.file_syncs import FileSyncs
 from .agent_parts.gpu_use import GpuUse
 from .agent_parts.health import Health
 from .agent_parts.idle_limits import IdleLimits
@@ -98,6 +99,7 @@ PARTS = (
     Departure,
     Shutdown,
     DiskPressure,
+    FileSyncs,
     Health,
     GpuUse,
     IdleLimits,
@@ -130,10 +132,18 @@ class Agent(Actor):
         self.conditions = Conditions(self._report_conditions)
         sizes = VolumeSizes(settings, self.workload, self._report_conditions)
         self.resources = AgentResources(settings, self.registration, self.workload, self.conditions, sizes)
-        self.executors = Executors(settings, self.registration, self.reports, self.workload, self.resources)
+        self.syncs = FileSyncs(settings.boot_id, self.registration, self.resources, self.conditions)
+        self.executors = Executors(settings, self.registration, self.reports, self.workload, self.resources, self.syncs)
         self.queues = TaskQueues(self.registration, self.reports, self.workload, self.conditions)
         self.tasks = Tasks(
-            settings, self.registration, self.reports, self.executors, self.workload, self.resources, self.queues
+            settings,
+            self.registration,
+            self.reports,
+            self.executors,
+            self.workload,
+            self.resources,
+            self.queues,
+            self.syncs,
         )
         kills = self.tasks.kills
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
@@ -261,6 +271,7 @@ class Agent(Actor):
         """All task states are recovered: register, without waiting for executors."""
         has_left_out = self.recovery.is_late and any(map(self.recovery.may_be_queued, self.workload.runs()))
         if self.recovery.running:
+            message = self.syncs.without_unsafe_successes(ctx, message)
             self.shutdown.resume(ctx, message)
         if self.recovery.on_recovered(ctx, message):
             if has_left_out:  # first, so that the leader offers nothing before it has the whole report

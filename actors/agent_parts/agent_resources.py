@@ -444,6 +444,15 @@ class AgentResources:
                 return f"Volume '{mount.volume_id}' is still in use by a task that is being killed"
         return self.sizes.admit(owner)
 
+    def writable_volumes(self, command: Command, resources: Resources) -> tuple[VolumeDirectory, ...]:
+        """Return the directories of the volumes to which a container may write."""
+        if not self.volumes:
+            return ()
+        keys = {(mount.role, mount.volume_id) for mount in mounts_of(command, resources) if not mount.read_only}
+        return tuple(
+            directory for directory in self.record.directories if (directory.role, directory.volume_id) in keys
+        )
+
     def bind(self, launch: LaunchContainer) -> LaunchContainer:
         """Add the directories of the launch's volumes. Their sizes do not count for its sandbox."""
         directories = {(directory.role, directory.volume_id): directory for directory in self.record.directories}

@@ -35,6 +35,7 @@ from ...protocol.messages.executors import (
     RegisterExecutor,
     ShutdownYourself,
 )
+from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
 from ...protocol.messages.values import CheckStatus, ExecutorInfo, Statistics, Status, Task
 from ...protocol.ownership import PREEMPTION, TRUSTED, may_act_for
@@ -45,6 +46,7 @@ from ..actor import Context, handles
 from ..composition import timer
 from ..settings import AgentSettings
 from .agent_resources import AgentResources
+from .file_syncs import FileSyncs, unsynced_outcome
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -160,7 +162,9 @@ class Executors:
         reports: StatusUpdates,
         workload: Workload,
         resources: AgentResources,
+        syncs: FileSyncs,
     ) -> None:
+        self._syncs = syncs
         self._resources = resources
         self._settings = settings
         self._registration = registration
@@ -278,7 +282,7 @@ class Executors:
         for status in updates[:MAX_RESENT_UPDATES]:
             self._handle_update(ctx, executor, status)
         has = frozenset(tasks)
-        runs = list(executor.runs.values())
+        runs = [run for run in executor.runs.values() if not run.awaits_sync]
         lacking = [r.task for r in runs if r.stream.state is TaskState.STAGING and r.task.task_id not in has]
         self.deliver(ctx, executor, lacking)
         for run in runs:
@@ -329,12 +333,17 @@ class Executors:
             ctx.warn("executor_broke_rules", executor=executor.info.executor_id, task=status.task_id, state="STAGING")
             self.shut_down(ctx, executor)
             return
+        if run is not None and run.awaits_sync:
+            return
         if run is not None and status.state in TELLABLE:
             verdict = self._reports.streams.verdict(run.stream, status.state, name)
             if verdict is UpdateVerdict.FULL:
                 return
             if verdict is UpdateVerdict.NEW:
                 if not self._reports.streams.has_room_for(status):
+                    return
+                if self._needs_sync(run, status):
+                    self._finish_after_sync(ctx, executor, run, status)
                     return
                 self._record_update(ctx, executor, run, status)
             elif verdict is UpdateVerdict.TOO_LATE:
@@ -345,6 +354,26 @@ class Executors:
             ctx.warn("update_ignored", task=status.task_id, state=status.state, newest_state=run.stream.state)
         if executor.address:
             executor.send(ctx, ExecutorAcknowledged(status.task_id, name))
+
+    def _needs_sync(self, run: TaskRun, status: Status) -> bool:
+        if status.state is not TaskState.FINISHED:
+            return False
+        return not claimed_properties(self._workload.frameworks[run.framework_id].info.labels).delivers_results
+
+    def _finish_after_sync(self, ctx: Context, executor: Executor, run: TaskRun, success: Status) -> None:
+        def finish(ctx: Context, error: str) -> None:
+            if error:
+                self._reports.end(ctx, run, unsynced_outcome(error))
+            else:
+                self._record_update(ctx, executor, run, success)
+            if executor.address:
+                executor.send(ctx, ExecutorAcknowledged(success.task_id, success.update_id))
+            if executor.held_exit and not any(other.awaits_sync for other in executor.runs.values()):
+                self.on_exited(ctx, executor, executor.held_exit)
+
+        run.awaits_sync = True
+        self._workload.limited.pop(run.stream.run_id, None)  # the disk's time is not the task's
+        self._syncs.after_sync(ctx, executor, finish)
 
     def _record_update(self, ctx: Context, executor: Executor, run: TaskRun, reported: Status) -> None:
         status = replace(
@@ -425,6 +454,9 @@ class Executors:
 
     def kill(self, ctx: Context, executor: Executor, run: TaskRun, grace_ms: int) -> None:
         """Kill a task. An undelivered task ends at once; if it was the last one, its executor ends too."""
+        if run.awaits_sync:
+            run.kill_grace_ms = grace_ms
+            return
         if not executor.registered and not executor.address:
             self._reports.end(ctx, run, KILLED_QUEUED)
             if not executor.runs:
@@ -459,7 +491,7 @@ class Executors:
             return
 
         run = executor.runs.get(TaskId(task_id))
-        if run is not None and run.has_duplicate_deadline:
+        if run is not None and run.has_duplicate_deadline and not run.awaits_sync:
             self._destroy(ctx, executor, executor.ending or KEPT_DUPLICATE)
 
     def shut_down_reliably(self, ctx: Context, executor: Executor) -> None:
@@ -503,7 +535,12 @@ class Executors:
     # -- the end ----------------------------------------------------------------------------------------------------
 
     def on_exited(self, ctx: Context, executor: Executor, exited: ContainerExited) -> None:
-        """The executor's container has exited, which ends all its tasks."""
+        """The executor's container has exited, which ends all its tasks. Those that it has finished end first."""
+        if self._syncs.is_syncing(executor.container_id):
+            executor.stopping = True
+            executor.held_exit = exited
+            return
+
         text = f"The executor has ended. {exit_text(exited)}"
         reason = limitation_reason(exited.limitation) if exited.limitation else Reason.EXECUTOR_TERMINATED
         self.remove_terminated(ctx, executor, TaskOutcome(TaskState.FAILED, reason, text), exited)

@@ -119,6 +119,8 @@ class Registration:
         if before is None:
             before = AgentIdentityRecord(f"{ctx.rng.getrandbits(128):032x}", resources=self._settings.resources)
         self.identity = msgspec.structs.replace(before, location=known(before.location, self._settings.location))
+        if self.identity.unsynced_boot_id is None:
+            self.identity = msgspec.structs.replace(self.identity, unsynced_boot_id=self._settings.boot_id)
         if self.identity != identity:
             ctx.persist(IDENTITY_KEY, self.identity)
         self.term = self.identity.term

@@ -23,6 +23,7 @@ from ...protocol.messages.containers import (
     ImageFacts,
     KillContainer,
     LaunchContainer,
+    StopChecks,
 )
 from ...protocol.messages.executors import KillExecutorTask
 from ...protocol.messages.jobs import claimed_properties
@@ -40,6 +41,7 @@ from ..settings import AgentSettings
 from ..task_ports import unchecked_port
 from .agent_resources import AgentResources
 from .executors import Executors
+from .file_syncs import FileSyncs, unsynced_outcome
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,
@@ -55,7 +57,7 @@ from .launches import (
 )
 from .registration import Registration
 from .shares import choose_gpus, with_share
-from .status_updates import COMPLETION_TIMER, StatusUpdates
+from .status_updates import CHECKS, COMPLETION_TIMER, StatusUpdates
 from .task_kills import TaskKills, idle_outcome, sidecar_failure
 from .task_queues import NOT_STARTED, TaskQueues
 from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
@@ -116,7 +118,9 @@ class Tasks:
         workload: Workload,
         resources: AgentResources,
         queues: TaskQueues,
+        syncs: FileSyncs,
     ) -> None:
+        self._syncs = syncs
         self._queues = queues
         self._resources = resources
         self._settings = settings
@@ -524,7 +528,7 @@ class Tasks:
             if message.container_id not in self._terminated:
                 self._terminated[message.container_id] = message
                 ctx.set_timer(TERMINATED_TIMER + message.container_id, TERMINATED_US)
-        elif message.exit_status == 0 and not message.killed:
+        elif not (message.exit_status or message.signal or message.killed):
             self._apply_exit(ctx, message)
         else:
             self.health.after_count(ctx, message.container_id, partial(self._apply_exit, message=message))
@@ -544,7 +548,7 @@ class Tasks:
             ctx.send(CONTAINERIZER, ForgetContainer(message.container_id))
         elif isinstance(entry, Executor):
             self._executors.on_exited(ctx, entry, message)
-        else:
+        elif not self._syncs.is_syncing(message.container_id):
             stream = entry.stream
             asked = entry.kill_grace_ms is not None
             killed = asked or message.killed
@@ -558,7 +562,23 @@ class Tasks:
                 killed = True
                 entry.killed_by = DRAIN
             outcome = exit_outcome(message, killed, started, overdue)
-            self._end(ctx, entry, self.health.excused(ctx, entry, outcome))
+            if outcome.state is TaskState.FINISHED and not message.has_left_nothing:
+                self._finish_after_sync(ctx, entry, outcome)
+            else:
+                self._end(ctx, entry, self.health.excused(ctx, entry, outcome))
+
+    def _finish_after_sync(self, ctx: Context, run: TaskRun, success: TaskOutcome) -> None:
+        def finish(ctx: Context, error: str) -> None:
+            outcome = success
+            if error:
+                outcome = replace(unsynced_outcome(error), statistics=success.statistics)
+            if error and run.kill_grace_ms is not None:
+                outcome = replace(outcome, state=TaskState.KILLED, reason=Reason.NONE)
+            self._end(ctx, run, outcome)
+
+        if run.stream.checks is not None:
+            ctx.send(CHECKS, StopChecks(run.container_id))
+        self._syncs.after_sync(ctx, run, finish)
 
     def _end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
         """Persist the task's end, then let the containerizer delete its own record of it."""

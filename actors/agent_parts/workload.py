@@ -35,7 +35,7 @@ from ...protocol.ids import (
 from ...protocol.messages.agents import MAX_SLOW_STARTS, ExecutorReport, SlowStart
 from ...protocol.messages.base import Message, Record
 from ...protocol.messages.bounds import MAX_CONDITION_TEXT, MAX_FEW
-from ...protocol.messages.containers import LaunchContainer, SlowContainer, UpdateContainer
+from ...protocol.messages.containers import ContainerExited, LaunchContainer, SlowContainer, UpdateContainer
 from ...protocol.messages.history import LaunchOrigin
 from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord, task_key
 from ...protocol.messages.values import (
@@ -247,6 +247,8 @@ class TaskRun(msgspec.Struct, eq=False):
     """The grace period of the latest kill request; None if there was none."""
     killed_by: Principal = Principal("")
     """The principal that requested the kill, unless the framework did."""
+    awaits_sync: bool = False
+    """Its executor has reported its success, which waits until the executor's files are on disk."""
     is_duplicate: bool = False
     """As in KillTask."""
     has_duplicate_deadline: bool = False
@@ -323,6 +325,8 @@ class Executor(msgspec.Struct, eq=False):
     """Total resources of the executor and its tasks."""
     address: Address = Address("")
     """Where it can be reached; empty before it has registered and while its link is lost."""
+    held_exit: ContainerExited | None = None
+    """Set if it has exited while the successes of its tasks wait for the disk."""
     channel: Callable[[Context, Message], None] | None = None
     """Delivers messages to an executor of the HTTP API; None: they are sent to `address`."""
     pid: int = 0

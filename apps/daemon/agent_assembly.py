@@ -26,6 +26,7 @@ from ...isolation.checks.factory import checks_port
 from ...isolation.composing import ComposingContainerizer, find
 from ...isolation.containerizer import Containerizer, ContainerizerConfig, FindShortcut
 from ...isolation.devices.selection import GpuSelection
+from ...isolation.disk.sync import SyncPort
 from ...isolation.disk.volumes import VolumesPort, check_disks
 from ...isolation.exec_sessions.port import ExecPort, WrapSession
 from ...isolation.exec_sessions.stand_in import FindStandIn
@@ -178,6 +179,7 @@ class AgentAssembly:
         has_keys = keys is not None and (config.http or not self._has_master)
         if has_keys:
             runtime.add_port("keys", KeysPort(self._transport, self._has_master))
+        runtime.add_port("sync", SyncPort(work_dir))
         runtime.add_port("volumes", VolumesPort(work_dir))
         transfers = TransfersPort(
             work_dir, lambda: self._transport().routes, lambda: self.config.agent_settings().disk_low_bytes

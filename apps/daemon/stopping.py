@@ -13,7 +13,7 @@ import asyncio
 import contextlib
 import signal
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
@@ -24,7 +24,8 @@ from ...actors.agent_parts.registration import IDENTITY_KEY
 from ...actors.agent_parts.workload import TaskRun
 from ...isolation.composing import find
 from ...isolation.containerizer import ContainerizerConfig
-from ...isolation.launcher.process_tree import Stat, signal_if_same, stat_of
+from ...isolation.disk.space import sync_file_system
+from ...isolation.launcher.process_tree import Stat, boot_id, signal_if_same, stat_of
 from ...isolation.launcher.wire import LOCK_NAME
 from ...protocol.errors import ConfigError, DiskFull, MesosActorError, Unavailable
 from ...protocol.ids import Address, AgentId, ContainerId, Principal, local
@@ -158,18 +159,36 @@ def end_tasks(directory: Path) -> list[str]:
             elif isinstance(record, TaskRecord) and record.task.executor is None:
                 known[record.container_id] = record.task.task_id, record.task.kill_grace_ms
         if known and isinstance(identity, AgentIdentityRecord) and not identity.was_stopped:
-            _mark_as_stopped(store, identity)
+            identity = replace(identity, was_stopped=True)
+            _save_identity(store, identity)
         listed = directory / CONTAINERIZERS_FILE
         kinds = ("process", *(listed.read_text().split() if listed.exists() else ()))
         ended = [name for kind in kinds for name in asyncio.run(_end_containers(kind, directory, known))]
         if (pid := lock_holder(directory / LAUNCHER_DIRECTORY / LOCK_NAME)) and not has_exited(pid):
             raise MesosActorError(f"the launcher (process {pid}) does not end; see its log in {directory}/launcher")
+
+        if known and isinstance(identity, AgentIdentityRecord):
+            roots = {Path(entry.details.root) for entry in identity.resources if entry.details and entry.details.root}
+            _secure_successes(store, identity, {directory, *roots})
     return ended
 
 
-def _mark_as_stopped(store: SqliteStore, identity: AgentIdentityRecord) -> None:
+def _secure_successes(store: SqliteStore, identity: AgentIdentityRecord, disks: Iterable[Path]) -> None:
+    """Sync the files of the tasks that have ended without an agent, so that their successes count after a reboot."""
+    if identity.unsynced_boot_id != boot_id():
+        return
     try:
-        store.apply([("agent", IDENTITY_KEY, replace(identity, was_stopped=True))])
+        for disk in disks:
+            sync_file_system(disk)
+    except OSError as error:
+        say(f"mesos-actor: after a reboot, tasks that have just finished will run again, since a sync failed: {error}")
+        return
+    _save_identity(store, replace(identity, unsynced_boot_id=None))
+
+
+def _save_identity(store: SqliteStore, identity: AgentIdentityRecord) -> None:
+    try:
+        store.apply([("agent", IDENTITY_KEY, identity)])
         store.commit()
     except DiskFull as error:  # ending the tasks may be how the operator gets the space back
         say(f"mesos-actor: the tasks will count as lost with this host, because the stop cannot be recorded: {error}")

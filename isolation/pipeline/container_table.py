@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Iterable
 from functools import partial
@@ -24,10 +25,10 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.ports import Outlet
 from ..launcher.client import LauncherClient
-from ..output.files import is_empty
+from ..output.files import STREAMS, is_empty
 from .exit_reports import NOT_KNOWN, RECORD_LOST, ExitReporter, exit_of, recovered_of, with_cause
 from .isolator import Isolation, Limitation
-from .paths import LONG_NAME, directory_name, sandbox_of
+from .paths import LONG_NAME, TEMPORARY, directory_name, sandbox_of
 from .records import ExecContexts
 from .threads import Threads
 
@@ -223,15 +224,20 @@ class ContainerTable:
         return with_cause(exited, self._isolation.ended(exited.container_id), container.limitation)
 
     def _with_empty_streams(self, launch: LaunchContainer | None, exited: ContainerExited) -> ContainerExited:
-        """A look here saves `run` two requests for each silent task. A terminal's output may still be on its way."""
+        """A look here saves `run` two requests for each silent task, and the agent a sync. A terminal's output may
+        still be on its way."""
         if launch is None or launch.command.terminal or exited.statistics is None:
             return exited
         if not launch.framework_id:  # since the agent's restart, only its updated limits are known
             return exited
 
         sandbox = sandbox_of(self._work_dir, launch.framework_id, launch.container_id)
-        empty_streams = tuple(name for name in ("stdout", "stderr") if is_empty(sandbox, name))
-        return replace(exited, statistics=replace(exited.statistics, empty_streams=empty_streams))
+        empty_streams = tuple(name for name in STREAMS if is_empty(sandbox, name))
+        is_silent_success = exited.exit_status == 0 and len(empty_streams) == len(STREAMS)
+        shares_files = bool(launch.volumes or launch.group_container)
+        has_left_nothing = is_silent_success and not shares_files and _has_no_files(sandbox)
+        statistics = replace(exited.statistics, empty_streams=empty_streams)
+        return replace(exited, statistics=statistics, has_left_nothing=has_left_nothing)
 
     def exits(self) -> Iterable[ContainerExited]:
         """The exits that the agent has not forgotten yet."""
@@ -322,3 +328,12 @@ class ContainerTable:
         else:
             self._outlet.log("orphan_killed", level="warning", container=container_id, pid=container.pid)
             self.client.kill(container_id, 0)
+
+
+def _has_no_files(sandbox: str) -> bool:
+    """Whether a sandbox is known to hold only the two streams and the task's /tmp."""
+    try:
+        with os.scandir(sandbox) as entries:
+            return all(entry.name in STREAMS or entry.name in TEMPORARY.values() for entry in entries)
+    except OSError:
+        return False

@@ -72,7 +72,9 @@ def recovered_of(container_id: ContainerId, pid: int, exited: ContainerExited | 
     """The recovery entry for a container. `exited` is None if it is running."""
     if exited is None:
         return RecoveredContainer(container_id, running=True, pid=pid)
-    return RecoveredContainer(running=False, pid=pid, **asdict(exited))
+    fields = asdict(exited)
+    del fields["has_left_nothing"]  # only a shortcut, which a recovery does without
+    return RecoveredContainer(running=False, pid=pid, **fields)
 
 
 def with_cause(exited: ContainerExited, ending: Ending, limited: Limitation | None) -> ContainerExited:

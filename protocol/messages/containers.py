@@ -14,7 +14,7 @@ from ..resources.bundle import Resources
 from .access import SecretValue
 from .base import Message, Value
 from .bounds import MAX_ID_CHARS, Data, Few, Id, Many, Text
-from .operations import BoundVolume
+from .operations import BoundVolume, VolumeDirectory
 from .values import NO_LIMITS, Check, Command, ContainerSpec, FrameworkInfo, OutputLimit, Statistics, TaskLimits
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
@@ -240,6 +240,8 @@ class ContainerExited(Message, frozen=True):
     """The limit that terminated the container, explained in `text`: `memory`, `disk`, `update` (new limits could not be
     enforced), or another limited resource. Empty: none."""
     statistics: Statistics | None = None
+    has_left_nothing: bool = False
+    """Whether it is known to have no output, no files and no volumes, so that its success needs no SyncFiles."""
 
 
 class RecoveredContainer(Value, frozen=True):
@@ -530,6 +532,28 @@ class SandboxSizes(Message, frozen=True):
     """The disk usage of the requested sandboxes. Those that no longer exist are omitted."""
 
     sizes: tuple[SandboxSize, ...]
+
+
+# -- between an agent and the port `sync` ---------------------------------------------------------------------------
+
+
+class SyncFiles(Message, frozen=True):
+    """Write a container's sandbox and volumes to disk. Answer: FilesSynced, with the same `number`."""
+
+    number: int
+    framework_id: FrameworkId
+    container_id: ContainerId
+    group_container: ContainerId = ContainerId("")
+    """The container whose sandbox has the volumes of this task's group."""
+    volumes: tuple[VolumeDirectory, ...] = ()
+
+
+class FilesSynced(Message, frozen=True):
+    """All that was written before the request is on disk, unless there is an `error`."""
+
+    number: int
+    container_id: ContainerId
+    error: str = ""
 
 
 # -- between an agent and the port `templates` ----------------------------------------------------------------------

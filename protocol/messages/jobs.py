@@ -64,6 +64,8 @@ class KindProperties(Struct, frozen=True, kw_only=True):
     """Its tasks end by themselves, and it declares its demand before it needs an offer."""
     may_fix_ports: bool = False
     """Its offers name the free ports outside an agent's resources, if its owner has the right to those."""
+    delivers_results: bool = False
+    """Its executors hand each result to a waiting program, so a task's success does not wait for the disk."""
     polled_instruction: str = ""
     """An instruction that changes nothing, and that the owner sends too often for the audit log."""
     unit: tuple[str, str] = ("copy", "copies")
@@ -83,7 +85,7 @@ KINDS = {
         unit=("actor", "actors"),
     ),
     "commands": KindProperties(declares_batch_demand=True, may_fix_ports=True),
-    "calls": PLAIN_FRAMEWORK,
+    "calls": KindProperties(delivers_results=True),
 }
 
 

@@ -81,6 +81,8 @@ class AgentIdentityRecord(Record, frozen=True):
     """When that number last grew; 0: never."""
     gpu_attributes: Attributes = Attributes()
     """What the drivers last said about the GPUs, so that a restarted agent registers with the same attributes."""
+    unsynced_boot_id: str | None = None
+    """The boot in which containers may have succeeded whose files are not on disk yet. None: `stop` has synced all."""
 
 
 class AgentFrameworkRecord(Record, frozen=True):

@@ -11,7 +11,7 @@ from ...actors.agent_parts.workload import TaskRun
 from ...actors.master import Master
 from ...protocol.ids import FrameworkId, OfferId, TaskId
 from ...protocol.messages.agents import Registered, RunTasks
-from ...protocol.messages.containers import ContainerExited, LaunchContainer
+from ...protocol.messages.containers import ContainerExited, FilesSynced, LaunchContainer
 from ...protocol.messages.executors import LaunchTasks
 from ...protocol.messages.scheduler import Offers
 from ...protocol.task_state import TaskState
@@ -97,21 +97,35 @@ GPU_COUNT_US = 5_500_000
 
 class NothingOutlivesItsContainer(ClusterInvariant):
     """When a container has ended, so have the process in it and the tasks that ran there. A task with GPUs ends when
-    its agent has counted them, within 5 s."""
+    its agent has counted them, within 5 s. A success ends as soon as its files are on disk."""
 
     name = "nothing-outlives-its-container"
-    looks_at = (ContainerExited,)
+    looks_at = (ContainerExited, FilesSynced)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: The containers that have ended, and whose tasks wait for the disk.
+        self._syncing: set[str] = set()
 
     def look(self, event: Event) -> None:
         message = event.message
         agent = self.agent_on(event.host)
-        if agent is None or not isinstance(message, ContainerExited) or event.sender != "/containerizer":
+        if agent is None or event.sender not in ("/containerizer", "/sync"):
             return
+        assert isinstance(message, ContainerExited | FilesSynced)
+        if isinstance(message, FilesSynced) and message.container_id not in self._syncing:
+            return
+
         host = self.sim.executor_hosts.get(message.container_id)
         if host is not None and host.up:
             self.fail(f"the process in container {message.container_id} of {agent.name} runs on after its end")
         if not agent.up or agent.actor.recovery.running:
             return
+        if agent.actor.syncs.is_syncing(message.container_id):
+            self._syncing.add(message.container_id)
+            return
+
+        self._syncing.discard(message.container_id)
         for run in agent.actor.workload.runs():
             if run.container_id == message.container_id and not run.stream.terminal:
                 text = f"task {run.task.task_id} on {agent.name} goes on after the end of {message.container_id}"

@@ -35,7 +35,7 @@ from ..world.agent_ports import (
     Probes,
     passes_by_default,
 )
-from ..world.containers import FakeContainerizer, FakeSandbox, Fate, Run, Survivors, run_of
+from ..world.containers import FakeContainerizer, FakeSandbox, FakeSync, Fate, Run, Survivors, run_of
 from ..world.faults import ISOLATION
 from ..world.health import FakeHealth, MachineHealth
 from ..world.host import Host
@@ -142,6 +142,7 @@ class SimAgent:
         self.host.when_stuck = self._stuck
         self.host.add_port("containerizer", self._power_on, survives=True)
         self.host.add_port("sandbox", lambda: FakeSandbox(self.survivors, self.space))
+        self.host.add_port("sync", lambda: FakeSync(self.survivors))
         self.host.add_port("disk", self._disk)
         self.host.when_disk_changed = self.survivors.when_written = lambda: look_at_disk(self.host)
         self.host.add_port("exec", lambda: FakeExec(self._signal))
@@ -315,8 +316,7 @@ class SimAgent:
         for container in list(self.survivors.containers.values()):
             container.power_lost_us = self.host.kernel.schedule.now_us
             self.end(container.launch.container_id)
-        self.survivors.containers.clear()
-        self.survivors.boot_id = f"boot-{self.host.kernel.schedule.now_us}"
+        self.survivors.lose_power(self.host.kernel.schedule.now_us)
 
     def _signal(self, container_id: ContainerId, number: int) -> None:
         """Simulated commands handle no signal, so every signal ends them."""

@@ -14,6 +14,7 @@ class Promise(enum.StrEnum):
     TURNS_ARE_KEPT = "turns-are-kept"
     SUCCESS_COUNTS_ONCE = "success-counts-once"
     OUTCOMES_ARE_TRUE = "outcomes-are-true"
+    RESULTS_ARE_KEPT = "results-are-kept"
     KILLS_HAVE_CAUSES = "kills-have-causes"
     STOPS_ARE_ORDERLY = "stops-are-orderly"
     PREEMPTION_PAYS = "preemption-pays"
@@ -123,6 +124,9 @@ class Exemption(enum.Enum):
     END_WAS_NOT_HEARD = "work/batches.md", "A host that is only cut off may still be running the first attempt"
     APPLIED_AGAIN = "work/services.md", "the old service goes on instead"
     GANG_RUNS_AGAIN = "work/gangs.md", "All ranks run again, whatever the others exited with."
+
+    # Why a finished task's files may go early.
+    DISK_WAS_FULL = "reference/promises.md", "The host's disk was full"
 
     def __init__(self, page: str, sentence: str) -> None:
         self.page = page

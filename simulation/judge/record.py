@@ -38,6 +38,15 @@ class EndedBy(enum.StrEnum):
     SHUTDOWN = "the orderly stop of its host"
 
 
+class FileLoss(msgspec.Struct, frozen=True):
+    """From `time_s` on, a host that still exists no longer has all that a process has written."""
+
+    time_s: float
+    explanation: str = ""
+    """The reason that the owner is given when she reads the files; empty if she is given none."""
+    was_disk_full: bool = False
+
+
 class Process(msgspec.Struct, kw_only=True, eq=False):
     """One line of the ledger: a command that a host has really started."""
 
@@ -61,6 +70,9 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     exit_status: int | None = None
     has_had_session: bool = False
     """Whether somebody has used `exec`, `attach` or `forward` on it."""
+    finished_s: float = NEVER
+    """When its host first reported it as finished."""
+    file_loss: FileLoss | None = None
 
     @property
     def is_helper(self) -> bool:
@@ -119,6 +131,8 @@ class Host(msgspec.Struct, kw_only=True, eq=False):
     stops: tuple[Stop, ...] = ()
     gpu_losses_s: tuple[float, ...] = ()
     """When one of its GPUs has disappeared."""
+    keeps_files_s: float = NEVER
+    """For how long after a task's end its operator has set it to keep the task's files."""
 
 
 class TroubleKind(enum.StrEnum):

@@ -10,6 +10,7 @@ from .moves import check_moves
 from .pools import check_pools
 from .promises import Breach
 from .record import Record
+from .results import check_results
 from .services import check_services
 from .sickness import check_sick_hosts
 from .stops import check_stops
@@ -18,6 +19,7 @@ from .waiting import check_status, check_waiting
 
 CHECKS = (
     check_batches,
+    check_results,
     check_services,
     check_kills,
     check_stops,

@@ -5,16 +5,18 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from ...actors.actor import SECOND_US
-from ...protocol import environment
+from ...protocol import arrays, environment
 from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.exec_sessions import OpenAttachment, OpenForward, SpawnExec
+from ...protocol.messages.scheduler import ArrayFinished, Update
 from ...protocol.ownership import DRAIN, PREEMPTION, VOLUME_MOVE
 from ...protocol.resources.bundle import Resources
+from ...protocol.task_state import TaskState
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
-from ..judge.record import NEVER, EndedBy, Process
+from ..judge.record import NEVER, EndedBy, FileLoss, Process
 from ..world.containers import FakeContainer
 from ..world.schedule import START_US
 
@@ -52,6 +54,19 @@ class Ledger:
         for kind in (SpawnExec, OpenAttachment, OpenForward):
             sim.world.listen(kind, self._note_session)
 
+        #: Container -> when its host first reported it as finished.
+        self._finished_us: dict[str, int] = {}
+        sim.world.listen(Update, self._note_finished)
+        sim.world.listen(ArrayFinished, self._note_finished)
+
+    def _note_finished(self, _host: str, message: Message) -> None:
+        now_us = self._sim.world.now_us
+        if isinstance(message, ArrayFinished):
+            for index in arrays.indexes_in(message.indexes):
+                self._finished_us.setdefault(arrays.container_of(message.array, index), now_us)
+        elif isinstance(message, Update) and message.status.state is TaskState.FINISHED:
+            self._finished_us.setdefault(message.status.container_id, now_us)
+
     def _note_session(self, _host: str, message: Message) -> None:
         assert isinstance(message, SpawnExec | OpenAttachment | OpenForward)
         self._entered.add(message.launch.container_id)
@@ -88,6 +103,8 @@ class Ledger:
             start_s=seconds_of(container.born_us),
             signalled_s=seconds_of(container.signalled_us),
             has_had_session=launch.container_id in self._entered,
+            finished_s=seconds_of(self._finished_us.get(launch.container_id)),
+            file_loss=_file_loss_of(agent, launch),
         )
         kill = self._kills.get((launch.framework_id, task_id))
         if kill is not None:
@@ -112,6 +129,11 @@ class Ledger:
         elif has_ended:
             process.ended_by = EndedBy.CRASH if container.exited.signal else EndedBy.ITSELF
         return process
+
+
+def _file_loss_of(agent: SimAgent, launch: LaunchContainer) -> FileLoss | None:
+    emptied_us = agent.survivors.emptied_us.get(launch.container_id)
+    return None if emptied_us is None else FileLoss(seconds_of(emptied_us))
 
 
 def _keep_history(agent: SimAgent) -> None:

@@ -27,6 +27,7 @@ from ...protocol.messages.containers import (
     DirectoryEntry,
     FileData,
     FileList,
+    FilesSynced,
     FindDigest,
     FindRemovals,
     ForgetContainer,
@@ -44,6 +45,7 @@ from ...protocol.messages.containers import (
     RemovalsFound,
     ReportCondition,
     RoomMade,
+    SyncFiles,
     UpdateContainer,
     Usage,
     WriteFile,
@@ -56,6 +58,8 @@ from ...runtime.removal_text import removal_error
 
 SPAWN_US = 1_000
 """From a launch to ContainerStarted, and from a signal to the end."""
+WRITEBACK_US = 30_000_000
+"""After this time Linux has written a file by itself (vm.dirty_expire_centisecs)."""
 INPUT_ROOM_BYTES = 64 << 10  # maximum input that a command accepts from one WriteFile
 _FOREVER_US = 1 << 62
 _SIGKILL = 9
@@ -90,6 +94,8 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     """The text that is reported with its end or its failed launch."""
     stdout: bytes = b""
     """What it prints."""
+    result: bytes = b""
+    """If not empty, what it writes to the file `result` in its sandbox."""
     dropped_bytes: int = 0
     """Bytes at the start of `stdout` that are already discarded when it is read."""
     copies_input: bool = False
@@ -125,8 +131,8 @@ class Fate(Enum):
 
 def run_of(launch: LaunchContainer) -> Run:
     """What a command does by default: `true`, `false`, `sleep SECONDS`, `echo WORDS`, `exit STATUS`, `no-such-program`,
-    and `sim-task SECONDS STATUS`, which may be followed by `ignores-term` and `idles`. Anything else succeeds at once.
-    An executor runs until it is killed.
+    and `sim-task SECONDS STATUS`, which writes the file `result` and may be followed by `ignores-term` and `idles`.
+    Anything else succeeds at once. An executor runs until it is killed.
 
     Example:
         def runs(launch):
@@ -149,6 +155,7 @@ def run_of(launch: LaunchContainer) -> Run:
     if program == "sim-task":
         duration_us = int(float(words[1]) * 1_000_000)
         run = Run(duration_us=duration_us, exit_status=int(words[2]), ignores_term="ignores-term" in words)
+        run = msgspec.structs.replace(run, result=launch.container_id.encode())
         return msgspec.structs.replace(run, cpus_milli=0) if "idles" in words else run
     if program == "exit":
         return Run(exit_status=int(words[1]))
@@ -211,6 +218,32 @@ class Survivors:
         self.written_files: dict[ContainerId, int] = {}
         self.when_written: Callable[[], None] = lambda: None
         """Called when a container has written a large amount."""
+        #: How long it takes to sync the files of one container.
+        self.file_sync_us = 2_000
+        #: The containers whose files nobody has synced.
+        self.unsynced: dict[ContainerId, FakeContainer] = {}
+        #: When a power cut has emptied a container's files, in true time.
+        self.emptied_us: dict[ContainerId, int] = {}
+
+    def lose_power(self, now_us: int) -> None:
+        """Forget the processes, and empty the files that were only in memory.
+
+        The launcher's log keeps each success. That is the worst case, since the log is then ahead of the files.
+        """
+        for container_id, container in self.unsynced.items():
+            files = self.files.get((container.launch.framework_id, container_id), {})
+            if container.ends_us > now_us - WRITEBACK_US and any(files.values()):
+                files.update(dict.fromkeys(files, b""))
+                self.emptied_us[container_id] = now_us
+        self.unsynced.clear()
+
+        for container_id, container in list(self.containers.items()):
+            has_succeeded = container.ends_us <= now_us and container.exited.exit_status == 0 and not container.killed
+            if has_succeeded and not container.launch.executor:
+                container.ended = True
+            else:
+                del self.containers[container_id]
+        self.boot_id = f"boot-{now_us}"
 
 
 class Processes(Protocol):
@@ -335,6 +368,7 @@ class FakeContainerizer:
             exit_status=None if run.signal is not None else run.exit_status,
             signal=run.signal,
             text=run.text,
+            has_left_nothing=not (run.stdout or run.result or run.copies_input or message.volumes),
         )
         if fate is Fate.OOM or fate is Fate.DIE:
             duration_us = min(duration_us, LONGEST_HALF_LIFE_US) // 2
@@ -360,6 +394,9 @@ class FakeContainerizer:
         if self._survivors.history is not None:
             self._survivors.history.append(self._survivors.containers[container_id])
         self._survivors.files[message.framework_id, container_id] = {"stdout": run.stdout, "stderr": b""}
+        if run.result:
+            self._survivors.files[message.framework_id, container_id]["result"] = run.result
+        self._survivors.unsynced[container_id] = self._survivors.containers[container_id]
         if run.dropped_bytes:
             self._survivors.kept_from[message.framework_id, container_id] = run.dropped_bytes
         self._later(SPAWN_US, lambda: self._started(container_id))
@@ -561,6 +598,29 @@ class FakeContainerizer:
         WriteFile: _on_write,
         FindDigest: _on_find_digest,
     }
+
+
+class FakeSync:
+    """The `sync` port over the files that `Survivors` holds."""
+
+    def __init__(self, survivors: Survivors) -> None:
+        self._survivors = survivors
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, SyncFiles) and principal == LOCAL:
+            self._outlet.call_later(self._survivors.file_sync_us, lambda: self._sync(sender, message))
+        else:
+            self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
+
+    def close(self) -> None:
+        """Do nothing: the timers end with the process."""
+
+    def _sync(self, agent: Address, request: SyncFiles) -> None:
+        self._survivors.unsynced.pop(request.container_id, None)
+        self._outlet.send(agent, FilesSynced(request.number, request.container_id))
 
 
 class FakeSandbox:

@@ -9,8 +9,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import CancelTimer, Context, Log, Persist, Send, SetTimer, Stop
+from mesos_actor.actors.actor import CancelTimer, Context, Log, Persist, Send, SendAtOnce, SetTimer, Stop
 from mesos_actor.actors.agent import Agent
+from mesos_actor.actors.agent_parts.file_syncs import SYNC
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import (
     Address,
@@ -36,7 +37,9 @@ from mesos_actor.protocol.messages.base import Message, Record
 from mesos_actor.protocol.messages.containers import (
     ContainerStarted,
     DiskSpace,
+    FilesSynced,
     LaunchContainer,
+    SyncFiles,
 )
 from mesos_actor.protocol.messages.executors import (
     ExecutorUpdate,
@@ -61,6 +64,16 @@ RUNNER = ExecutorInfo(ExecutorId("e"), Command(("run",)))
 M = TypeVar("M", bound=Message)
 
 
+def answer_syncs(agent: Agent, ctx: Context) -> None:
+    """Replace each SyncFiles among the effects by what follows from its answer."""
+    while syncs := [effect for effect in ctx.effects if isinstance(effect, SendAtOnce) and effect.to == SYNC]:
+        request = syncs[0].message
+        assert isinstance(request, SyncFiles)
+        ctx.effects.remove(syncs[0])
+        ctx.principal = Principal("local")
+        agent.on_message(ctx, SYNC, FilesSynced(request.number, request.container_id))
+
+
 class Bench:
     """An agent, its disk and its clock. Every `tell` is one handler; `disk` is what would survive."""
 
@@ -72,6 +85,8 @@ class Bench:
         self.timers: dict[str, int] = {}
         self.attempt = 0
         """Of the newest RegisterAgent, which `tell(..., registered())` answers."""
+        self.has_instant_disk = True
+        """False: the test itself answers SyncFiles."""
         self.agent = Agent(settings)
         self.ctx = self.context("local")
         self.agent.on_start(self.ctx)
@@ -101,6 +116,8 @@ class Bench:
         if isinstance(message, Registered) and not message.attempt:
             message = msgspec.structs.replace(message, attempt=self.attempt)
         self.agent.on_message(self.ctx, sender, message)
+        if self.has_instant_disk:
+            answer_syncs(self.agent, self.ctx)
         return self.carry_out()
 
     def port(self, message: Message) -> list[Message]:

@@ -61,6 +61,7 @@ from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Status, Task
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import TERMINAL, Source, TaskState
+from tests.actors.agent_bench import answer_syncs
 
 pytestmark = pytest.mark.slow
 
@@ -197,6 +198,7 @@ class Cluster(RuleBasedStateMachine):
         """One handler. `crash`: 0 dies before any effect, n after its records and n - 1 messages."""
         ctx = self.context()
         self.agent.on_message(ctx, sender, message)
+        answer_syncs(self.agent, ctx)
         self.finish(ctx, crash)
 
     def finish(self, ctx: Context, crash: int | None) -> None:

@@ -43,7 +43,9 @@ Launch = Callable[..., LaunchContainer]
 
 def ended(bench: Bench, container_id: ContainerId) -> ContainerExited:
     """How it ended, without what it used: that differs, and not everybody counts."""
-    exited: ContainerExited = replace(bench.expect(ContainerExited, container_id), statistics=None)
+    exited: ContainerExited = replace(
+        bench.expect(ContainerExited, container_id), statistics=None, has_left_nothing=False
+    )
     return exited
 
 

@@ -21,7 +21,7 @@ from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.raft.node import RegistryPort
-from mesos_actor.simulation.world.containers import FakeContainerizer, FakeSandbox, Survivors
+from mesos_actor.simulation.world.containers import FakeContainerizer, FakeSandbox, FakeSync, Survivors
 from mesos_actor.simulation.world.faults import Fate, Key
 from mesos_actor.simulation.world.plan import NORMAL, Chances, SeededPlan
 from mesos_actor.testing import SECOND_US, ActorFailed, Host, Plan, World
@@ -52,6 +52,7 @@ class Cluster:
         survivors = Survivors()
         host = self.world.add_host(f"agent{number}", node=node)
         host.add_port("containerizer", lambda: FakeContainerizer(survivors), survives=True)
+        host.add_port("sync", lambda: FakeSync(survivors))
         host.add_port("sandbox", lambda: FakeSandbox(survivors))
         return host.spawn("agent", lambda: Agent(settings), durable=True).start()
 

@@ -34,7 +34,7 @@ def top_command() -> Any:
 @cache
 def _listed(path: tuple[str, ...]) -> set[str]:
     """Return the commands that the `--help` of this group lists."""
-    context = typer.Context(top_command(), info_name="mesos-actor")
+    context = typer.Context(top_command(), info_name="mesos-actor", **top_command().context_settings)
     context.meta[LISTS_ALL] = True
     for word in path:
         group: Any = context.command

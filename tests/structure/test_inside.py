@@ -28,6 +28,7 @@ CALLERS = {
     "privacy/secret_files.py": {"open_inside"},  # the secrets of an exec session's variables
     "pipeline/volumes.py": {"open_inside"},
     "disk/isolator.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
+    "disk/sync.py": {"open_inside"},  # writing a sandbox or a volume to disk
     "disk/usage.py": {"open_inside"},  # looking at a sandbox's size
     "pipeline/fetch_target.py": {"Tree"},  # files and archives of URIs
     "host_paths/rights.py": {"open_through"},  # files of the host that a private launch names

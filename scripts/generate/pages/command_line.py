@@ -26,7 +26,7 @@ Row = tuple[str, str]
 
 def commands(command: Any, parent: Any = None, name: str = "mesos-actor") -> Iterator[Any]:
     """Yield the context of `command` and of all below it."""
-    context = typer.Context(command, parent, name)
+    context = typer.Context(command, parent, name, **command.context_settings)
     yield context
     for word in command.list_commands(context) if hasattr(command, "list_commands") else ():
         yield from commands(command.get_command(context, word), context, word)

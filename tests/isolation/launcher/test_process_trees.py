@@ -145,7 +145,9 @@ def test_other_containers_are_left_alone(real: RealBench, make_launch: Launch) -
     real.send(make_launch(A, shell("(setsid sleep 100 &); sleep 100")), make_launch(B, shell("(sleep 100 &); exit 0")))
     main = real.expect(ContainerStarted, A).pid
 
-    assert replace(real.expect(ContainerExited, B), statistics=None) == ContainerExited(B, exit_status=0)
+    assert replace(real.expect(ContainerExited, B), statistics=None, has_left_nothing=False) == ContainerExited(
+        B, exit_status=0
+    )
     assert is_alive(main)
     assert real.inbox.take(ContainerExited, A) is None
 

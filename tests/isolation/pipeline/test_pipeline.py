@@ -259,3 +259,10 @@ def test_launch_longer_than_the_launcher_reads_fails_and_the_others_go_on(real: 
     assert failed.reason == "spawn"
     assert "arguments and environment are too long: 167" in failed.text
     assert real.expect(ContainerExited, "b.0").exit_status == 0
+
+
+@pytest.mark.parametrize("line", ["true", "echo out", "echo error >&2", ": >empty", "mkdir folder"])
+def test_only_a_task_that_has_left_nothing_needs_no_sync(real: RealBench, make_launch: Launch, line: str) -> None:
+    real.send(RecoverContainers(()), make_launch(A, Command((line,), shell=True)))
+
+    assert real.expect(ContainerExited, A).has_left_nothing == (line == "true")

@@ -476,6 +476,22 @@ SIGHTED = (
         old="        self._quotas.change_quotas(ctx, operation, committed)\n",
         new="        self.cluster.quotas = {quota.role: quota for quota in operation.command.teams.quotas}\n",
     ),
+    Bug(
+        "success-before-sync",
+        "recovery",
+        "A power cut empties the files of a task that was reported as finished.",
+        "actors.agent_parts.tasks",
+        old="        self._syncs.after_sync(ctx, run, finish)\n",
+        new='        finish(ctx, "")\n',
+    ),
+    Bug(
+        "success-of-earlier-boot-believed",
+        "recovery",
+        "A task that exited just before a power cut is reported as finished afterwards, with empty files.",
+        "actors.agent_parts.file_syncs",
+        old="        return ContainersRecovered(tuple(map(_without_success, recovered.containers)))\n",
+        new="        return recovered\n",
+    ),
 )
 """Written by people who knew the search."""
 

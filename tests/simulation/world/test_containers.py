@@ -36,7 +36,7 @@ def test_sleep_takes_virtual_time(fake: FakeBench, make_launch: Launch) -> None:
     assert fake.inbox.take(ContainerExited, A) is None
     fake.advance(2_000_000)
 
-    assert fake.inbox.take(ContainerExited, A) == ContainerExited(A, exit_status=0)
+    assert fake.inbox.take(ContainerExited, A) == ContainerExited(A, exit_status=0, has_left_nothing=True)
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ def test_sleep_takes_virtual_time(fake: FakeBench, make_launch: Launch) -> None:
     [
         (Fate.OOM, ContainerExited(A, signal=9, text="out of memory", limitation="memory")),
         (Fate.UNKNOWN_EXIT, ContainerExited(A, text="the launcher that watched it died; exit status cannot be known")),
-        (Fate.LOST_EXIT, ContainerExited(A, exit_status=0)),
+        (Fate.LOST_EXIT, ContainerExited(A, exit_status=0, has_left_nothing=True)),
     ],
 )
 def test_fates(fake_bench: Callable[..., Any], make_launch: Launch, fate: Fate, expected: ContainerExited) -> None:
@@ -69,7 +69,7 @@ def test_lost_exit_is_told_by_the_repetition_only(fake_bench: Callable[..., Any]
     assert fake.inbox.take(ContainerExited, A) is None
     fake.advance(6_000_000)
 
-    assert fake.inbox.take(ContainerExited, A) == ContainerExited(A, exit_status=0)
+    assert fake.inbox.take(ContainerExited, A) == ContainerExited(A, exit_status=0, has_left_nothing=True)
 
 
 def test_a_container_that_ended_while_the_agent_was_down_has_its_status(fake: FakeBench, make_launch: Launch) -> None:

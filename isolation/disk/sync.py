@@ -1,0 +1,197 @@
+"""The `sync` port: writes a task's sandbox and volumes to disk. actors/agent_parts/file_syncs.py says when.
+
+Each file is synced by itself, because syncfs(2) would also wait for all that the neighbours have written. The writes of
+many files are begun together, and tasks that end together have a thread each. So they share the commits of the file
+system's journal, and no task waits behind another's large file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import stat
+import time
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import FilesSynced, SyncFiles
+from ...protocol.ports import Outlet
+from ...protocol.senders import Sender, may_send
+from ..confinement import syscalls
+from ..inside import closed_after, open_inside
+from ..pipeline.paths import sandbox_of
+from ..pipeline.threads import Threads
+from ..pipeline.volumes import directory_of
+from .space import sync_file_system
+
+ACCEPTS: Mapping[type[Message], Sender] = {SyncFiles: Sender.PORT}
+THREADS_PER_JOB = 32
+MAX_OPEN_FILES = 64
+"""The files of one request whose writes are begun before the first is waited for."""
+MAX_DEPTH = 50
+MAX_SYNCED_FILES = 20_000
+"""For a deeper tree, or more changed files, syncing the whole file system is the quicker way."""
+MAX_REMEMBERED = 1_000
+"""The directories whose last sync is known. Any other has all its files synced."""
+LONGEST_WRITE_S = 60.0
+"""A file gets its time when a write begins, so it may have changed for this long after that time."""
+
+_OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
+_VANISHED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO)
+"""Another task that shares the directory has just removed or replaced an entry."""
+_NOT_WALKABLE = (errno.EACCES, errno.EPERM, errno.EMFILE, errno.ENFILE, errno.EAGAIN, errno.E2BIG)
+"""A tree cannot be synced file by file, but nothing is wrong with the disk."""
+
+
+class _TreeSync:
+    """Syncs the files and directories below one directory, without following links or entering other mounts."""
+
+    def __init__(self, changed_since_s: float) -> None:
+        self._changed_since_s = changed_since_s
+        self._open: list[int] = []
+        self._count = 0
+
+    def add_tree(self, directory: int, depth: int = 0) -> None:
+        if depth > MAX_DEPTH:
+            raise OSError(errno.E2BIG, "too deep")
+
+        found = os.fstat(directory)
+        with os.scandir(directory) as entries:
+            for entry in entries:
+                try:
+                    self._add_entry(directory, entry, found.st_dev, depth)
+                except OSError as error:
+                    if error.errno not in _VANISHED:
+                        raise
+        if found.st_ctime >= self._changed_since_s:
+            self.add(os.dup(directory))
+
+    def _add_entry(self, directory: int, entry: os.DirEntry[str], device: int, depth: int) -> None:
+        found = entry.stat(follow_symlinks=False)
+        if stat.S_ISDIR(found.st_mode) and found.st_dev == device:
+            with closed_after(open_inside(directory, entry.name, _OPEN | os.O_DIRECTORY)) as inner:
+                self.add_tree(inner, depth + 1)
+        elif stat.S_ISREG(found.st_mode) and found.st_ctime >= self._changed_since_s:
+            descriptor = open_inside(directory, entry.name, _OPEN)
+            if found.st_size:
+                syscalls.begin_writeback(descriptor)
+            self.add(descriptor)
+
+    def add(self, descriptor: int) -> None:
+        """Take over an open file or directory."""
+        self._open.append(descriptor)
+        self._count += 1
+        if self._count > MAX_SYNCED_FILES:
+            raise OSError(errno.E2BIG, "too many files")
+        if len(self._open) >= MAX_OPEN_FILES:
+            self.wait()
+
+    def wait(self) -> None:
+        """Return when all that was added is on disk."""
+        for descriptor in self._open:
+            try:
+                os.fsync(descriptor)
+            except OSError as error:
+                if error.errno != errno.EINVAL:  # some network file systems have no sync for directories
+                    raise
+        self.close()
+
+    def close(self) -> None:
+        while self._open:
+            os.close(self._open.pop())
+
+
+def sync_tree(top: Path, changed_since_s: float, parents: int) -> None:
+    """Write to disk what has changed in a directory since this Unix time, and so many of the directories above.
+
+    Raises OSError, and FileNotFoundError if the directory is missing.
+    """
+    try:
+        with contextlib.closing(_TreeSync(changed_since_s)) as tree:
+            with closed_after(os.open(top, _OPEN | os.O_DIRECTORY)) as directory:
+                tree.add_tree(directory)
+            for parent in top.parents[:parents]:
+                tree.add(os.open(parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
+            tree.wait()
+    except OSError as error:
+        if error.errno not in _NOT_WALKABLE:
+            raise
+        sync_file_system(top.parent)
+
+
+class _Moment(NamedTuple):
+    """When a sync began, by both clocks."""
+
+    wall_s: float
+    monotonic_s: float
+
+
+class SyncPort:
+    """Answers each SyncFiles. The agent's number of containers bounds the waiting requests."""
+
+    def __init__(self, work_dir: Path) -> None:
+        self._work_dir = work_dir.absolute()
+        #: Directory -> its last sync, the oldest first. So a volume's old files are not synced after every task.
+        self._synced: dict[Path, _Moment] = {}
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+        self._threads = Threads(THREADS_PER_JOB, "sync")
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if not (may_send(ACCEPTS, principal, message) and isinstance(message, SyncFiles)):
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+            return
+
+        began = _Moment(time.time(), time.monotonic())
+        answer = partial(self._answer, sender, message, began)
+        self._threads.run(partial(self._sync, message), answer, message.framework_id)
+
+    def close(self) -> None:
+        """Drop the waiting requests, which the next agent makes again."""
+        self._threads.close()
+
+    def _sync(self, request: SyncFiles) -> list[Path] | str:
+        """Return the directories that are on disk now, or an error. Runs on a thread."""
+        synced = []
+        try:
+            for container_id in {request.container_id, request.group_container or request.container_id}:
+                sandbox = Path(sandbox_of(self._work_dir, request.framework_id, container_id))
+                with contextlib.suppress(FileNotFoundError):  # an empty sandbox is removed at once
+                    sync_tree(sandbox, self._changed_since_s(sandbox), parents=2)
+                synced.append(sandbox)
+
+            for volume in request.volumes:
+                directory = directory_of(self._work_dir, volume)
+                sync_tree(directory, self._changed_since_s(directory), parents=0)
+                synced.append(directory)
+        except (InvalidInput, OSError) as error:
+            return str(error)
+        return synced
+
+    def _changed_since_s(self, directory: Path) -> float:
+        last = self._synced.get(directory)
+        if last is None:
+            return 0
+
+        # If the clock was set back since, newer files have older times.
+        by_present_clock_s = time.time() - (time.monotonic() - last.monotonic_s)
+        return min(last.wall_s, by_present_clock_s) - LONGEST_WRITE_S
+
+    def _answer(self, agent: Address, request: SyncFiles, began: _Moment, result: list[Path] | str) -> None:
+        if isinstance(result, str):
+            self._outlet.send(agent, FilesSynced(request.number, request.container_id, result))
+            return
+
+        for directory in result:
+            self._synced.pop(directory, None)
+            self._synced[directory] = began
+        while len(self._synced) > MAX_REMEMBERED:
+            del self._synced[next(iter(self._synced))]
+        self._outlet.send(agent, FilesSynced(request.number, request.container_id))

@@ -1,0 +1,33 @@
+"""Judges what becomes of the files of finished tasks: they stay for the stated time, and a loss is explained."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from .facts import Facts
+from .promises import Breach, Exemption, Promise
+from .record import NEVER, FileLoss, Process
+
+
+def check_results(facts: Facts) -> Iterator[Breach]:
+    """Yield a breach for each task that was reported as finished, and has lost its files silently or too early."""
+    for process in facts.record.processes:
+        loss = process.file_loss
+        if loss is None or process.finished_s == NEVER:
+            continue
+
+        whose = f"{process.task_id} was reported as finished on {process.host}, and its files"
+        if not loss.explanation:
+            text = f"{whose} are damaged or gone, while a reader is told no reason"
+            yield Breach(Promise.RESULTS_ARE_KEPT, max(loss.time_s, process.finished_s), text)
+        elif _is_early(facts, process, loss) and _excuse_of_loss(loss) is None:
+            text = f"{whose} were removed only {loss.time_s - process.end_s:.0f} s after its end"
+            yield Breach(Promise.RESULTS_ARE_KEPT, loss.time_s, text)
+
+
+def _is_early(facts: Facts, process: Process, loss: FileLoss) -> bool:
+    return loss.time_s < process.end_s + facts.hosts[process.host].keeps_files_s
+
+
+def _excuse_of_loss(loss: FileLoss) -> Exemption | None:
+    return Exemption.DISK_WAS_FULL if loss.was_disk_full else None

@@ -1,0 +1,144 @@
+"""The `sync` port on a real file system that loses its power: a copy of its image has only what was written to disk."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import subprocess
+import threading
+from collections.abc import Generator, Iterator
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.isolation.disk import sync
+from mesos_actor.isolation.pipeline.volumes import directory_of
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import FilesSynced, SyncFiles
+from mesos_actor.protocol.messages.operations import VolumeDirectory
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.runtime.loop import Runtime
+from tests.patience import PATIENCE_S
+
+JOB = FrameworkId("job")
+TASK = ContainerId("task")
+VOLUME = VolumeDirectory("ads", "data", "1")
+DATA = bytes(range(256)) * 100
+
+
+class Agent:
+    """The mailbox that asks the port."""
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+        self._answers = asyncio.Queue[Message]()
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        self._answers.put_nowait(message)
+
+    def close(self) -> None:
+        """It holds nothing."""
+
+    async def first_answer(self, work_dir: Path, requests: tuple[SyncFiles, ...]) -> Message:
+        runtime = Runtime()
+        runtime.add_port("sync", sync.SyncPort(work_dir))
+        runtime.add_port("agent", self)
+        async with runtime, asyncio.timeout(PATIENCE_S):
+            for request in requests:
+                self._outlet.send(local("sync"), request)
+            return await self._answers.get()
+
+
+def first_answer(work_dir: Path, *requests: SyncFiles) -> Message:
+    return asyncio.run(Agent().first_answer(work_dir, requests))
+
+
+def write(path: Path) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(DATA)
+
+
+@contextlib.contextmanager
+def mounted(image: Path) -> Generator[Path]:
+    directory = image.with_suffix("")
+    directory.mkdir()
+    done = subprocess.run(("mount", "-o", "loop", image, directory), capture_output=True, text=True, check=False)
+    if done.returncode:
+        pytest.skip(f"power cuts need root and a loop device: {done.stderr.strip()}")
+    try:
+        yield directory
+    finally:
+        subprocess.run(("umount", "--lazy", directory), check=True)
+
+
+@pytest.fixture
+def disk(tmp_path: Path) -> Iterator[Path]:
+    subprocess.run(("/sbin/mkfs.ext4", "-q", tmp_path / "disk.img", "32M"), check=True, capture_output=True)
+    with mounted(tmp_path / "disk.img") as directory:
+        yield directory
+
+
+def whole_after_power_cut(disk: Path) -> set[str]:
+    """Return the paths of the files that have all of DATA when the power is back."""
+    image = disk.with_name("cut.img")
+    subprocess.run(("cp", "--sparse=always", disk.with_suffix(".img"), image), check=True)
+    with mounted(image) as top:
+        files = (path for path in top.rglob("*") if path.is_file() and not path.is_symlink())
+        return {str(path.relative_to(top)) for path in files if path.read_bytes() == DATA}
+
+
+@pytest.mark.slow
+def test_a_tasks_files_outlive_a_power_cut_and_a_neighbours_are_not_waited_for(disk: Path) -> None:
+    own = {f"sandboxes/job/task/{name}" for name in ("stdout", "out/deep/model", *range(3 * sync.MAX_OPEN_FILES))}
+    own |= {"sandboxes/job/first/shared/file", str(directory_of(Path(), VOLUME) / "table")}
+    for path in (*own, "sandboxes/job/neighbour/checkpoint"):
+        write(disk / path)
+    (disk / "sandboxes/job/task/link").symlink_to("../neighbour/checkpoint")
+    os.mkfifo(disk / "sandboxes/job/task/pipe")
+
+    answer = first_answer(disk, SyncFiles(1, JOB, TASK, ContainerId("first"), (VOLUME,)))
+
+    assert answer == FilesSynced(1, TASK)
+    assert whole_after_power_cut(disk) == own
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bound", ["MAX_DEPTH", "MAX_SYNCED_FILES"])
+def test_a_tree_beyond_a_bound_is_safe_too(disk: Path, monkeypatch: pytest.MonkeyPatch, bound: str) -> None:
+    monkeypatch.setattr(sync, bound, 1)
+    own = {"sandboxes/job/task/a/b/c/one", "sandboxes/job/task/a/b/c/two"}
+    for path in own:
+        write(disk / path)
+
+    assert first_answer(disk, SyncFiles(1, JOB, TASK)) == FilesSynced(1, TASK)
+    assert whole_after_power_cut(disk) == own
+
+
+def test_a_failing_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_descriptor: int) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    write(tmp_path / "sandboxes/job/task/stdout")
+    monkeypatch.setattr(os, "fsync", fail)
+
+    assert first_answer(tmp_path, SyncFiles(1, JOB, TASK)) == FilesSynced(1, TASK, "[Errno 5] Input/output error")
+
+
+def test_a_slow_file_holds_up_no_other_task(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_written = threading.Event()
+
+    def fsync(descriptor: int) -> None:
+        if Path(f"/proc/self/fd/{descriptor}").readlink().name == "checkpoint":
+            is_written.wait(2 * PATIENCE_S)
+
+    write(tmp_path / "sandboxes/job/large/checkpoint")
+    write(tmp_path / "sandboxes/job/task/stdout")
+    monkeypatch.setattr(os, "fsync", fsync)
+
+    answer = first_answer(tmp_path, SyncFiles(1, JOB, ContainerId("large")), SyncFiles(2, JOB, TASK))
+    is_written.set()
+
+    assert answer == FilesSynced(2, TASK)

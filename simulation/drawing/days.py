@@ -34,6 +34,7 @@ FAILOVER_SHARE = 0.25
 REBOOT_SHARE = 0.12
 CLIENT_SHARE = 0.15
 SICKNESS_SHARE = 0.15
+SHORT_RETENTION_SHARE = 0.25
 RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
 """A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
 PORTABLE_FEATURES = {"time limits", "priorities", "preemptible", "order", "failures", "indexes", "services", "checks"}
@@ -58,6 +59,7 @@ def draw_day(seed: int) -> Trial:
 
     shape, sicknesses = _draw_sickness(random.Random(f"sickness {seed}"), shape)
     work += sicknesses
+    shape = _draw_retention(random.Random(f"retention {seed}"), shape)
     work += _draw_clients(random.Random(f"clients {seed}"), endless)
 
     faults.sort(key=lambda fault: fault.at_us)
@@ -119,6 +121,13 @@ def _draw_failovers(dice: Dice, shape: Shape, steps: list[AnyStep]) -> Iterator[
     times_us = [step.at_us for step in steps if step.at_us]
     yield from masters_restart(dice, shape, dice.one_of(*times_us) + _time_us(dice, 2, 12))
     yield from masters_restart(dice, shape, max(times_us) + 20 * SECOND_US)
+
+
+def _draw_retention(rng: random.Random, shape: Shape) -> Shape:
+    """On some days the cluster forgets so soon that jobs outlive what it keeps, as they do after a year."""
+    if rng.random() >= SHORT_RETENTION_SHARE:
+        return shape
+    return replace(shape, gc_delay_ms=rng.choice((15_000, 60_000)))
 
 
 def _draw_reboots(dice: Dice, shape: Shape) -> tuple[list[AnyStep], list[Timed]]:

@@ -126,7 +126,7 @@ class Exemption(enum.Enum):
     GANG_RUNS_AGAIN = "work/gangs.md", "All ranks run again, whatever the others exited with."
 
     # Why a finished task's files may go early.
-    DISK_WAS_FULL = "reference/promises.md", "The host's disk was full"
+    DISK_WAS_FULL = "reference/settings.md", "Only a full disk ends this time early."
 
     def __init__(self, page: str, sentence: str) -> None:
         self.page = page

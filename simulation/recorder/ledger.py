@@ -14,6 +14,7 @@ from ...protocol.messages.scheduler import ArrayFinished, Update
 from ...protocol.ownership import DRAIN, PREEMPTION, VOLUME_MOVE
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
+from ...runtime.removal_text import removal_error
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
 from ..judge.record import NEVER, EndedBy, FileLoss, Process
@@ -132,8 +133,13 @@ class Ledger:
 
 
 def _file_loss_of(agent: SimAgent, launch: LaunchContainer) -> FileLoss | None:
-    emptied_us = agent.survivors.emptied_us.get(launch.container_id)
-    return None if emptied_us is None else FileLoss(seconds_of(emptied_us))
+    lost = agent.survivors.losses.get(launch.container_id)
+    if lost is None:
+        return None
+
+    removal = agent.survivors.removals.get(launch.container_id)
+    explanation = removal_error(removal) if removal and lost.is_removed else ""
+    return FileLoss(seconds_of(lost.time_us), explanation, lost.was_disk_full)
 
 
 def _keep_history(agent: SimAgent) -> None:

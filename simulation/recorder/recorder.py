@@ -82,6 +82,7 @@ class Recorder:
             gone_s=self.troubles.gone_s.get(agent.name, NEVER),
             stops=tuple(Stop(seconds_of(stop.start_us), seconds_of(stop.power_off_us)) for stop in agent.stops),
             gpu_losses_s=tuple(map(seconds_of, agent.health.gpu_losses_us)),
+            keeps_files_s=settings.gc_delay_ms / 1_000,
         )
 
 

@@ -37,6 +37,8 @@ CALM_BOUND_S = 1_500.0
 """Virtual time after the last fault in which all work must complete: 15 minutes until a framework reconciles all tasks,
 10 minutes for an agent to return, and the work itself."""
 
+FORGETFUL_MASTER = {"max_completed_frameworks": 2, "max_completed_tasks_per_framework": 20}
+FORGETFUL_AGENT = {"gc_interval_ms": 5_000, "max_completed_tasks": 5}
 GPUS_BY_RACK = {"a": {"gpu": "a100", "gpu_mem": "40960"}, "b": {"gpu": "v100", "gpu_mem": "16384"}}
 """The attributes of a machine that has GPUs."""
 
@@ -89,6 +91,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The masters' setting of this name."""
     boot_s: float = 30
     """The time from the launch of a pool's host until its agent starts."""
+    gc_delay_ms: int = 0
+    """If not 0, agents keep sandboxes only for this long, and agents and masters remember only a few ended tasks."""
 
     def build(self, plan: Plan, seed: int) -> SimCluster:
         """Build the initial cluster.
@@ -98,6 +102,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             seed: Determines every random choice.
         """
         ports = ";ports:[1000-1099]" if self.has_ports else ""
+        of_masters = FORGETFUL_MASTER if self.gc_delay_ms else {}
+        of_agents = FORGETFUL_AGENT | {"gc_delay_ms": self.gc_delay_ms} if self.gc_delay_ms else {}
         sim = cluster(
             self.agents,
             seed,
@@ -110,8 +116,9 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 "event_write_delay_ms": self.event_write_delay_ms,
                 "history_max_age_ms": HISTORY_MS if self.history else 0,
                 "preemption_min_age_ms": self.preemption_min_age_ms,
+                **of_masters,
             },
-            agent={"oversubscription_permille": self.oversubscription_permille},
+            agent={"oversubscription_permille": self.oversubscription_permille, **of_agents},
             settings=WorldSettings(network=NetworkSettings(fifo=self.fifo), sync_us=self.sync_us),
         )
         sim.cloud.weather.boot_s = self.boot_s

@@ -189,6 +189,15 @@ class FakeContainer(msgspec.Struct, kw_only=True):
     power_lost_us: int | None = None
 
 
+class LostFiles(msgspec.Struct, frozen=True):
+    """A container's files were removed, or else emptied by a power cut, at this true time."""
+
+    time_us: int
+    is_removed: bool = False
+    was_disk_full: bool = False
+    """Whether less than a tenth of the disk was free, whatever the agent believed."""
+
+
 class Survivors:
     """The state of a host that survives an agent crash. `launches` counts launches, to look up their fates.
 
@@ -222,8 +231,8 @@ class Survivors:
         self.file_sync_us = 2_000
         #: The containers whose files nobody has synced.
         self.unsynced: dict[ContainerId, FakeContainer] = {}
-        #: When a power cut has emptied a container's files, in true time.
-        self.emptied_us: dict[ContainerId, int] = {}
+        #: What has first happened to the files of each container that has lost them, for the ledger.
+        self.losses: dict[ContainerId, LostFiles] = {}
 
     def lose_power(self, now_us: int) -> None:
         """Forget the processes, and empty the files that were only in memory.
@@ -234,13 +243,14 @@ class Survivors:
             files = self.files.get((container.launch.framework_id, container_id), {})
             if container.ends_us > now_us - WRITEBACK_US and any(files.values()):
                 files.update(dict.fromkeys(files, b""))
-                self.emptied_us[container_id] = now_us
+                self.losses[container_id] = LostFiles(now_us)
         self.unsynced.clear()
 
         for container_id, container in list(self.containers.items()):
             has_succeeded = container.ends_us <= now_us and container.exited.exit_status == 0 and not container.killed
             if has_succeeded and not container.launch.executor:
                 container.ended = True
+                self.ended_us.setdefault(container_id, container.ends_us)
             else:
                 del self.containers[container_id]
         self.boot_id = f"boot-{now_us}"
@@ -726,7 +736,10 @@ class FakeSandbox:
 
     def _remove(self, names: Sequence[ContainerId], is_for_room: bool) -> None:
         survivors = self._survivors
+        space = self._space()
+        is_full = 10 * space.free_bytes < space.size_bytes or 10 * space.free_inodes < space.inodes
         for name in names:
+            survivors.losses.setdefault(name, LostFiles(self._true_us(), is_removed=True, was_disk_full=is_full))
             del survivors.ended_us[name]
             survivors.written_bytes.pop(name, None)
             survivors.written_files.pop(name, None)

@@ -14,6 +14,7 @@ from mesos_actor.simulation.judge.promises import Exemption, Promise
 from mesos_actor.simulation.judge.record import (
     NEVER,
     EndedBy,
+    FileLoss,
     MoveOrder,
     Process,
     Record,
@@ -195,6 +196,8 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.WORK_STARTS, waiting_long_after_a_lost_host),
     (Promise.RESTARTS_ARE_BOUNDED, crashed_again_and_again),
     (Promise.TURNS_ARE_KEPT, swapped),
+    (Promise.RESULTS_ARE_KEPT, lambda: changed(good_day(), "steps", 0, file_loss=FileLoss(100, "it was too old"))),
+    (Promise.RESULTS_ARE_KEPT, lambda: changed(good_day(), "steps", 0, file_loss=FileLoss(100, was_disk_full=True))),
     (Promise.SUCCESS_COUNTS_ONCE, lambda: repeated(good_day(), "steps", 0, start_s=15, end_s=16)),
     (Promise.SUCCESS_COUNTS_ONCE, submitted_twice),
     (Promise.SUCCESS_COUNTS_ONCE, doubled_after_an_outage),

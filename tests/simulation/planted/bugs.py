@@ -476,6 +476,13 @@ SIGHTED = (
         old="        self._quotas.change_quotas(ctx, operation, committed)\n",
         new="        self.cluster.quotas = {quota.role: quota for quota in operation.command.teams.quotas}\n",
     ),
+)
+"""Written by people who knew the search."""
+
+BUGS = {bug.name: bug for bug in (*BLIND, *SIGHTED)}
+"""The measure of the search."""
+
+OF_RESULTS = (
     Bug(
         "success-before-sync",
         "recovery",
@@ -492,7 +499,15 @@ SIGHTED = (
         old="        return ContainersRecovered(tuple(map(_without_success, recovered.containers)))\n",
         new="        return recovered\n",
     ),
+    Bug(
+        "sandbox-deleted-early",
+        "recovery",
+        "A finished task's files are deleted after half of the time for which they were promised.",
+        "actors.agent",
+        old="CollectGarbage(self.settings.gc_delay_ms,",
+        new="CollectGarbage(self.settings.gc_delay_ms // 2,",
+    ),
 )
-"""Written by people who knew the search."""
+"""These show that `results-are-kept` can break. They were written with that promise, so they are no measure."""
 
-BUGS = {bug.name: bug for bug in (*BLIND, *SIGHTED)}
+PLANTABLE = BUGS | {bug.name: bug for bug in OF_RESULTS}

@@ -16,7 +16,7 @@ import sys
 from types import CodeType
 from typing import NamedTuple
 
-from tests.simulation.planted.bugs import BUGS, Bug
+from tests.simulation.planted.bugs import BUGS, PLANTABLE, Bug
 
 SEEDS = 200
 MIN_FOUND_SHARE = 0.9
@@ -49,7 +49,7 @@ def plant(bug: Bug) -> None:
 
 def find(name: str, first_seed: int) -> Find | None:
     """Plant the bug in this process, and play seeds until one fails."""
-    plant(BUGS[name])
+    plant(PLANTABLE[name])
     from mesos_actor.simulation.runs.fuzzer import play_seed
 
     for runs in range(1, SEEDS + 1):
@@ -65,13 +65,13 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="NAME")
     options = parser.parse_args()
     names = options.names or list(BUGS)
-    if unknown := set(names) - set(BUGS):
+    if unknown := set(names) - set(PLANTABLE):
         parser.error(f"{min(unknown)} is not in tests/simulation/planted/bugs.py")
 
     found = 0
     context = multiprocessing.get_context("spawn")
     with concurrent.futures.ProcessPoolExecutor(options.jobs, context, max_tasks_per_child=1) as pool:
-        searches = {pool.submit(find, name, options.first_seed): BUGS[name] for name in names}
+        searches = {pool.submit(find, name, options.first_seed): PLANTABLE[name] for name in names}
         for search in concurrent.futures.as_completed(searches):
             bug = searches[search]
             result = search.result()

@@ -10,7 +10,7 @@ from concurrent.futures import ProcessPoolExecutor
 import pytest
 
 from mesos_actor.simulation.judge.promises import Promise
-from tests.simulation.planted.bugs import BLIND, BUGS, Bug
+from tests.simulation.planted.bugs import BLIND, BUGS, PLANTABLE, Bug
 from tests.simulation.planted.outage_scenes import SCENES, broken_promise
 from tests.simulation.planted.search import plant
 from tests.structure.sources import ROOT
@@ -18,7 +18,7 @@ from tests.structure.sources import ROOT
 AREAS = {"registry", "recovery", "update streams", "planner", "preemption", "jobs", "pools"}
 
 
-@pytest.mark.parametrize("bug", BUGS.values(), ids=list(BUGS))
+@pytest.mark.parametrize("bug", PLANTABLE.values(), ids=list(PLANTABLE))
 def test_a_bug_can_be_planted(bug: Bug) -> None:
     source = (ROOT / f"{bug.module.replace('.', '/')}.py").read_text()
 
@@ -46,7 +46,7 @@ def test_the_search_plants_a_bug_and_finds_it() -> None:
 @pytest.mark.parametrize("name", SCENES)
 def test_an_outage_breaks_a_promise_only_with_its_bug(name: str) -> None:
     context = multiprocessing.get_context("spawn")
-    with ProcessPoolExecutor(1, context, initializer=plant, initargs=(BUGS[name],)) as planted:
+    with ProcessPoolExecutor(1, context, initializer=plant, initargs=(PLANTABLE[name],)) as planted:
         assert planted.submit(broken_promise, name).result() in set(Promise)
 
     assert broken_promise(name) == ""

@@ -12,7 +12,7 @@ import errno
 import os
 import stat
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -25,7 +25,8 @@ from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from ..confinement import syscalls
 from ..inside import closed_after, open_inside
-from ..pipeline.paths import sandbox_of
+from ..output.files import STREAMS, is_empty
+from ..pipeline.paths import TEMPORARY, sandbox_of
 from ..pipeline.threads import Threads
 from ..pipeline.volumes import directory_of
 from .space import sync_file_system
@@ -57,13 +58,15 @@ class _TreeSync:
         self._open: list[int] = []
         self._count = 0
 
-    def add_tree(self, directory: int, depth: int = 0) -> None:
+    def add_tree(self, directory: int, depth: int = 0, without: Collection[str] = ()) -> None:
         if depth > MAX_DEPTH:
             raise OSError(errno.E2BIG, "too deep")
 
         found = os.fstat(directory)
         with os.scandir(directory) as entries:
             for entry in entries:
+                if entry.name in without:
+                    continue
                 try:
                     self._add_entry(directory, entry, found.st_dev, depth)
                 except OSError as error:
@@ -107,15 +110,15 @@ class _TreeSync:
             os.close(self._open.pop())
 
 
-def sync_tree(top: Path, changed_since_s: float, parents: int) -> None:
+def sync_tree(top: Path, changed_since_s: float, parents: int = 0, without: Collection[str] = ()) -> None:
     """Write to disk what has changed in a directory since this Unix time, and so many of the directories above.
 
-    Raises OSError, and FileNotFoundError if the directory is missing.
+    `without` names entries at the top that are left out. Raises OSError, and FileNotFoundError if `top` is missing.
     """
     try:
         with contextlib.closing(_TreeSync(changed_since_s)) as tree:
             with closed_after(os.open(top, _OPEN | os.O_DIRECTORY)) as directory:
-                tree.add_tree(directory)
+                tree.add_tree(directory, without=without)
             for parent in top.parents[:parents]:
                 tree.add(os.open(parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
             tree.wait()
@@ -164,16 +167,22 @@ class SyncPort:
             for container_id in {request.container_id, request.group_container or request.container_id}:
                 sandbox = Path(sandbox_of(self._work_dir, request.framework_id, container_id))
                 with contextlib.suppress(FileNotFoundError):  # an empty sandbox is removed at once
-                    sync_tree(sandbox, self._changed_since_s(sandbox), parents=2)
-                synced.append(sandbox)
+                    self._sync_sandbox(sandbox)
+                    synced += (sandbox, sandbox.parent)
 
             for volume in request.volumes:
                 directory = directory_of(self._work_dir, volume)
-                sync_tree(directory, self._changed_since_s(directory), parents=0)
+                sync_tree(directory, self._changed_since_s(directory))
                 synced.append(directory)
         except (InvalidInput, OSError) as error:
             return str(error)
         return synced
+
+    def _sync_sandbox(self, sandbox: Path) -> None:
+        # An empty stream is no more than an entry of the directory. The job's own directory is new only once.
+        silent = [stream for stream in STREAMS if is_empty(str(sandbox), stream)]
+        parents = 1 if sandbox.parent in self._synced else 2
+        sync_tree(sandbox, self._changed_since_s(sandbox), parents, without=(*silent, *TEMPORARY.values()))
 
     def _changed_since_s(self, directory: Path) -> float:
         last = self._synced.get(directory)

@@ -34,6 +34,7 @@ from .master_parts.kills import Kills
 from .master_parts.launches import Launches
 from .master_parts.membership.agent_failures import AgentFailures
 from .master_parts.membership.agents import Agents, RegistrationParts
+from .master_parts.membership.earlier_ends import EarlierEnds
 from .master_parts.membership.ephemeral import EphemeralAgents
 from .master_parts.membership.history import History
 from .master_parts.membership.maintenance import Drains, Hosts
@@ -106,7 +107,9 @@ class LeaderTerm:
         self.image_lookups = ImageLookups(tables)
 
         self.history = History(tables)
-        self.restores = Restores(tables)
+        self.earlier_ends = EarlierEnds(tables, self.history, self.offers, self.reconciling)
+        self.history.on_recalled = self.earlier_ends.collect
+        self.restores = Restores(tables, self.earlier_ends)
         self.failures = AgentFailures(tables, self.registry, self.portions, self.sessions, self.offers, self.history)
         self.agents = Agents(
             tables,

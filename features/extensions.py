@@ -6,6 +6,7 @@ from .history.recorder import Recorder
 from .jobs.hosting.dormancy import DormantJobs
 from .jobs.hosting.parents import Parents
 from .jobs.hosting.processes import SchedulerProcesses
+from .jobs.hosting.release import RestoreRelease
 from .jobs.hosting.requests import Jobs
 from .jobs.hosting.sampling import Sampling
 from .jobs.hosting.takeover import Takeovers
@@ -21,6 +22,7 @@ def _master_extensions() -> tuple[type, ...]:
         Jobs,
         DormantJobs,
         Takeovers,
+        RestoreRelease,
         Parents,
         Sampling,
         Autoscaler,

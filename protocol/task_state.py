@@ -210,6 +210,8 @@ NEVER_RAN = (Reason.CONTAINER_LAUNCH_FAILED, Reason.FETCH_FAILED)
 
 JobState = Literal["waiting", "running", "idle", "finished", "failed", "cancelled", "skipped"]
 JOB_STATES: tuple[JobState, ...] = get_args(JobState)
+HELD_BY_RESTORE = "held after a restore"
+"""`Progress.paused` of a job that waits for `mesos-actor release --restored`."""
 CANCELLED = "cancelled"
 """The outcome of a job that somebody ended, or its beginning: `cancelled: interrupted`."""
 

@@ -10,11 +10,13 @@ import msgspec
 
 from ..protocol.errors import ConfigError, InvalidInput, StorageError
 from ..protocol.ids import Term
+from ..protocol.keys import PAGE_KINDS
 from ..protocol.messages.registry import (
     AnyClusterRecord,
     ClusterRecord,
     ClusterRecords,
     FrameworkRecord,
+    HttpSecretRecord,
     MemberRecord,
 )
 from .backup import Backup, digest
@@ -75,7 +77,8 @@ def _read(path: Path, files: Files, now_us: int) -> tuple[Backup, str]:
 
 def _records_for_import(backup: Backup) -> ClusterRecords:
     """Prepare records for import: drop the old disks, and skip the ids that may have been issued since the backup. All
-    failover timeouts restart, because disconnected frameworks may have returned since."""
+    failover timeouts restart, because disconnected frameworks may have returned since. Batches and cron jobs are held,
+    because they may have run since. The web page's links and sessions end, as they may have done since."""
     kept: list[AnyClusterRecord] = []
     for record in backup.records:
         if isinstance(record, ClusterRecord):
@@ -84,11 +87,17 @@ def _records_for_import(backup: Backup) -> ClusterRecords:
             skipped = (*record.skipped_frameworks, (record.next_framework, record.next_framework + ID_GAP - 1))
             kept.append(
                 msgspec.structs.replace(
-                    record, skipped_frameworks=skipped[-MAX_RESTORES:], backup_us=backup.exported_us, **numbers
+                    record,
+                    skipped_frameworks=skipped[-MAX_RESTORES:],
+                    backup_us=backup.exported_us,
+                    is_restore_held=True,
+                    **numbers,
                 )
             )
         elif isinstance(record, FrameworkRecord) and not record.removed:
             kept.append(msgspec.structs.replace(record, deadline_us=0))
+        elif isinstance(record, HttpSecretRecord) and record.secret.kind in PAGE_KINDS:
+            continue
         elif not isinstance(record, MemberRecord):
             kept.append(record)
     return tuple(kept)

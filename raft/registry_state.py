@@ -41,6 +41,7 @@ from ..protocol.messages.registry import (
     Command,
     CreateJob,
     DropPool,
+    EndRestoreHold,
     EventsRecord,
     ExpireKeys,
     ForgetAgents,
@@ -493,6 +494,12 @@ def _transfer_job(state: RegistryState, _cluster: ClusterRecord, command: Transf
     return Applied((changed,), state.make_room(owner, command.max_bytes))
 
 
+def _end_restore_hold(state: RegistryState, cluster: ClusterRecord, _command: EndRestoreHold) -> Applied:
+    released = replace(cluster, is_restore_held=False)
+    state.put(released)
+    return Applied((released,))
+
+
 def _put_job(state: RegistryState, record: FrameworkRecord, job: Job, max_bytes: int) -> Applied | NotApplied:
     changed = replace(record, job=job)
     if problem := state.account_error(changed, max_bytes):
@@ -737,6 +744,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     CreateJob: _create_job,
     AppendToJob: _append_to_job,
     TransferJob: _transfer_job,
+    EndRestoreHold: _end_restore_hold,
     SetJobWait: _set_job_wait,
     SetWeight: _set_weight,
     SetPastUse: _set_past_use,

@@ -8,7 +8,7 @@ everything else at once. `consistency.py` checks both.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 from ...protocol.access import Access
@@ -25,6 +25,7 @@ from ...protocol.ids import (
     Role,
     TaskId,
     id_error,
+    id_number,
     is_sidecar,
     node_of,
 )
@@ -140,6 +141,12 @@ class ClusterState:
         #: when the restored backup was made, or 0; and when the oldest of the masters' disks joined, as at a restore
         self.backup_us = 0
         self.founded_us = 0
+        #: the frameworks with lower numbers have come from that backup
+        self.restored_below = 0
+        #: as in ClusterRecord
+        self.is_restore_held = False
+        #: agent -> until when its ends from before the restore are awaited (membership/earlier_ends.py)
+        self.recalling: dict[AgentId, int] = {}
         #: agent -> the removed frameworks whose tasks still use their grace periods there
         self.stopping: dict[AgentId, set[FrameworkId]] = {}
         self.on_framework_state: Callable[[FrameworkId], None] = lambda _framework_id: None
@@ -309,6 +316,28 @@ class ClusterState:
             del self.agent_at[entry.address]
         _discard(self.agents_on, node_of(entry.address), entry)
         entry.address = Address("")
+
+    def is_restored(self, framework: FrameworkEntry | FrameworkRecord) -> bool:
+        """Whether the framework has come from a backup."""
+        return bool(self.restored_below) and id_number(framework.framework_id) < self.restored_below
+
+    def is_restored_batch(self, framework: FrameworkEntry) -> bool:
+        """Whether the framework is a batch whose log has come from a backup."""
+        return self.is_restored(framework) and is_batch(framework.job)
+
+    def is_held_by_restore(self, framework: FrameworkEntry | FrameworkRecord) -> bool:
+        """Whether the job may start nothing until an operator releases the jobs of the restored backup."""
+        if not self.is_restore_held or framework.job is None:
+            return False
+        return framework.job.properties.is_held_by_restores and self.is_restored(framework)
+
+    def is_any_connected(self, agent_ids: Iterable[AgentId]) -> bool:
+        """Whether one of these agents is connected."""
+        return any(agent_id in self.agents and self.agents[agent_id].connected for agent_id in agent_ids)
+
+    def awaits_hosts_after_restore(self, now_us: int) -> bool:
+        """Whether nothing is offered, because a restored registry has agents that may still come."""
+        return bool(self.not_reregistered) and self.is_just_restored(now_us)
 
     def is_just_restored(self, now_us: int) -> bool:
         """Whether the registry came from a backup so lately that agents may still be finding the masters."""

@@ -362,6 +362,7 @@ class Frameworks(TermPart):
         self.offers.update_eligibility(ctx, framework)
         ctx.send(sender, answer)
         self.restores.report_tasks(ctx, framework.tasks.values())
+        self.restores.ends.tell_again(ctx, framework)
         self.reconciling.backlog.replay(framework)
         self.reconciling.schedule_answers(ctx)
         self.offers.schedule_allocation(ctx)

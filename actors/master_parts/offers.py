@@ -228,8 +228,13 @@ class Offers(TermPart):
         if self._returning:
             return False
 
+        # A released batch would launch again what has ended on an agent that is still telling of its ends.
+        cluster = self.cluster
+        if cluster.recalling and not cluster.is_restore_held and cluster.is_any_connected(cluster.recalling):
+            return False
+
         # Just after a restore, a job would launch again what a missing agent runs already.
-        return not (self.cluster.not_reregistered and self.cluster.is_just_restored(ctx.now_us))
+        return not cluster.awaits_hosts_after_restore(ctx.now_us)
 
     @timer("batch")
     def allocate_all(self, ctx: Context, _rest: str) -> None:

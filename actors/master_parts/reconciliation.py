@@ -110,6 +110,9 @@ def explicit(
         return None
     if not agent_id and cluster.not_reregistered:
         return None
+    may_be_recalled = agent_id in cluster.recalling if agent_id else bool(cluster.recalling)
+    if may_be_recalled and cluster.is_restored_batch(framework):
+        return None
     lost = framework.unreachable.get(task_id)
     since_us = 0
     if agent is not None:

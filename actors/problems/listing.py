@@ -38,7 +38,7 @@ from .members import of_expired_users, of_lost_role, of_root_users
 from .memory_share import memory_share_rows
 from .obstacles import AWAY_GRACE_US, Obstacle, ObstacleFinder, fit_rows, limit_obstacle, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
-from .restores import of_newer_copies, of_orphan
+from .restores import of_awaited_hosts, of_held_jobs, of_newer_copies, of_orphan
 from .slow_starts import of_slow_starts
 
 if TYPE_CHECKING:
@@ -738,6 +738,8 @@ def _last_end(framework: FrameworkEntry, task_id: str) -> str:
 def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
+    found += of_held_jobs(view)
+    found += of_awaited_hosts(view)
     found += of_root_users(view)
     found += of_expired_users(view)
     found += of_drivers(view)

@@ -57,10 +57,10 @@ def quoted(text: str) -> str:
     return text if len(text) <= MAX_QUOTED_CHARS else f"{text[:MAX_QUOTED_CHARS]}..."
 
 
-def named(names: Sequence[str]) -> str:
+def named(names: Sequence[str], most: int = MAX_NAMED) -> str:
     """`a, b, c and 7 more`."""
-    more = f" and {len(names) - MAX_NAMED:,} more" if len(names) > MAX_NAMED else ""
-    return ", ".join(names[:MAX_NAMED]) + more
+    more = f" and {len(names) - most:,} more" if len(names) > most else ""
+    return ", ".join(names[:most]) + more
 
 
 def counted(count: int, singular: str, many: str = "") -> str:

@@ -1,14 +1,74 @@
-"""Names the work that is newer than the backup from which the registry was restored."""
+"""Names the work that a restore holds, and the work that is newer than the restored backup."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
 from ...protocol.ids import id_number
-from ...protocol.task_state import TERMINAL
+from ...protocol.task_state import HELD_BY_RESTORE, TERMINAL
+from ..inspection.queries import View
 from ..leader_state.cluster_state import ClusterState
 from ..leader_state.entries import FrameworkEntry
 from .problem import Problem, command, counted, named
+
+MAX_LISTED = 20
+MAX_NAME_CHARS = 64
+
+
+def of_held_jobs(view: View) -> Iterator[Problem]:
+    """Yield one problem from a restore until its release. A member gets it only if a job that she sees is held."""
+    cluster = view.cluster
+    if not cluster.is_restore_held:
+        return
+
+    restored = filter(cluster.is_held_by_restore, view.viewer.frameworks())
+    held = [job for job in restored if job.progress is None or job.progress.paused == HELD_BY_RESTORE]
+    if not held and not cluster.access.has(view.viewer.principal, "all"):
+        return
+
+    title = "The cluster was restored from a backup"
+    sentences = []
+    if held:
+        title = f"{counted(len(held), 'job is', 'jobs are')} {HELD_BY_RESTORE}"
+        names = [f"{job.info.name[:MAX_NAME_CHARS]} ({id_number(job.framework_id)})" for job in held]
+        sentences.append(f"These jobs may have run since the backup, and start nothing: {named(names, MAX_LISTED)}.")
+
+    hosts = [cluster.agents[agent_id].info.hostname for agent_id in cluster.not_reregistered]
+    hosts += [agent.info.hostname for agent in cluster.inactive_agents.values() if agent.state == "unreachable"]
+    if hosts:
+        sentences.append(f"Hosts that are away may know of more finished work: {named(hosts)}.")
+    sentences.append("Keys and rights that were revoked since the backup are valid again.")
+
+    yield Problem(
+        kind="restore-held",
+        severity="critical" if held else "warning",
+        title=title,
+        text=" ".join(sentences),
+        remedy="An operator must repeat the revocations since the backup, cancel the jobs that must not run again, "
+        "and then release the rest.",
+        command=command("release", "--restored"),
+        since_us=cluster.founded_us,
+        count=max(1, len(held)),
+    )
+
+
+def of_awaited_hosts(view: View) -> Iterator[Problem]:
+    """Yield a problem if only hosts that are away keep the released jobs from starting."""
+    cluster = view.cluster
+    if cluster.is_restore_held or not cluster.awaits_hosts_after_restore(view.now_us):
+        return
+
+    hosts = [cluster.agents[agent_id].info.hostname for agent_id in cluster.not_reregistered]
+    yield Problem(
+        kind="restore-awaits-hosts",
+        severity="critical",
+        title="No task starts until the hosts are back after the restore",
+        text=f"The leader waits for {named(hosts)}, at most for reregister_window.",
+        remedy="Start the agents, or mark the hosts as gone that will never return.",
+        command=command("hosts"),
+        since_us=cluster.founded_us,
+        count=len(hosts),
+    )
 
 
 def of_orphan(orphan: FrameworkEntry) -> Problem:

@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument
 
+from ...features.jobs.summary import RESTORE_ADVICE
+from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.scheduler import Teardown
+from ...protocol.task_state import HELD_BY_RESTORE
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
 from .names import find_live_job, label
@@ -127,7 +130,7 @@ def list_jobs(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List the runs of a cron job, including skipped and missed ones. JOB is a number for wait, tasks and logs."""
     job = _instruct(name, "show", cluster)
-    print_rows(job["runs"], RUNS, as_json, f"no runs yet; next: {job['next'] or 'suspended'}")
+    print_rows(job["runs"], RUNS, as_json, f"no runs yet; next: {job['next'] or job['state']}")
 
 
 def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
@@ -146,7 +149,10 @@ def suspend(name: Name, cluster: Connection = CLUSTER) -> None:
 
 def resume(name: Name, cluster: Connection = CLUSTER) -> None:
     """Follow the schedule again. Times that passed during the suspension are not run."""
-    print(f"{name}: next run at {_instruct(name, 'resume', cluster)['next']}")
+    job = _instruct(name, "resume", cluster)
+    if job["state"] == HELD_BY_RESTORE:
+        raise InvalidInput(f"{name} is still {RESTORE_ADVICE}")
+    print(f"{name}: next run at {job['next']}")
 
 
 def remove(name: Name, cluster: Connection = CLUSTER) -> None:

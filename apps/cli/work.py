@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Annotated
 from typer import Argument, BadParameter, Option
 
 from ...features.jobs.shell.orders import move_to_top
-from ...features.jobs.summary import away_s, away_text, has_ended, is_over, kind_of, state_of
+from ...features.jobs.summary import RESTORE_ADVICE, away_s, away_text, has_ended, is_over, kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
 from ...protocol.ids import FrameworkId
-from ...protocol.messages.clients import KillByOperator
+from ...protocol.messages.clients import KillByOperator, ReleaseRestored
 from ...protocol.messages.jobs import OUTPUT_LABEL
 from ...protocol.messages.scheduler import Teardown
-from ...protocol.task_state import CANCELLED
+from ...protocol.task_state import CANCELLED, HELD_BY_RESTORE
 from ...runtime.client import Client
 from ...runtime.connection import Connection, new_id
 from ...runtime.moments import unix_time_s
@@ -253,9 +253,45 @@ def hold(names: Batches, cluster: Connection = CLUSTER) -> None:
     _update(cluster, names, {"hold": True}, "held")
 
 
-def release(names: Batches, cluster: Connection = CLUSTER) -> None:
+def release(
+    names: Annotated[
+        list[str] | None, Argument(metavar="[JOB…]", help="Names, numbers or ids of submitted batches.")
+    ] = None,
+    restored: Annotated[
+        bool,
+        Option(
+            "--restored",
+            help="For operators: release all batches and cron jobs that the restore of a backup holds. "
+            "What their owners have held or suspended stays so.",
+        ),
+    ] = False,
+    cluster: Connection = CLUSTER,
+) -> None:
     """Let held batches start their tasks."""
-    _update(cluster, names, {"hold": False}, "released")
+    if bool(names) == restored:
+        raise BadParameter("give either the batches to release, or --restored")
+    if not names:
+        _release_restored(cluster)
+        return
+
+    still_held = []
+    for job in _whole_batches(cluster, names, "released"):
+        instruct(cluster, job["framework_id"], {"do": "update", "hold": False})
+        if job.get("paused") == HELD_BY_RESTORE:
+            still_held.append(f"{label(job)} is still {RESTORE_ADVICE}")
+        else:
+            print(printable(f"{label(job)} is released"))
+    if still_held:
+        fail(". ".join(still_held), Exit.WRONG_USE)
+
+
+def _release_restored(cluster: Connection) -> None:
+    jobs = cluster.ask(lambda client: client.query("frameworks"))
+    cluster.order(ReleaseRestored(new_id()))
+    for job in jobs:
+        if job.get("paused") == HELD_BY_RESTORE:
+            print(printable(f"{label(job)} is no longer {HELD_BY_RESTORE}"))
+    note("no job is held by a restore now")
 
 
 def update(

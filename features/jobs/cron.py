@@ -17,8 +17,9 @@ from ...actors.framework import Framework
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, OperationId
 from ...protocol.messages.clients import QueryResult
+from ...protocol.messages.jobs import Restore
 from ...protocol.messages.scheduler import Instruction, OperationResult, Teardown
-from ...protocol.task_state import CANCELLED
+from ...protocol.task_state import CANCELLED, HELD_BY_RESTORE
 from .batch.scheduler import Batch
 from .hosting.submission import Submission
 from .specs.cron import CronSpec, MakeSchedule, cron_spec
@@ -75,6 +76,8 @@ class Cron(Framework):
         self._make_schedule = make_schedule
         self._set_spec(spec)
         self.cursor = Cursor(0)
+        #: Set by whoever has read the log, before the start.
+        self.restore = Restore()
         #: number -> run, oldest first
         self.runs: dict[int, Run] = {}
         #: operation id -> the run that the unanswered submission or teardown belongs to
@@ -103,6 +106,29 @@ class Cron(Framework):
             self.cursor = msgspec.json.decode(self.kept[_CURSOR], type=Cursor)
         else:
             self._advance_cursor()
+        self._skip_times_before_restore()
+
+    def _skip_times_before_restore(self) -> None:
+        """Give up whatever may have run between the backup and the restore."""
+        restored_s = self.restore.restored_us // 1_000_000
+        if self.cursor.handled_s >= restored_s:
+            return
+
+        for run in self.active():
+            if not run.framework_id:
+                self._end_run(run, "skipped: it may have run before the restore")
+
+        first_s = self.schedule.next_s(self.cursor.handled_s)
+        if first_s <= restored_s and not self.cursor.suspended:
+            outcome = f"skipped: all times up to the restore at {self.schedule.text(restored_s)}, which may have run"
+            self._end_run(self._new_run(first_s), outcome)
+        self.cursor.handled_s = restored_s
+        self._store_cursor()
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether its owner or a restore keeps it from following the schedule."""
+        return self.cursor.suspended or self.restore.is_held
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self._poll()
@@ -139,7 +165,7 @@ class Cron(Framework):
         """Add a run for the latest scheduled time that has passed, and record the earlier times as missed."""
         now_s = int(self.now_s)
         first_s = self.schedule.next_s(self.cursor.handled_s)
-        if self.cursor.suspended or first_s > now_s:
+        if self.is_paused or first_s > now_s:
             return
         if any(run.framework_id and self._seen_s.get(run.number, 0) < first_s for run in self.active()):
             return  # that run may have ended in time: wait for the master's answer
@@ -235,7 +261,7 @@ class Cron(Framework):
         # A batch reports its progress up to a second late, so one look could miss a short task.
         unstarted_since_s = self._unstarted_s.setdefault(run.number, self.now_s)
         is_certain = self.now_s - unstarted_since_s >= POLL_INTERVAL_S
-        if is_certain and run.is_outdated and not run.replaced_by:
+        if is_certain and run.is_outdated and not run.replaced_by and not self.restore.is_held:
             run.replaced_by = self._new_run(run.scheduled_s, manual=True).number
             self._store(run)
 
@@ -322,8 +348,8 @@ class Cron(Framework):
     def show(self) -> dict[str, Any]:
         """Return the settings and the runs, oldest first, with times in the job's time zone."""
         text = self.schedule.text
-        if self.cursor.suspended:
-            state = "suspended"
+        if self.is_paused:
+            state = HELD_BY_RESTORE if self.restore.is_held else "suspended"
             next_run = ""
         else:
             state = "running" if self.active() else "waiting"

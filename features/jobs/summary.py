@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from ...protocol.task_state import JobState, state_of_outcome
+from ...protocol.task_state import HELD_BY_RESTORE, JobState, state_of_outcome
 
 if TYPE_CHECKING:
     from ...protocol.rows.jobs import JobRow, JobStanding, ProgressCounts
@@ -18,6 +18,11 @@ CRON_LABEL = "mesos-actor/cron"
 """The label of a batch that holds the id of the cron job whose run it is."""
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
+RESTORE_ADVICE = (
+    f"{HELD_BY_RESTORE}, because it may have run since the backup; an operator ends that hold with: "
+    "mesos-actor release --restored"
+)
+"""Follows "The job is"."""
 _TASK_ID = re.compile(r"(?P<instance>.+?\.\d+)(\.\d+)?(?P<sidecar>:[\w-]+)?")
 
 

@@ -133,6 +133,7 @@ class _Row(msgspec.Struct):
     ended_us: int = 0
     is_stopping: bool = False
     lacks_log: bool = False
+    is_held_by_restore: bool = False
     queue: Place | None = None
     owner: str = ""
     asker: str = ""
@@ -228,6 +229,7 @@ class Job:
         self.ended_s = row.ended_us // 1_000_000
         #: Whether the log was too long to be sent. Then all tasks seem not to have started.
         self.lacks_log = row.lacks_log
+        self.is_held_by_restore = row.is_held_by_restore
         self.place = row.queue or Place()
         #: Instance -> its latest task.
         self.runs: dict[str, TaskAttempt] = {}
@@ -353,6 +355,8 @@ class Job:
             return ""
         if self.lacks_log:
             return "StatesUnknown"
+        if self.is_held_by_restore:
+            return "JobHeldAdmin"
         if self.is_held:
             return "JobHeldUser"
         if dependency_reason:

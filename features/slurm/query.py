@@ -96,6 +96,8 @@ def job_row(
     log = job.job.chunks[job.job.submitted_chunks :]
     row: JsonObject = {"framework_id": job.framework_id, "request": job.info.labels[LABEL], "now_us": now_us}
     row["owner"] = job.info.principal
+    if cluster.is_held_by_restore(job):
+        row["is_held_by_restore"] = True
     if sum(map(len, log)) <= MAX_LOG_BYTES:
         row["log"] = log
     else:

@@ -183,6 +183,10 @@ class GatedState(SlurmState):
                 self._held_back.setdefault(script, []).append(index)
         self.pending.update(group)
 
+    def _stop_waiting(self, group: Group, index: int) -> None:
+        if self._held_back.pop((group.spec.name, index), None) is None:
+            super()._stop_waiting(group, index)
+
     def record_outcome_of(self, framework_id: FrameworkId, outcome: str) -> None:
         super().record_outcome_of(framework_id, outcome)
         self._apply_verdicts()

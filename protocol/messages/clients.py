@@ -138,6 +138,12 @@ class TakeOverJob(Message, frozen=True):
     framework_id: Id[FrameworkId]
 
 
+class ReleaseRestored(Message, frozen=True):
+    """Lets the batches and cron jobs go on that a restore holds. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+
+
 Order = (
     Teardown
     | KillByOperator
@@ -148,6 +154,7 @@ Order = (
     | ApplyTeams
     | Instruct
     | TakeOverJob
+    | ReleaseRestored
     | CordonAgent
     | UncordonAgent
     | ChangeMaintenance

@@ -16,7 +16,7 @@ from ..ids import AgentId, FrameworkId, OperationId, Principal, TaskId
 from ..resources.bundle import Resources
 from .base import Message, Value
 from .bounds import Data, Few, Id, Many, Text
-from .values import Demand, FrameworkInfo
+from .values import Demand, FrameworkInfo, Status
 
 if TYPE_CHECKING:
     from ..rows.jobs import ProgressCounts
@@ -66,6 +66,8 @@ class KindProperties(Struct, frozen=True, kw_only=True):
     """Its offers name the free ports outside an agent's resources, if its owner has the right to those."""
     delivers_results: bool = False
     """Its executors hand each result to a waiting program, so a task's success does not wait for the disk."""
+    is_held_by_restores: bool = False
+    """With an older log it would do finished work again, so after a restore it waits for an operator."""
     polled_instruction: str = ""
     """An instruction that changes nothing, and that the owner sends too often for the audit log."""
     unit: tuple[str, str] = ("copy", "copies")
@@ -74,9 +76,11 @@ class KindProperties(Struct, frozen=True, kw_only=True):
 
 PLAIN_FRAMEWORK = KindProperties()
 KINDS = {
-    "batch": KindProperties(runs_to_completion=True, declares_batch_demand=True, may_fix_ports=True),
+    "batch": KindProperties(
+        runs_to_completion=True, declares_batch_demand=True, may_fix_ports=True, is_held_by_restores=True
+    ),
     "service": KindProperties(name_unique_in="team", has_copies=True, runs_until_stopped=True, may_fix_ports=True),
-    "cron": KindProperties(name_unique_in="team"),
+    "cron": KindProperties(name_unique_in="team", is_held_by_restores=True),
     "actors": KindProperties(
         registry_version=4,
         name_unique_in="principal",
@@ -161,12 +165,22 @@ class ReadJob(Message, frozen=True):
     index: int = 0
 
 
+class Restore(Value, frozen=True):
+    """What a job's scheduler must know if its log has come from a backup."""
+
+    restored_us: int = 0
+    """Up to this time, the job may have done more than its log says. 0: the log is complete."""
+    is_held: bool = False
+    """Whether the job must start nothing by itself."""
+
+
 class JobPage(Value, frozen=True):
     """Consecutive chunks of a job's log. The next page or write starts at `next_index`."""
 
     chunks: tuple[bytes, ...]
     next_index: int
     has_more: bool
+    restore: Restore = Restore()
 
 
 # -- between a scheduler process and its master ---------------------------------------------------------------------
@@ -181,6 +195,12 @@ class WriteJob(Message, frozen=True):
     chunk: Chunk
     first_index: int = 0
     """Chunks before this index are dropped, except those of the submission."""
+
+
+class EndsBeforeRestore(Message, frozen=True):
+    """To the scheduler of a batch: ends that agents remember, and that a restored log may lack. There is no answer."""
+
+    ends: Few[Status]
 
 
 class PollJobs(Message, frozen=True):
@@ -370,6 +390,8 @@ class JobWait(Value, frozen=True):
     """It also does when one of these has ended."""
     running: Few[tuple[Id[TaskId], Id[AgentId]]] = ()
     """Its tasks and their agents, without sidecars. It needs its scheduler when one of them no longer simply runs."""
+    is_held_by_restore: bool = False
+    """Whether a restore held the job then. The wait is over when that changes."""
 
 
 class ReportWait(Message, frozen=True):

@@ -50,6 +50,8 @@ class ClusterRecord(Record, frozen=True):
     """For each of the latest restores, the first and the last number of the frameworks that its backup may lack."""
     backup_us: int = 0
     """When the backup of the latest restore was made."""
+    is_restore_held: bool = False
+    """Whether the batches and cron jobs of that backup still wait for an operator's release."""
 
 
 class MemberRecord(Record, frozen=True):
@@ -503,6 +505,10 @@ class SetJobWait(Message, frozen=True):
     """As in AdmitFramework."""
 
 
+class EndRestoreHold(Message, frozen=True):
+    """Clears `ClusterRecord.is_restore_held`."""
+
+
 class SetWeight(Message, frozen=True):
     """Sets a role's weight."""
 
@@ -698,6 +704,7 @@ Command = (
     | AppendToJob
     | SetJobWait
     | TransferJob
+    | EndRestoreHold
     | SetWeight
     | SetQuotas
     | PutTimeLimit

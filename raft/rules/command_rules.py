@@ -24,6 +24,7 @@ from ...protocol.messages.registry import (
     Command,
     CreateJob,
     DropPool,
+    EndRestoreHold,
     ExpireKeys,
     ForgetAgents,
     FrameworkRecord,
@@ -124,6 +125,9 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
         case BanKey() | ExpireKeys():
             allowed = state.access.has(principal, "all")
             text = f"'{principal}' needs the right 'all' to end a key"
+        case EndRestoreHold():
+            allowed = state.access.has(principal, "all")
+            text = f"'{principal}' needs the right 'all' to release the jobs of a restored backup"
         case RedeemInvitation():
             allowed = principal == INVITED_PRINCIPAL + command.invitation_id
             text = "This invitation belongs to another user"

@@ -21,6 +21,7 @@ from ...protocol.messages.registry import (
     AuditRecord,
     Committed,
     DropPool,
+    EndRestoreHold,
     FrameworkRecord,
     Leading,
     MarkGone,
@@ -59,6 +60,7 @@ MIN_SEARCHED_BYTES = 8
 """A shorter secret may occur in other data by chance."""
 ORDERED = (
     DropPool,
+    EndRestoreHold,
     MarkGone,
     PutPool,
     PutTimeLimit,

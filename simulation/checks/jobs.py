@@ -18,6 +18,7 @@ from ...features.jobs.summary import CRON_LABEL
 from ...protocol.ids import AgentId, ContainerId, FrameworkId, TaskId, is_sidecar
 from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message
+from ...protocol.messages.clients import ReleaseRestored
 from ...protocol.messages.containers import KillContainer, LaunchContainer, TaskSampled
 from ...protocol.messages.jobs import ReportProgress, ScaleDecision, SubmitJob, WriteJob
 from ...protocol.messages.scheduler import Accept, AcceptGang, Subscribe
@@ -258,17 +259,33 @@ class DormantJobsMissNothing(ClusterInvariant):
 
 
 class JobsRepeatNothing(ClusterInvariant):
-    """The successive schedulers of a job never launch one task id twice, or start two runs for one time."""
+    """The successive schedulers of a job never launch one task id twice, or start two runs for one time. Only the
+    release after a restore lets them launch again what no connected agent remembers."""
 
     name = "jobs-repeat-nothing"
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         self._launched: set[TaskKey] = set()
+        self._released_restores = 0
         #: (cron job, scheduled time, definition) -> the operation that submits its batch
         self._runs: dict[tuple[FrameworkId, str, str], str] = {}
         sim.world.listen(Accept, self._sent)
         sim.world.listen(SubmitJob, self._sent)
+        sim.world.listen(ReleaseRestored, self._released)
+
+    def _released(self, _host: str, _message: Message) -> None:
+        restores = len(self.sim.masters[0].restores)
+        if restores == self._released_restores:
+            return
+
+        self._released_restores = restores
+        agents = (agent.actor for agent in self.sim.agents if agent.up and agent.actor.registration.connected)
+        remembered: set[TaskKey] = set()
+        for agent in agents:
+            reports = (*agent.workload.ended, *(run.report() for run in agent.workload.runs()))
+            remembered.update((report.framework_id, report.task_id) for report in reports)
+        self._launched &= remembered
 
     def _sent(self, host: str, message: Message) -> None:
         if not host.startswith("schedulers"):

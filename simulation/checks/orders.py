@@ -178,6 +178,8 @@ class NobodyIsLeftWaiting(ClusterInvariant):
         entry = None if master is None else master.cluster.frameworks.get(framework_id)
         if master is None or entry is None or not entry.connected:
             return False
+        if master.cluster.awaits_hosts_after_restore(now_us):  # by Exemption.RESTORE_AWAITS_HOSTS
+            return False
         return any(refusal.reason == OPEN for refusal in master.scheduling.explain(framework_id, now_us))
 
 

@@ -94,13 +94,17 @@ class LeadersGetTheirTime(ClusterInvariant):
 
 class OneHistory(ClusterInvariant):
     """State machine safety and leader completeness: all replicas apply the same entry at each index. Acknowledged
-    entries are never lost, and every later leader has them before it acts."""
+    entries are never lost, and every later leader has them before it acts. A restore begins a new history."""
 
     name = "one-history"
     looks_at = _STEPS
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
+        self._begin_history(restores=0)
+
+    def _begin_history(self, restores: int) -> None:
+        self._restores = restores
         #: index -> (term, data, who applied it first)
         self._applied: dict[int, tuple[int, bytes, str]] = {}
         #: host -> how much of its `applied` was compared
@@ -112,6 +116,8 @@ class OneHistory(ClusterInvariant):
 
     def look(self, event: Event) -> None:
         master = self.sim.master_on.get(event.host)
+        if master is not None and len(master.restores) > self._restores:
+            self._begin_history(len(master.restores))
         if master is not None and len(master.applied) != self._seen.get(event.host):
             self._compare(master)
         message = event.message

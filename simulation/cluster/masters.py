@@ -4,11 +4,12 @@ processes of its jobs' schedulers."""
 from __future__ import annotations
 
 import errno
+import hashlib
 import sqlite3
 import weakref
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 from ...actors.framework import Framework
 from ...actors.master import Master
@@ -18,16 +19,18 @@ from ...features.jobs.shell.cron_schedule import CronSchedule
 from ...features.optional import load_schedulers
 from ...features.results.shell.port import ResultsPort
 from ...isolation.disk.fullness import Space
-from ...protocol.ids import Address, Principal, address, local
+from ...protocol.ids import Address, Principal, Term, address, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
-from ...raft.log import read_identity
+from ...raft.backup import Backup, digest
+from ...raft.log import Identity, read_identity
 from ...raft.memory_files import MemoryFiles
 from ...raft.node import RegistryPort
 from ...raft.node_settings import NodeSettings
-from ...raft.open_directory import Start
+from ...raft.offline import import_files
+from ...raft.open_directory import Start, names_of
 from ...raft.replica import Replica
 from ..world.agent_ports import FakeDisk
 from ..world.host import Host
@@ -43,6 +46,13 @@ WORK_US = 2_000
 def registry_of(master: Address) -> Address:
     """The replica of the registry beside a master."""
     return Address(master.removesuffix("/master") + "/registry")
+
+
+class SimRestore(NamedTuple):
+    """When a backup was made, and when it was imported."""
+
+    backup_us: int
+    imported_us: int
 
 
 class SimDatabase:
@@ -142,6 +152,7 @@ class SimMaster:
         """Create master `number`. The first `count` found the cluster, and later ones join it. `settings` configures
         its replica."""
         self.name = name
+        self._world = world
         self.member = f"10.0.0.{number + 1}:5050"
         self._members = tuple(f"10.0.0.{n + 1}:5050" for n in range(count))
         self.settings = settings
@@ -161,6 +172,8 @@ class SimMaster:
         self.results = SimDatabase(self.host)
         """What leaving hosts have saved here."""
         self.wipes = 0
+        self.restores: list[SimRestore] = []
+        """The backups that it has imported."""
         self._history: SimDatabase | None = None
 
     def keep_results(self, retention: Retention) -> None:
@@ -283,3 +296,26 @@ class SimMaster:
         self.wipes += 1
         self.results = SimDatabase(self.host)
         self._history = self._history and SimDatabase(self.host)
+
+    def export(self) -> Backup:
+        """Return a backup of its registry. Raises LookupError while its host is down."""
+        state = self.replica.machine.state
+        engine = self.replica.engine
+        assert state.cluster is not None
+        now_us = self._world.now_us
+        return Backup(state.cluster.cluster_id, engine.applied_index, Term(engine.term), now_us, state.records())
+
+    def restore(self, backup: Backup) -> None:
+        """Crash the master, and import a backup into an empty disk. Do so on all masters before starting any.
+
+        Args:
+            backup: What `export` has returned.
+        """
+        self.wipe()
+        self.applied.clear()
+        self.restores.append(SimRestore(backup.exported_us, self._world.now_us))
+
+        me, group = names_of(self.member, self._members)
+        storage_id = hashlib.blake2b(f"{self.name} {self.wipes}".encode(), digest_size=16).hexdigest()
+        identity = Identity(me, group, storage_id, founding=True, base_digest=digest(backup))
+        import_files(self.host.files, backup, identity, self._world.now_us)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -13,18 +14,20 @@ from ...protocol.errors import ConfigError
 from ...protocol.ids import FrameworkId, OperationId, Principal, Role, TaskId, node_of
 from ...protocol.messages.access import AccessRule, ApplyTeams, ChangeAccess, Teams
 from ...protocol.messages.base import Message
-from ...protocol.messages.clients import KillByOperator, Query, SetRoleWeight
+from ...protocol.messages.clients import KillByOperator, Query, ReleaseRestored, SetRoleWeight
 from ...protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
 from ...protocol.messages.raft import TransferLeadership
 from ...protocol.messages.scheduler import Teardown
 from ...protocol.validation.access import digest_of
 from ...protocol.validation.quotas import updated
+from ...raft.backup import Backup
 from ..world.schedule import START_US
 from . import workload
 from .agents import SimAgent
 from .clients import RegistryUser
 from .frameworks import SimFramework
 from .intruder import Intruder
+from .masters import SimMaster
 from .play_hosts import Hosts
 from .play_jobs import Jobs, check_job
 from .sample_frameworks import CommandUser, Reserver, SampleFramework, Worker
@@ -80,12 +83,14 @@ class Play:
             user.resting = True
 
     def cancel_jobs(self) -> None:
-        """Let the operator cancel one submitted job after another, until none is left."""
+        """Let the operator cancel one submitted job after another, also those that a restore has lost."""
 
         def cancellation(operation_id: OperationId) -> Message | None:
             leader = self._sim.leading()
-            frameworks = leader.cluster.frameworks.values() if leader is not None else ()
-            job = next((framework for framework in frameworks if framework.job is not None), None)
+            if leader is None:
+                return None
+            jobs = (framework for framework in leader.cluster.frameworks.values() if framework.job is not None)
+            job = next(chain(jobs, leader.cluster.orphans.values()), None)
             if job is None:
                 return None
             return Teardown(job.framework_id, OperationId(f"{operation_id}-{job.framework_id}"), "cancelled")
@@ -154,6 +159,22 @@ class Play:
                 ask(lambda operation_id: TransferLeadership(operation_id, target))
             case workload.AskStatus():
                 ask(lambda operation_id: Query(operation_id, "problems"))
+            case workload.ReleaseRestored():
+                ask(ReleaseRestored)
+            case workload.RestoreBackup():
+                self._make_backup(step)
+
+    def _make_backup(self, step: workload.RestoreBackup) -> None:
+        world = self._sim.world
+        leader = next((master for master in self._sim.masters if master.leads), None)
+        if leader is not None:
+            world.schedule.at(world.now_us + step.after_us, partial(self._restore, step), leader.export())
+
+    def _restore(self, step: workload.RestoreBackup, backup: Backup) -> None:
+        world = self._sim.world
+        for master in self._sim.masters:
+            master.restore(backup)
+            world.schedule.at(world.now_us + step.down_us, SimMaster.start, master)
 
     def _set_load(self, number: float) -> None:
         def set_gauge(agent: SimAgent) -> None:

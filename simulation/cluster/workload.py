@@ -410,6 +410,27 @@ class Transfer(Step, frozen=True):
     to: int | None = None
 
 
+class RestoreBackup(Step, frozen=True):
+    """An operator makes a backup. Later all masters lose their disks, and are started from that backup.
+
+    Args:
+        at_us: When the backup is made, in microseconds since the start. Without a leader, nothing happens.
+        after_us: Microseconds from the backup until the loss.
+        down_us: Microseconds from the loss until the masters start.
+    """
+
+    after_us: int
+    down_us: int
+
+
+class ReleaseRestored(Step, frozen=True):
+    """An operator runs `mesos-actor release --restored`.
+
+    Args:
+        at_us: When, in microseconds since the start.
+    """
+
+
 class UseRegistry(Step, frozen=True):
     """Start clients that write and read role weights, one call at a time, until faults end.
 
@@ -450,7 +471,9 @@ OfHosts = (
     | FallSick
     | OfPools
 )
-OfOperators = KillTask | Weigh | FormTeam | SetQuota | SetTimeLimit | Transfer | AskStatus
+OfOperators = (
+    KillTask | Weigh | FormTeam | SetQuota | SetTimeLimit | Transfer | AskStatus | RestoreBackup | ReleaseRestored
+)
 OfPrograms = DoChores | Reserve | RunCommands | UseActors | UseRegistry | Intrude
 AnyStep = OfUsers | OfHosts | OfOperators | OfPrograms
 

@@ -8,9 +8,12 @@ from ..runs.trial import Trial
 from ..world.plan import Plan
 from .days import draw_day
 from .drills import draw_drill
+from .restores import draw_restore
 from .storms import draw_storm
 
 SEEDS_PER_DRILL = 6
+RESTORE_SHARE = 0.07
+"""The share of the seeds without a drill in which a backup is restored."""
 STORM_SHARE = 0.3
 """The share of the other seeds that are storms. The rest are busy days."""
 
@@ -24,7 +27,9 @@ def draw_trial(seed: int) -> tuple[Trial, Plan]:
     Args:
         seed: Determines every random choice.
     """
-    if seed % SEEDS_PER_DRILL == 0:
+    if random.Random(f"is restore {seed}").random() < RESTORE_SHARE and seed % SEEDS_PER_DRILL:
+        trial = draw_restore(seed)
+    elif seed % SEEDS_PER_DRILL == 0:
         trial = draw_drill(seed, turn=seed // SEEDS_PER_DRILL)
     elif random.Random(f"kind {seed}").random() < STORM_SHARE:
         return draw_storm(seed)

@@ -90,11 +90,23 @@ def _excuse_of_repeat(
 
     if facts.may_be_given_up(earlier, later.start_s) or facts.may_be_given_up(later, later.start_s):
         return Exemption.END_WAS_NOT_HEARD
+    if _is_forgotten_and_released(facts, earlier, later):
+        return Exemption.END_IS_FORGOTTEN
     if earlier.ordered_s <= later.start_s or instance.job.ordered_s("requeue") <= later.start_s:
         return Exemption.REQUEUED  # its end has crossed the order
     if facts.has_failed_helper(earlier, earlier.end_s):
         return Exemption.HELPERS_FATE
     return Exemption.HOST_LEAVES if facts.hosts[earlier.host].ends_s <= later.start_s + PATIENCE_S else None
+
+
+def _is_forgotten_and_released(facts: Facts, earlier: Process, later: Process) -> bool:
+    """Whether neither a restored backup nor the host knew of the earlier end, and an operator has released the job."""
+    for restore in facts.record.restores:
+        release_s = restore.release.sent_s
+        if restore.backup_s - IN_FLIGHT_S <= earlier.end_s <= restore.lost_s and release_s <= later.start_s:
+            ends_since = sum(earlier.end_s <= other.end_s <= release_s for other in facts.on_host[earlier.host])
+            return ends_since > facts.hosts[earlier.host].remembered_ends
+    return False
 
 
 def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
@@ -198,6 +210,8 @@ def _check_end(facts: Facts, job: Job, file: BatchFile) -> Iterator[Breach]:
         return
     last_s = max(process.end_s for process in processes)
     due_s = facts.calm_deadline_s(last_s, PATIENCE_S)
+    if facts.may_be_orphan(job, due_s):
+        return
     is_heard = not any(facts.may_be_given_up(process, due_s) or process.ordered_s < NEVER for process in processes)
     if is_heard and due_s < min(job.ended_s, facts.record.end_s) and job.ordered_s("requeue") == NEVER:
         yield Breach(Promise.OUTCOMES_ARE_TRUE, due_s, f"all of {job.name} has succeeded, and it does not end")

@@ -12,7 +12,7 @@ from .room import Request
 
 def sure_requests(facts: Facts, job: Job, from_s: float, to_s: float) -> list[Request]:
     """What the job certainly waited for all the time in between, and was free to start."""
-    if not (facts.is_wanted(job, from_s) and facts.is_wanted(job, to_s)):
+    if not (facts.is_wanted(job, from_s) and facts.is_wanted(job, to_s)) or facts.may_be_orphan(job, to_s):
         return []
     files = facts.files(job, from_s, to_s)
     if len(files) > 1:
@@ -91,6 +91,8 @@ def _has_lost_a_peer(rank: Process, peers: list[Process]) -> bool:
 
 def _sure_of_batch(facts: Facts, job: Job, file: BatchFile, from_s: float, to_s: float) -> Iterator[Request]:
     if file.hold or file.start_at - facts.record.epoch_s > from_s or job.ordered_s("cancel-task") <= to_s:
+        return
+    if facts.may_be_held(job, from_s, to_s):
         return
     if not all(has_ended_as_asked(facts, text, from_s) for text in file.after) or may_have_failed(facts, job, to_s):
         return

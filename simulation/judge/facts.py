@@ -14,7 +14,7 @@ from ...protocol.messages.hosts import Pool
 from ...protocol.messages.quotas import Quota
 from ...protocol.validation.quotas import lineage
 from .files import BatchFile, Group, JobFile, ServiceFile, Shape
-from .outages import RECOVERY_S, calm_deadline_s, recovered_s, ridden_out, suspicions
+from .outages import RECOVERY_S, calm_deadline_s, recovered_s, ridden_out, suspicions, waits_after_restores
 from .record import NEVER, Cordon, EndedBy, Host, Job, Process, Record, Trouble, TroubleKind, in_force
 
 RECONNECT_S = 10
@@ -76,8 +76,9 @@ class Facts:
         for trouble in record.troubles:
             self._troubles_of[trouble.host].append(trouble)
         self._ridden_out = ridden_out(record)
-        #: The troubles, and the times in which the leader suspects its network; in the order of their starts.
-        self._delays = sorted([*record.troubles, *suspicions(record)], key=lambda trouble: trouble.start_s)
+        delays = [*record.troubles, *suspicions(record), *waits_after_restores(record)]
+        #: The troubles, and the times in which the leader waits for lost hosts; in the order of their starts.
+        self._delays = sorted(delays, key=lambda trouble: trouble.start_s)
 
     def _add_process(self, process: Process) -> None:
         self.on_host[process.host].append(process)
@@ -131,6 +132,16 @@ class Facts:
             return False
         parent = self.job_with_id.get(job.file.parent)
         return not job.file.parent or (parent is not None and self.is_wanted(parent, time_s))
+
+    def may_be_held(self, job: Job, from_s: float, to_s: float) -> bool:
+        """Whether a restore may hold the batch at some time in between, by Exemption.HELD_BY_RESTORE."""
+        restores = (restore for restore in self.record.restores if job.submitted_s <= restore.backup_s)
+        return any(restore.lost_s <= to_s and from_s <= restore.release.done_s for restore in restores)
+
+    def may_be_orphan(self, job: Job, time_s: float) -> bool:
+        """Whether a restore may have lost the job's definition by then, by Exemption.NEWER_THAN_BACKUP."""
+        restores = (restore for restore in self.record.restores if restore.backup_s < job.accepted_s)
+        return any(job.submitted_s <= restore.lost_s <= time_s for restore in restores)
 
     def has_failed(self, process: Process) -> bool:
         """Whether an attempt has ended in a way that may cost a retry."""

@@ -53,6 +53,15 @@ def suspicions(record: Record) -> Iterator[Trouble]:
             yield Trouble(TroubleKind.LEADER, "", start_s, end_s)
 
 
+def waits_after_restores(record: Record) -> Iterator[Trouble]:
+    """Yield the times in which restored masters wait for a host that never returns. That is
+    `Exemption.RESTORE_AWAITS_HOSTS`."""
+    for restore in record.restores:
+        calm_s = calm_deadline_s(record.troubles, restore.lost_s, 0)
+        if any(restore.backup_s - RECOVERY_S <= host.gone_s <= calm_s for host in record.hosts):
+            yield Trouble(TroubleKind.LEADER, "", restore.lost_s, calm_s + record.reregister_window_s)
+
+
 def _stays(record: Record, host: Host, from_s: float, to_s: float) -> bool:
     """Whether the host is certainly there in between, and is not about to leave."""
     cordons = (cordon for cordon in record.cordons if cordon.host == host.name)

@@ -29,6 +29,7 @@ class Promise(enum.StrEnum):
     PLACEMENT_HOLDS = "placement-holds"
     MOVES_KEEP_DATA = "moves-keep-data"
     SICK_HOSTS_REST = "sick-hosts-rest"
+    RESTORES_REPEAT_NOTHING = "restores-repeat-nothing"
     ALL_COMES_BACK = "all-comes-back"
     STATUS_TELLS = "status-tells"
 
@@ -65,6 +66,9 @@ class Exemption(enum.Enum):
         "suspects its own network, and gives up no host for five minutes",
     )
     GANG_AWAITS_HOST = "work/gangs.md", "The other ranks run on until there is room to replace the missing ones"
+    HELD_BY_RESTORE = "operate/recovery.md", "The batches and cron jobs of the backup are **held**"
+    RESTORE_AWAITS_HOSTS = "operate/recovery.md", "No task of any job starts until all hosts are back"
+    NEWER_THAN_BACKUP = "operate/recovery.md", "keeps its running tasks, but starts no other tasks"
     LOST_TOO_OFTEN = "work/batches.md", "unless three hosts in a row were lost under it"
 
     # Why a process may be killed.
@@ -122,6 +126,7 @@ class Exemption(enum.Enum):
 
     # Why finished work may run again.
     END_WAS_NOT_HEARD = "work/batches.md", "A host that is only cut off may still be running the first attempt"
+    END_IS_FORGOTTEN = "operate/recovery.md", "It runs after the release, perhaps for the second time."
     APPLIED_AGAIN = "work/services.md", "the old service goes on instead"
     GANG_RUNS_AGAIN = "work/gangs.md", "All ranks run again, whatever the others exited with."
 

@@ -133,6 +133,8 @@ class Host(msgspec.Struct, kw_only=True, eq=False):
     """When one of its GPUs has disappeared."""
     keeps_files_s: float = NEVER
     """For how long after a task's end its operator has set it to keep the task's files."""
+    remembered_ends: int = 900
+    """How many of its latest ends it can report after a restore, at least."""
 
 
 class TroubleKind(enum.StrEnum):
@@ -248,6 +250,15 @@ class PoolOrder(Order, kw_only=True, eq=False):
     """What each of its hosts has."""
 
 
+class Restore(msgspec.Struct, frozen=True):
+    """The masters were lost at `lost_s`, and have gone on from a backup of `backup_s`."""
+
+    backup_s: float
+    lost_s: float
+    release: Order
+    """`release --restored`. Its times are NEVER until it is given."""
+
+
 class Job(msgspec.Struct, kw_only=True, eq=False):
     """A batch or a service. Each run of a cron job, and the workers of a driver, are jobs of their own."""
 
@@ -258,6 +269,9 @@ class Job(msgspec.Struct, kw_only=True, eq=False):
     orders: list[JobOrder] = []
     is_attached: bool = False
     """Whether its scheduler is a program of its user, as with `mesos-actor run`."""
+    cron_id: str = ""
+    scheduled: str = ""
+    """For the run of a cron job: that job's id, and the time of the run as its tasks are told."""
     ended_s: float = NEVER
     outcome: str = ""
 
@@ -329,6 +343,7 @@ class Record(msgspec.Struct, kw_only=True):
     pools: list[PoolOrder] = []
     rentals: list[Rental] = []
     answers: list[StatusAnswer] = []
+    restores: list[Restore] = []
     reserved_hosts: set[str] = set()
     """The hosts on which an operator has reserved resources."""
     has_other_frameworks: bool = False

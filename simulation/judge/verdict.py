@@ -10,6 +10,7 @@ from .moves import check_moves
 from .pools import check_pools
 from .promises import Breach
 from .record import Record
+from .restores import check_restores
 from .results import check_results
 from .services import check_services
 from .sickness import check_sick_hosts
@@ -30,6 +31,7 @@ CHECKS = (
     check_pools,
     check_status,
     check_sick_hosts,
+    check_restores,
 )
 
 

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from ...features.jobs.batch.scheduler import Batch
+from ...features.jobs.cron import SCHEDULED_TIME
 from ...features.jobs.hosting.log import JobLog
 from ...features.jobs.hosting.submission import read_state
 from ...features.jobs.service.scheduler import Service
@@ -20,7 +21,14 @@ from ...features.pools.survey import describe_host
 from ...protocol.errors import InvalidInput
 from ...protocol.messages.access import ApplyTeams, Teams
 from ...protocol.messages.base import Message
-from ...protocol.messages.clients import Instruct, KillByOperator, MarkAgentGone, OnBehalf, SetRoleWeight
+from ...protocol.messages.clients import (
+    Instruct,
+    KillByOperator,
+    MarkAgentGone,
+    OnBehalf,
+    ReleaseRestored,
+    SetRoleWeight,
+)
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.hosts import ApplyPool, ChangeMaintenance, CordonAgent, RemovePool, UncordonAgent
 from ...protocol.messages.jobs import SubmitJob
@@ -61,7 +69,7 @@ UNCERTAIN = ("unavailable", "unknown-framework")
 ORDERS = (
     *(SubmitJob, Instruct, Teardown, KillByOperator, OnBehalf, CordonAgent, UncordonAgent, ChangeMaintenance),
     *(MarkAgentGone, UpdateQuotas, UpdateTimeLimit, SetRoleWeight, ApplyPool, RemovePool, MoveVolume, ChangeResources),
-    ApplyTeams,
+    *(ApplyTeams, ReleaseRestored),
 )
 
 
@@ -79,6 +87,7 @@ class Orders:
     def __init__(self, sim: SimCluster, record: Record) -> None:
         self._sim = sim
         self._record = record
+        self._releases: list[Order] = []
         self._requests: dict[str, _Request] = {}
         self._refused: set[Order] = set()
         #: The operations that a master has answered with one of `UNCERTAIN`.
@@ -144,6 +153,10 @@ class Orders:
             time_limits=self._accepted(record.time_limits),
             pools=self._accepted(record.pools),
         )
+
+    def releases(self) -> list[Order]:
+        """Return each `release --restored` that the cluster has not refused."""
+        return self._accepted(self._releases)
 
     def _accepted(self, orders: list[Any]) -> list[Any]:
         return [order for order in orders if order not in self._refused]
@@ -245,6 +258,8 @@ class Orders:
 
         if CRON_LABEL in submission.labels:
             self._cron_runs.add(job)
+            job.cron_id = submission.labels[CRON_LABEL]
+            job.scheduled = submission.spec["task"][0]["env"][SCHEDULED_TIME]
             job.user = self._cron_users.get(submission.labels[CRON_LABEL], job.user)
         request.orders.append(job.versions[0])
         request.when_done.append(lambda result: self._add_id(job, result.data.decode()))
@@ -415,5 +430,8 @@ class Orders:
             record.reserved_hosts.add(self._hosts.get(message.agent_id, ""))
         elif isinstance(message, MoveVolume):
             record.moves.append(MoveOrder(sent_s=now_s, volume=f"{message.role}/{message.volume_id}"))
+        elif isinstance(message, ReleaseRestored):
+            self._releases.append(Order(sent_s=now_s))
+            request.orders.append(self._releases[-1])
         elif isinstance(message, SetRoleWeight):
             record.has_weights = True

@@ -12,7 +12,8 @@ from ..checks.base import ClusterInvariant
 from ..cluster.agents import SimAgent
 from ..cluster.cloud import Instance
 from ..cluster.cluster import SimCluster
-from ..judge.record import NEVER, Host, Record, Rental, Sickness, Stop, VolumeCopy
+from ..cluster.masters import SimRestore
+from ..judge.record import NEVER, Host, Order, Record, Rental, Restore, Sickness, Stop, VolumeCopy
 from ..world.schedule import START_US
 from ..world.trace import Event
 from .ledger import Ledger, ports_of, seconds_of
@@ -64,7 +65,13 @@ class Recorder:
             volume_copies=[VolumeCopy(made.original, made.copy, seconds_of(made.began_us)) for made in arrivals],
             sicknesses=[sickness for agent in sim.agents for sickness in _sicknesses_of(agent)],
             rentals=[_rental_of(instance) for instance in sim.cloud.instances],
+            restores=[self._restore_of(restore) for restore in sim.masters[0].restores],
         )
+
+    def _restore_of(self, restore: SimRestore) -> Restore:
+        lost_s = seconds_of(restore.imported_us)
+        releases = (order for order in self.orders.releases() if order.done_s > lost_s)
+        return Restore(seconds_of(restore.backup_us), lost_s, next(releases, Order(sent_s=NEVER)))
 
     def _host_of(self, agent: SimAgent) -> Host:
         settings = agent.settings
@@ -81,6 +88,7 @@ class Recorder:
             ends_s=min(seconds_of(settings.ends_us or None), self._notices_s.get(agent.name, NEVER)),
             gone_s=self.troubles.gone_s.get(agent.name, NEVER),
             stops=tuple(Stop(seconds_of(stop.start_us), seconds_of(stop.power_off_us)) for stop in agent.stops),
+            remembered_ends=settings.max_completed_tasks - settings.max_completed_tasks // 10,
             gpu_losses_s=tuple(map(seconds_of, agent.health.gpu_losses_us)),
             keeps_files_s=settings.gc_delay_ms / 1_000,
         )

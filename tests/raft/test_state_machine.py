@@ -72,6 +72,7 @@ COMMANDS = (
     "AddJobKey",
     "SetJobWait",
     "TransferJob",
+    "EndRestoreHold",
     "RedeemInvitation",
     "RemoveKeys",
     "AddHttpSecrets",

@@ -492,6 +492,7 @@ class Agents(TermPart):
         self.cluster.flush()
         self.restores.keep_orphans(ctx, message)
         self.history.on_registration(ctx, entry, message)
+        self.restores.ends.on_registration(ctx, entry)
         by_us = shift_us(message.time_us, ctx.now_us)
         joined = Rejoined()
         tasks = message.tasks

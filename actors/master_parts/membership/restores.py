@@ -5,6 +5,7 @@ and found by their clients, but it has no scheduler and no deadline. Only a tear
 each leader derives them from what the agents report.
 
 A job that the backup has is told of its tasks, since its log lacks the newer ones. Its scheduler adopts them.
+earlier_ends.py does the same for the tasks that have ended.
 """
 
 from __future__ import annotations
@@ -17,14 +18,15 @@ from ....protocol.ids import FrameworkId, id_error, id_number
 from ....protocol.messages.agents import RegisterAgent
 from ....protocol.messages.registry import ClusterRecord, FrameworkRecord, MemberRecord
 from ....protocol.messages.scheduler import Update
-from ....protocol.task_state import TERMINAL
+from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ....protocol.validation.rules import framework_error
 from ...actor import Context
 from ...composition import recovers
 from ...leader_state.entries import TaskEntry
 from ...leader_state.term_tables import TermPart, TermTables
 from ...problems.problem import named
-from ..reconciliation import known
+from ..reconciliation import known, status_of
+from .earlier_ends import EarlierEnds
 
 MAX_ORPHANS = 100_000
 
@@ -32,8 +34,9 @@ MAX_ORPHANS = 100_000
 class Restores(TermPart):
     """Does nothing in a cluster that was never restored."""
 
-    def __init__(self, tables: TermTables) -> None:
+    def __init__(self, tables: TermTables, ends: EarlierEnds) -> None:
         super().__init__(tables)
+        self.ends = ends
         self._skipped: tuple[tuple[int, int], ...] = ()
         self._next_number = 0
 
@@ -42,6 +45,8 @@ class Restores(TermPart):
         self._skipped = record.skipped_frameworks
         self._next_number = record.next_framework
         self.cluster.backup_us = record.backup_us
+        self.cluster.is_restore_held = record.is_restore_held
+        self.cluster.restored_below = max((first for first, _ in record.skipped_frameworks), default=0)
 
     @recovers(MemberRecord)
     def member_recovered(self, _ctx: Context, record: MemberRecord) -> None:
@@ -104,7 +109,14 @@ class Restores(TermPart):
 
         for task in tasks:
             job = self.cluster.frameworks[task.framework_id]
-            if job.job and job.connected and task.state not in TERMINAL and task.launched_us < self.cluster.founded_us:
-                ctx.send(
-                    job.address, Update(task.framework_id, replace(known(task, ctx.now_us), predates_restore=True))
-                )
+            is_older = task.launched_us < self.cluster.founded_us or self.cluster.is_held_by_restore(job)
+            if not (job.job and job.connected and is_older):
+                continue
+
+            status = known(task, ctx.now_us)
+            if task.state in TERMINAL:
+                if not self.cluster.is_restored_batch(job):
+                    continue
+                # The agent repeats the end until it is acknowledged. The batch must have adopted the task by then.
+                status = status_of(task, TaskState.STAGING, Reason.RECONCILIATION, "", ctx.now_us)
+            ctx.send(job.address, Update(task.framework_id, replace(status, predates_restore=True)))

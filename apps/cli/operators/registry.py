@@ -320,8 +320,8 @@ def import_(
     """Restore a backup into the work directory of a master.
 
     Do this on every master, with the same file and an empty work directory each, while all of them are stopped; then
-    start them as always. Jobs that are newer than the backup keep running, and `status` lists them. The old disks must
-    never be started again.
+    start them as always. Running tasks and services go on. Batches and cron jobs are held until `release --restored`,
+    and `status` lists them. The old disks must never be started again.
 
     \b
     Example, on each of three hosts:
@@ -360,6 +360,7 @@ def import_(
     if others:
         note(f"next: import the same file on {', '.join(others)}; each must print the same digest")
     note(f"then: start {'them all' if others else 'it'} as always, without --initialize or --replace")
+    note("last: repeat the revocations since the backup, and let the held jobs go on: mesos-actor release --restored")
     note(
         "warning: never start a former disk of these masters again: its history conflicts with the restored cluster. "
         "The restored masters refuse the former disks, so remove those disks."

@@ -7,8 +7,9 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from ....features.jobs.summary import away_text, count_waiting
+from ....features.jobs.summary import RESTORE_ADVICE, away_text, count_waiting
 from ....protocol.ids import id_number
+from ....protocol.task_state import HELD_BY_RESTORE
 from ...terminal.style import Style
 from ..events import event_texts, holder_text
 from ..output import age, print_rows, printable
@@ -109,6 +110,10 @@ def _lack(row: HostRefusal) -> tuple[float, ...]:
 
 def _progress(framework: JobRow, is_content: bool) -> Iterator[str]:
     """Say how far a job is, and why a batch that asks for nothing has instances left."""
+    is_held_by_restore = framework.get("paused") == HELD_BY_RESTORE
+    if is_held_by_restore:
+        yield f"The job is {RESTORE_ADVICE}"
+
     text = progress_of(framework)
     if not text or "progress" not in framework:
         return
@@ -118,6 +123,8 @@ def _progress(framework: JobRow, is_content: bool) -> Iterator[str]:
         f" At this speed the job ends in {left}." if left else ""
     )
     waiting = count_waiting(counts)
+    if is_held_by_restore:
+        return
     if paused := framework.get("paused"):
         yield (
             f"The job is held; see: mesos-actor release {framework['number']}" if paused == "held" else f"It {paused}."

@@ -15,9 +15,10 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, TaskId, id_number
 from ....protocol.messages.bounds import MAX_FEW
 from ....protocol.messages.clients import QueryResult
+from ....protocol.messages.jobs import Restore
 from ....protocol.messages.values import Demand, FrameworkInfo, Status
 from ....protocol.priorities import NICE_LABEL
-from ....protocol.task_state import CANCELLED, TaskState
+from ....protocol.task_state import CANCELLED, HELD_BY_RESTORE, TaskState
 from ..specs.conversion import convert
 from ..specs.fields import Duration
 from ..specs.jobs import BatchSpec, TaskSpec
@@ -27,6 +28,7 @@ from .attempts import AttemptEnd
 from .engine import Engine
 from .group import Group
 from .records import CHANGES
+from .state import NewerAttempt
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
@@ -94,6 +96,8 @@ class Batch(Engine):
         #: Each mounted volume -> its agent; empty while that is not known.
         self._homes = dict.fromkeys(spec.mounted_volumes(), "")
         self._homes_last_round: dict[str, str] = {}
+        #: Set by whoever has read the log, before the start.
+        self.restore = Restore()
 
     def info(self) -> FrameworkInfo:
         info = super().info()
@@ -154,22 +158,73 @@ class Batch(Engine):
             super().on_timer(name)
 
     def on_update(self, status: Status) -> None:
-        if status.predates_restore and status.task_id not in self.state.running:
-            if not self.state.adopt_newer_task(status):
-                return  # it is left to finish
-            self._declared = None
-        super().on_update(status)
+        if status.predates_restore:
+            self._apply_earlier_status(status)
+        elif self.restore.is_held and status.state is TaskState.UNREACHABLE:
+            super().on_update(replace(status, patience_ms=max(1, status.patience_ms)))  # see `_end_wait`
+        else:
+            super().on_update(status)
 
     def _finish(self) -> None:
         self.persist(OUTCOME, self.state.outcome.encode())
         super()._finish()
 
+    # -- after a restore ----------------------------------------------------------------------------------------------
+
+    def lacks_end(self, end: Status) -> bool:
+        """Whether an end that an agent remembers has yet to be counted."""
+        if self.state.outcome:
+            return False
+        if end.task_id in self.state.running:
+            return self.state.agent_of(end.task_id) in (end.agent_id, "")
+        return self._find_adoptable(end.task_id) is not None
+
+    def _find_adoptable(self, task_id: TaskId) -> NewerAttempt | None:
+        attempt = self.state.find_newer_attempt(task_id)
+        if attempt is not None and not self.restore.is_held and any(map(self._is_live, attempt.replaced)):
+            return None  # the instance may have been launched again since the release
+        return attempt
+
+    def _is_live(self, task_id: TaskId) -> bool:
+        return task_id in self.tasks and self.tasks[task_id].state is not TaskState.UNREACHABLE
+
+    def _apply_earlier_status(self, status: Status) -> None:
+        """Apply the status of a task from before the restore, which the log may lack."""
+        state = self.state
+        attempt = self._find_adoptable(status.task_id)
+        if attempt is not None:
+            state.adopt(attempt)
+            state.unwanted += filter(self._is_live, attempt.replaced)
+            self._declared = None
+        if status.task_id not in state.running:
+            return  # it is left to finish
+
+        if not state.agent_of(status.task_id):
+            state.locate(status.task_id, status.agent_id)
+        super().on_update(status)
+
+        if attempt is not None and attempt.group.spec.gang and not state.outcome:
+            ranks = {task_id: agent for task_id, agent in state.launched() if state.group_of(task_id) is attempt.group}
+            self.reconcile(ranks)
+            self._resume_gang(attempt.group, list(ranks))
+            self._proceed()
+
+    def _end_wait(self, task_id: TaskId) -> None:
+        """A held batch gives no host up, because the host may return with the news of a success."""
+        if not self.restore.is_held:
+            super()._end_wait(task_id)
+
     # -- waiting for a time, a release or other batches -------------------------------------------------------------
+
+    @property
+    def is_held(self) -> bool:
+        """Whether its owner or a restore keeps it from starting tasks."""
+        return self.spec.hold or self.restore.is_held
 
     def _update_pause(self) -> None:
         ahead_s = self._acting().ctx.wall_clock().ahead_us / 1_000_000
         left_s = self.spec.start_at - (self.now_s + ahead_s)
-        self.state.is_paused = self.spec.hold or left_s > 0 or not all(self._homes.values())
+        self.state.is_paused = self.is_held or left_s > 0 or not all(self._homes.values())
         if left_s > 0:
             self.set_timer(START, min(left_s + 0.001, MAX_START_TIMER_S))  # rounding must not make it early
 
@@ -272,10 +327,15 @@ class Batch(Engine):
 
     def pause_reason(self) -> str:
         """Why the batch starts nothing now, if that is its own wish."""
+        state = self.state
+        if self.restore.is_held and state.ended.total() + state.started().total() < state.size:
+            return HELD_BY_RESTORE
         if not all(self._homes.values()):
             return "looks for its volumes"
-        if self.state.is_paused:
-            return "held" if self.spec.hold else "starts later"
+        if self.spec.hold:
+            return "held"
+        if state.is_paused and not self.restore.is_held:
+            return "starts later"
         awaited = self.state.awaited()
         if awaited:
             return f"waits for job {id_number(awaited[0])}"

@@ -31,7 +31,7 @@ from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
 from ....protocol.messages.values import Launch, Offer, OutputFile, Status, Task
 from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import TaskState, is_terminal
+from ....protocol.task_state import Source, TaskState, is_terminal
 from ....protocol.validation.task_queue import MAX_QUEUED_INDEXES, MAX_SLOTS, is_queue_drop, patterns_error
 from ..scoring import Placement, Sites, has_zone
 from ..specs.jobs import BatchSpec
@@ -70,6 +70,17 @@ class GroupProgress(NamedTuple):
     ended: int
     running: int
     instances: int
+
+
+class NewerAttempt(NamedTuple):
+    """An attempt that was launched after the backup from which the log has come."""
+
+    group: Group
+    indexes: Sequence[int]
+    """Its instance, or all ranks of its gang."""
+    number: int
+    replaced: list[TaskId]
+    """The earlier attempts of those that the log still has as running."""
 
 
 class _PlannedTasks:
@@ -452,26 +463,6 @@ class BatchState(BatchOrder):
         if self.unsettled:
             self.settle()
 
-    def adopt_newer_task(self, status: Status) -> bool:
-        """Take a task that a restored log lacks as the attempt of a waiting instance. Returns whether it is one."""
-        instance = instance_of(status.task_id)
-        name, _, digits = instance.rpartition(".")
-        attempt = status.task_id[len(instance) + 1 :] or "0"
-        group = self.groups.get(name)
-        if group is None or not (digits.isdecimal() and attempt.isdecimal()) or int(digits) not in group.ready:
-            return False
-
-        index = int(digits)
-        record = self._next_attempt((name, index), status.agent_id)
-        if int(attempt) < record.attempt:
-            return False
-
-        group.ready.remove(index)
-        self.instances.put((name, index), replace(record, attempt=int(attempt)))
-        self._count_running(group, index, status.task_id, self.sites[status.agent_id])
-        self.pending.update(group)
-        return True
-
     def end_attempt(self, status: Status, instance: Instance, end: AttemptEnd) -> None:
         """Release what an attempt has held, and conclude it; a rank's, once its whole gang has ended."""
         name, index = instance
@@ -574,6 +565,68 @@ class BatchState(BatchOrder):
             record = self.instances[name, index]
             if record.agent_losses:
                 self.instances.put((name, index), replace(record, agent_losses=record.agent_losses - 1))
+
+    # -- attempts that a restored log lacks -------------------------------------------------------------------------
+
+    def find_newer_attempt(self, task_id: TaskId) -> NewerAttempt | None:
+        """Return the attempt that the task is, if the log lacks that attempt and its instance is still to be run."""
+        instance = instance_of(task_id)
+        name, _, digits = instance.rpartition(".")
+        number = task_id[len(instance) + 1 :] or "0"
+        group = self.groups.get(name)
+        if group is None or group.result or group.given_up or not (digits.isdecimal() and number.isdecimal()):
+            return None
+
+        index = int(digits)
+        if index not in group.spec.all_indexes() or task_id != group.task_id(index, int(number)):
+            return None
+
+        attempt = NewerAttempt(group, group.indexes_sharing_fate(index), int(number), [])
+        for sharing in attempt.indexes:
+            record = self.instances.get((name, sharing))
+            if record is None:
+                continue
+            if record.state not in ("launched", "requeueing") or record.attempt >= attempt.number:
+                return None
+            if group.task_id(sharing, record.attempt) in self.running:
+                attempt.replaced.append(group.task_id(sharing, record.attempt))
+        return attempt
+
+    def adopt(self, attempt: NewerAttempt) -> None:
+        """Count the attempt as launched, also if what it depends on is not known to have ended. Its tasks have no
+        agent until `locate` is called."""
+        group = attempt.group
+        for task_id in attempt.replaced:
+            self.take_back(task_id)
+            self._release(group, Status(task_id, TaskState.GONE, Source.MASTER), AttemptEnd.LOST)
+        group.rank_ends.clear()
+
+        for index in attempt.indexes:
+            instance = (group.spec.name, index)
+            record = self._next_attempt(instance, AgentId(""))
+            self._stop_waiting(group, index)
+            self.instances.put(instance, replace(record, state="launched", attempt=attempt.number, end=None, why=""))
+            self._count_running(group, index, group.task_id(index, attempt.number), self.sites[record.agent_id])
+        if group.opened:
+            self.pending.update(group)
+
+    def _stop_waiting(self, group: Group, index: int) -> None:
+        # `ready` is sorted except for retries, and searching a large array once for each of its ends would take long.
+        at = bisect_left(group.ready, index)
+        if at < len(group.ready) and group.ready[at] == index:
+            del group.ready[at]
+        else:
+            group.withdraw(index)
+
+    def locate(self, task_id: TaskId, agent_id: AgentId) -> None:
+        """Store the agent of an adopted task."""
+        self.take_back(task_id)
+        instance = self.running[task_id]
+        self.instances.put(instance, replace(self.instances[instance], agent_id=agent_id))
+
+        placement = self.group_of(task_id).placement
+        placement.remove(task_id)
+        placement.add(task_id, self.sites[agent_id])
 
     # -- attempts that are away ------------------------------------------------------------------------------------
 

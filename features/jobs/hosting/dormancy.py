@@ -89,7 +89,7 @@ class DormantJobs:
             return
         if message.next_index != job.next_index or self._is_busy(framework) or not self._is_unmet(ctx, framework, wait):
             return
-        if not _runs_as_reported(framework, wait):
+        if not _runs_as_reported(framework, wait) or self._term.earlier_ends.are_in_flight(ctx, framework):
             return
 
         self._processes.remove(ctx, framework)
@@ -109,7 +109,9 @@ class DormantJobs:
         )
 
     def _is_unmet(self, ctx: Context, framework: FrameworkEntry, wait: JobWait) -> bool:
-        """Whether its time is still to come, and all that it awaits still exists for its owner."""
+        """Whether its time is still to come, its hold is the same, and all that it awaits exists for its owner."""
+        if wait.is_held_by_restore != self._cluster.is_held_by_restore(framework):
+            return False
         if 0 < wait.until_us <= ctx.now_us + ctx.wall_clock().ahead_us:
             return False
 

@@ -24,6 +24,7 @@ from ....protocol.ids import Address, FrameworkId, Node, OperationId
 from ....protocol.messages.base import Message
 from ....protocol.messages.bounds import MAX_FEW, MAX_ID_CHARS
 from ....protocol.messages.jobs import (
+    EndsBeforeRestore,
     Fault,
     JobPage,
     JobWait,
@@ -32,6 +33,7 @@ from ....protocol.messages.jobs import (
     ReadJob,
     ReportProgress,
     ReportWait,
+    Restore,
     SchedulerEnded,
     StopScheduler,
     WriteJob,
@@ -47,13 +49,17 @@ from ....protocol.messages.scheduler import (
     RequestDemand,
     Revive,
     Subscribe,
+    Update,
 )
+from ....protocol.messages.values import Status
 from ....protocol.senders import Sender
+from ....protocol.task_state import HELD_BY_RESTORE
 from ..batch.scheduler import Batch
 from ..cron import Cron
 from ..service.scheduler import Service
 from ..service.state import ServiceState
 from .log import JobLog
+from .restored_updates import RestoredUpdates
 from .submission import Submission, read_state
 
 MAX_PENDING = 5
@@ -192,7 +198,7 @@ def _cron_progress(cron: Cron, now_us: int) -> Progress:
 
     next_s = 0
     faults = []
-    if not cron.cursor.suspended:
+    if not cron.is_paused:
         next_s = cron.schedule.next_s(max(cron.cursor.handled_s, now_us // 1_000_000))
         if text:
             faults.append(Fault("run-failed", text=_cut(text)))
@@ -203,6 +209,7 @@ def _cron_progress(cron: Cron, now_us: int) -> Progress:
         failed=len(ended) - done,
         schedule=_cut(f"{cron.spec.schedule} {cron.spec.time_zone}"),
         next_run_us=next_s * 1_000_000,
+        paused=HELD_BY_RESTORE if cron.restore.is_held else "",
         faults=tuple(faults),
     )
 
@@ -268,6 +275,7 @@ class HostedScheduler(Actor):
         self._make = make
         self._submission: Submission
         self._log = JobLog()
+        self._restored: RestoredUpdates | None = None
         self._next_index = 0
         self._instructions: list[str] = []
         #: Requests to the master, of which the first is in flight, and the messages that wait for all of them.
@@ -293,11 +301,13 @@ class HostedScheduler(Actor):
         if isinstance(message, Offers | Instruction):
             self._busy_us = ctx.now_us
 
-        if sender != self._master:
+        if sender != self._master or isinstance(message, EndsBeforeRestore):
             super().on_message(ctx, sender, message)
         elif isinstance(message, OperationResult | Refused) and message.operation_id.startswith(_REQUEST):
             if self._requests and message.operation_id == self._requests[0].operation_id:
                 self._on_answer(ctx, message)
+        elif self._restored and isinstance(message, Update) and self._restored.is_premature(message.status):
+            self._deliver(ctx, self._restored.of_answer(message.status))
         elif isinstance(message, Instruction):
             self._drive(ctx, lambda driver: self._instruct(ctx, driver, message))
             ctx.set_timer(_REPORT, 0)  # so that the journal has a change before the kills that it causes
@@ -323,22 +333,39 @@ class HostedScheduler(Actor):
     def on_stop_scheduler(self, ctx: Context, _sender: Address, _message: StopScheduler) -> None:
         ctx.stop("no longer assigned")
 
+    @handles(EndsBeforeRestore, sender=Sender.ANYBODY)
+    def on_ends_before_restore(self, ctx: Context, sender: Address, message: EndsBeforeRestore) -> None:
+        if sender == self._master and self._restored:
+            self._deliver(ctx, self._restored.of_ends(message.ends))
+
     def _end(self, ctx: Context, text: str, *, was_refused: bool = False) -> None:
         ctx.send(self._parent, SchedulerEnded(text[:MAX_ID_CHARS], was_refused))
         ctx.stop(text)
 
     # -- the driver ---------------------------------------------------------------------------------------------------
 
-    def _start_driver(self, ctx: Context) -> None:
+    def _start_driver(self, ctx: Context, restore: Restore) -> None:
         self._submission, kept = read_state(self._log.state)
         self._instructions = msgspec.json.decode(self._log.state.get(INSTRUCTIONS, b"[]"), type=list[str])
-        self.driver = FrameworkActor(self._make(self._submission), (self._master,), is_hosted=True)
+        scheduler = self._make(self._submission)
+        if isinstance(scheduler, Batch | Cron):
+            scheduler.restore = restore
+        if isinstance(scheduler, Batch) and restore.restored_us:
+            self._restored = RestoredUpdates(scheduler)
+        self.driver = FrameworkActor(scheduler, (self._master,), is_hosted=True)
         records = {USER_KEY + key: UserRecord(data) for key, data in kept.items()}
 
         # The driver finds its records where a restart from a state directory would have put them.
         ctx.recovered = {SUBSCRIPTION: SubscriptionRecord(self.framework_id), **records}
         self._drive(ctx, lambda driver: driver.on_start(ctx))
         ctx.recovered = {}
+
+    def _deliver(self, ctx: Context, statuses: Iterator[Status]) -> None:
+        def deliver_all(driver: FrameworkActor) -> None:
+            for status in statuses:
+                driver.on_message(ctx, self._master, Update(self.framework_id, status))
+
+        self._drive(ctx, deliver_all)
 
     def _instruct(self, ctx: Context, driver: FrameworkActor, message: Instruction) -> None:
         if message.operation_id in self._instructions:
@@ -431,10 +458,11 @@ class HostedScheduler(Actor):
 
         awaited = tuple(batch.state.awaited())
         until_us = 0
-        if batch.state.is_paused and not batch.spec.hold:
+        if batch.state.is_paused and not batch.is_held:
             until_us = batch.spec.start_at * SECOND_US
         if len(awaited) <= MAX_FEW:
-            wait = JobWait(_batch_progress(batch), tuple(demands), until_us, awaited, tuple(batch.state.launched()))
+            running = tuple(batch.state.launched())
+            wait = JobWait(_batch_progress(batch), tuple(demands), until_us, awaited, running, batch.restore.is_held)
             ctx.send(self._master, ReportWait(self.framework_id, self._next_index, wait))
 
     def _send(self, ctx: Context, send: Send) -> None:
@@ -519,6 +547,6 @@ class HostedScheduler(Actor):
             if page.has_more:
                 self._read(ctx)
             else:
-                self._start_driver(ctx)
+                self._start_driver(ctx, page.restore)
         except MesosActorError as error:
             self._end(ctx, str(error))

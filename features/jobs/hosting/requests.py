@@ -10,7 +10,7 @@ from ....actors.leader_state.registry_client import Operation, PendingRequest, r
 from ....actors.leader_term import LeaderTerm
 from ....protocol.ids import Address, Principal, id_number
 from ....protocol.messages.bounds import MAX_ALL
-from ....protocol.messages.jobs import KINDS, MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob
+from ....protocol.messages.jobs import KINDS, MAX_CHUNK_BYTES, Job, JobPage, ReadJob, Restore, SubmitJob, WriteJob
 from ....protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
 from ....protocol.messages.scheduler import OperationResult
 from ....protocol.ownership import TRUSTED, id_token
@@ -195,18 +195,20 @@ class Jobs:
                 ctx, sender, message, "unavailable", f"Job {id_number(framework_id)} is being written; ask again"
             )
         else:
-            page = msgspec.msgpack.encode(_page(framework.job, message.index))
+            restored_us = self.cluster.founded_us if self.cluster.is_restored(framework) else 0
+            restore = Restore(restored_us, self.cluster.is_held_by_restore(framework))
+            page = msgspec.msgpack.encode(_page(framework.job, message.index, restore))
             ctx.send(sender, OperationResult(message.operation_id, ok=True, data=page))
 
 
-def _page(job: Job, index: int) -> JobPage:
+def _page(job: Job, index: int, restore: Restore) -> JobPage:
     """Return the chunks from `index` on, until they reach MAX_CHUNK_BYTES."""
     start = end = min(len(job.chunks), max(0, index - job.first_index))
     size_bytes = 0
     while end < len(job.chunks) and size_bytes < MAX_CHUNK_BYTES:
         size_bytes += len(job.chunks[end])
         end += 1
-    return JobPage(job.chunks[start:end], job.first_index + end, has_more=end < len(job.chunks))
+    return JobPage(job.chunks[start:end], job.first_index + end, has_more=end < len(job.chunks), restore=restore)
 
 
 def _subject(request: PendingRequest, message: SubmitJob) -> tuple[str, ...]:

@@ -17,7 +17,7 @@ from ....protocol.messages.health import HostMeasured
 from ....runtime.client import Client
 from ....runtime.connection import new_id
 from ...jobs.shell.orders import move_to_top
-from ...jobs.summary import task_id_of
+from ...jobs.summary import RESTORE_ADVICE, task_id_of
 from .. import hostlist
 from ..allocation import CLUSTER_NAME
 from ..hosts import Host, natural, partitions_of
@@ -303,6 +303,8 @@ async def _change_jobs(client: Client, verb: str, entries: Sequence[ListingEntry
             await cluster.instruct(client, job, changes)
         elif verb in ("hold", "requeuehold", "release"):
             await cluster.instruct(client, job, {"do": "update", "hold": verb != "release"})
+            if verb == "release" and job.is_held_by_restore:
+                raise InvalidInput(f"Job {job.number} is still {RESTORE_ADVICE}")
 
         if verb in ("requeue", "requeuehold"):
             running = [entry for entry in job_entries if entry.state == RUNNING]

@@ -152,5 +152,5 @@ class TaskReport(Value, frozen=True):
     mounts: Few[VolumeMount] = ()
     unlisted_ports: Few[int] = ()
     end_cause: EndCause | None = None
-    """Set while the update with that end is unacknowledged."""
+    """Set while the update with that end is unacknowledged, and in the ends that an agent remembers."""
     max_completion_ms: int = 0

@@ -7,47 +7,19 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.master_parts.membership.restores import Restores
-from mesos_actor.protocol.ids import OperationId, Term
+from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.raft.backup import Backup, digest
-from mesos_actor.raft.log import Identity
-from mesos_actor.raft.offline import import_files
-from mesos_actor.raft.open_directory import names_of
-from mesos_actor.simulation import build
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, rows, submit
+from tests.features.jobs.restoring import export, release, restore
 
 WEB: dict[str, Any] = {"name": "web", "command": ["sleep", "99999"], "instances": 2, "cpus": 0.5}
-
-
-@pytest.fixture(autouse=True)
-def allow_another_history(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A restore discards committed entries on purpose. All other invariants still hold."""
-    monkeypatch.setattr(build, "INVARIANTS", [kind for kind in build.INVARIANTS if kind.name != "one-history"])
 
 
 def start(seed: int = 0) -> SimCluster:
     sim = cluster(2, seed=seed)
     sim.run(3)
     return sim
-
-
-def export(sim: SimCluster) -> Backup:
-    sim.run(10)
-    state = sim.masters[0].replica.machine.state
-    assert state.cluster is not None
-    return Backup(state.cluster.cluster_id, 1, Term(1), sim.world.now_us, state.records())
-
-
-def restore(sim: SimCluster, backup: Backup) -> None:
-    (master,) = sim.masters
-    master.wipe()
-    me, group = names_of(master.member, (master.member,))
-    identity = Identity(me, group, f"{master.wipes:032}", founding=True, base_digest=digest(backup))
-    import_files(master.host.files, backup, identity, sim.world.now_us)
-    sim.run(10)
-    master.start()
-    sim.run(30)
 
 
 def containers(sim: SimCluster) -> set[str]:
@@ -75,6 +47,7 @@ def test_a_newer_job_runs_on_under_any_leader_until_its_owner_cancels_it(earlier
     sim.calm()
     sim.run(700)
     assert ask(sim, Teardown(job, OperationId("other")), "bob").reason == "unauthorized"
+    release(sim)
     assert (containers(sim), problems(sim)) == (before, ["job-newer-than-backup"])
     assert sum(sim.leader.cluster.in_use(agent).millicpus() for agent in sim.leader.cluster.agents.values()) == 1_000
 
@@ -110,6 +83,7 @@ def test_older_jobs_keep_their_newer_tasks(seed: int) -> None:
     before = containers(sim)
 
     restore(sim, backup)
+    release(sim)
     assert (containers(sim), problems(sim)) == (before, ["copies-newer-than-backup"])
 
     instruct(sim, service, "apply", spec=latest)

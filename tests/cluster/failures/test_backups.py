@@ -112,3 +112,34 @@ def test_a_damaged_history_costs_neither_the_registry_nor_the_last_whole_backup(
 
     older_partial.touch()
     assert [back_up()] == list(backups.iterdir())
+
+
+def test_a_restore_repeats_nothing_and_holds_the_rest_until_one_release(bare: Cluster) -> None:
+    bare.start_master()
+    bare.start_agent("h1")
+    log = bare.directory / "starts"
+    for name in ("ran", "waits"):
+        bare.submit("--name", name, "--hold", "--shell", "--", f"echo {name} >>{log}")
+    backup = str(bare.directory / "backup.json")
+    bare.ok("registry", "export", backup)
+    bare.ok("release", "ran")
+    bare.ok("wait", "ran")
+
+    bare.master.stop()
+    work = bare.directory / "master"
+    work.rename(bare.directory / "master.old")
+    port = bare.masters.rpartition(":")[2]
+    bare.ok("registry", "import", backup, "--work-dir", str(work), "--masters", bare.masters, "--port", port)
+    bare.start_master()
+
+    bare.ok("wait", "ran")
+    until(lambda: "held after a restore" in bare.cli("why", "waits").out, "the scheduler's report")
+    assert "1 job is held after a restore" in bare.cli("status").out
+    assert "is still held" in bare.cli("release", "waits").err
+    assert bare.cli("release").status == bare.cli("release", "waits", "--restored").status == 2
+    assert log.read_text() == "ran\n"
+
+    assert "waits" in bare.ok("release", "--restored")
+    bare.ok("wait", "waits")
+    assert log.read_text() == "ran\nwaits\n"
+    assert "restore" not in bare.cli("status").out

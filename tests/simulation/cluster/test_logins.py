@@ -20,6 +20,7 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import submit
+from tests.features.jobs.restoring import export, restore
 from tests.simulation.cluster.team_scene import ask, rows
 
 pytestmark = pytest.mark.slow
@@ -239,3 +240,17 @@ def test_a_credential_that_has_ended_never_works_again(
     assert ask(sim, "cluster", Teardown(job, operation_id=new_id(sim))).ok
     sim.run(5)
     assert not any(key.framework_id for key in sim.leader.cluster.keys.keys.values())
+
+
+def test_a_restore_ends_links_and_sessions() -> None:
+    sim = cluster(1, agent={"has_keys": True})
+    sim.run(3)
+    join(sim, ANN)
+    set_secret(sim, "secret")
+    sign_in(sim, ANN, "link")
+    sign_in(sim, ANN, "session", "link")
+    sign_in(sim, ANN, "unused")
+
+    restore(sim, export(sim), then_s=5)
+
+    assert listed(sim) == ["http made", "user joined"]

@@ -63,6 +63,7 @@ ORDERS: dict[str, type[AnyStep] | None] = {
     "MoveVolume": workload.MoveVolume,
     "ChangeAccess": workload.FormTeam,
     "ApplyPool": workload.ApplyPool,
+    "ReleaseRestored": workload.ReleaseRestored,
     "RemovePool": workload.RemovePool,
     # These decide who may do what. The invariants of access check them.
     **dict.fromkeys(("TakeOverJob", "PutSecret", "RemoveSecret", "Invite", "RevokeKeys")),

@@ -16,8 +16,10 @@ from mesos_actor.simulation.judge.record import (
     EndedBy,
     FileLoss,
     MoveOrder,
+    Order,
     Process,
     Record,
+    Restore,
     Sickness,
     Stop,
     Trouble,
@@ -226,6 +228,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.MOVES_KEEP_DATA, moved_without_a_copy),
     (Promise.SICK_HOSTS_REST, lambda: sick_between(full_day(), 20, 200)),
     (Promise.STATUS_TELLS, lambda: sick_between(good_day(), 100, 300)),
+    (Promise.RESTORES_REPEAT_NOTHING, lambda: replace(good_day(), restores=[Restore(5, 6, Order(sent_s=NEVER))])),
     (Promise.ALL_COMES_BACK, lambda: changed(good_day(), "dropped", 0, end_s=NEVER)),
     (Promise.STATUS_TELLS, lambda: never_started(good_day(), "db")),
 ]

@@ -476,6 +476,14 @@ SIGHTED = (
         old="        self._quotas.change_quotas(ctx, operation, committed)\n",
         new="        self.cluster.quotas = {quota.role: quota for quota in operation.command.teams.quotas}\n",
     ),
+    Bug(
+        "restore-holds-nothing",
+        "recovery",
+        "After a restore, batches start tasks that may have run since the backup, and nobody has released them.",
+        "raft.offline",
+        old="is_restore_held=True",
+        new="is_restore_held=record.is_restore_held",
+    ),
 )
 """Written by people who knew the search."""
 

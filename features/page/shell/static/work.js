@@ -23,6 +23,7 @@ function judge(f) {
   if (problem) return [problem.severity, problem.text];
   if (!f.connected) return ["away", "its scheduler is not connected"];
   if (!p) return [f.state, plural(f.tasks, "task") + (f.waiting ? `, ${number(f.waiting)} waiting` : "")];
+  if (p.paused === "held after a restore") return [f.state, p.running ? `${number(p.running)} running, ${p.paused}` : p.paused];
   if (f.kind === "cron") return [p.running ? "running" : "scheduled", p.next_run_us ? `next run: ${clock(p.next_run_us, false)}` : "suspended"];
   if (f.kind !== "service") return [f.state, `${number(p.running)} running${f.waiting ? `, ${number(f.waiting)} waiting` : ""}`];
   if (p.outdated) return ["running", `updating to version ${p.version}`];

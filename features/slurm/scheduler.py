@@ -1,6 +1,8 @@
 """The scheduler of a Slurm job: a batch whose failures stop nothing else, and whose records keep Slurm's endings.
 
 A job on several nodes is a gang. Its first rank runs the script, and the others only hold their nodes for its steps.
+A script may succeed although a step was cut short. So the job has completed only if each other rank has held its node
+until this scheduler released the rank, and otherwise the rules of any gang apply.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from msgspec.structs import replace
 
 from ...protocol.environment import MPI
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import FrameworkId, id_number
+from ...protocol.ids import FrameworkId, TaskId, id_number
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.values import Demand, Launch, Offer, Status, Task
 from ...protocol.ownership import SHUTDOWN
@@ -56,6 +58,19 @@ def ending_of(status: Status) -> str:
     if status.signal:
         return f"FAILED {status.exit_status or 0}:{status.signal}"
     return f"FAILED {status.exit_status or 1}:0"
+
+
+def _has_script_finished(group: Group) -> bool:
+    """Whether a job on several nodes only waits for the ends of its other ranks."""
+    return group.rank_ends.get(0) is AttemptEnd.FINISHED
+
+
+def _was_released(status: Status, end: AttemptEnd) -> bool:
+    """Whether a rank was killed by its scheduler, or has never begun. Then its node has interrupted no step."""
+    if status.state is TaskState.DROPPED:
+        return status.reason is not Reason.AGENT_RESTARTED  # a power cut may have erased the record of its start
+    is_unknown_to_agent = status.state is TaskState.GONE and status.reason is Reason.RECONCILIATION
+    return is_unknown_to_agent or end is AttemptEnd.WITH_GANG
 
 
 class SlurmState(BatchState):
@@ -105,7 +120,7 @@ class SlurmState(BatchState):
     def end_attempt(self, status: Status, instance: Instance, end: AttemptEnd) -> None:
         name, index = instance
         group = self.groups[name]
-        if group.rank_ends.get(0) is AttemptEnd.FINISHED:  # the script has finished, and this rank only held its node
+        if _has_script_finished(group) and _was_released(status, end):
             end = AttemptEnd.FINISHED
         super().end_attempt(status, instance, end)
 
@@ -113,11 +128,21 @@ class SlurmState(BatchState):
             self._release_nodes(group)
 
     def _release_nodes(self, group: Group) -> None:
-        if group.rank_ends.get(0) is AttemptEnd.FINISHED:
-            self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
+        if not _has_script_finished(group):
+            return
+
+        self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
+        for index in group.away:
+            group.withdraw(index)
+        self.pending.update(group)
+
+    def note_kill(self, task_id: TaskId) -> None:
+        """A released rank whose host is unreachable is still awaited: only that host knows whether the rank lives."""
+        if task_id in self.running and not _has_script_finished(self.group_of(task_id)):
+            super().note_kill(task_id)
 
     def is_replaceable(self, group: Group, index: int) -> bool:
-        return self.request.may_requeue and super().is_replaceable(group, index)
+        return self.request.may_requeue and not _has_script_finished(group) and super().is_replaceable(group, index)
 
     def conclude(self, instance: Instance, record: InstanceRecord, why: str = "") -> None:
         would_run_twice = record.awaits_retry and record.restarts > 0

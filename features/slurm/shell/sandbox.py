@@ -37,6 +37,10 @@ EXITS_DESCRIPTOR = "MESOS_ACTOR_SLURM_EXITS"
 """Set by a keeper: the descriptor to which its command reports the exits of tasks."""
 STEP_LOG = "steps.log"
 """The file of step_log.py."""
+STOP_MARK = "stopping"
+"""This file is created before the job's processes on this node are told to end."""
+INTERRUPTED = 128 + signal.SIGTERM
+"""The status of a step whose tasks were told to end, and have exited with 0."""
 PIDS = "pids-"
 """With a step's number, the file in which `usage` finds its processes."""
 
@@ -46,6 +50,11 @@ def path_of(name: str) -> str:
     folder = f"{os.environ[SANDBOX]}/{FOLDER}"
     os.makedirs(folder, exist_ok=True)
     return f"{folder}/{name}"
+
+
+def is_job_stopping() -> bool:
+    """Whether the job is being ended on this node."""
+    return os.path.exists(path_of(STOP_MARK))
 
 
 def fifo(name: str) -> str:

@@ -176,3 +176,25 @@ def test_a_step_is_measured_and_still_listed_when_its_host_has_left(scene: Scene
     assert int(script.removesuffix("K")) > 0
     for line in (running, ended):
         assert int(line.removeprefix("2|n2|1|").removesuffix("K")) > 35_000
+
+
+SAVES_AND_EXITS = """
+script task <<<'trap "touch saved" TERM; touch begun.$SLURM_PROCID; until [ -e saved ]; do sleep 0.1 & wait; done; true'
+script <<<'trap : TERM; srun STEP ./task; echo $? >status.new; mv status.new status'
+id=$(submit JOB --no-requeue -o out job)
+await status; cat status
+while [ -n "$(squeue -h)" ]; do sleep 0.2; done
+sacct -nP -j $id -o JobID,State | grep -v batch
+"""
+
+
+@pytest.mark.parametrize(
+    ("job", "step", "tasks", "drained"),
+    [("-w n1", "", 1, "n1"), ("-N2", "", 2, "n2"), ("-N2", "-N1 -n1 -w n2", 1, "n1")],
+)
+def test_an_interrupted_step_has_not_completed(scene: Scene, job: str, step: str, tasks: int, drained: str) -> None:
+    scene.begin(SAVES_AND_EXITS.replace("JOB", job).replace("STEP", step))
+    scene.await_files(*(f"begun.{rank}" for rank in range(tasks)))
+    scene.cluster.ok("drain", drained)
+
+    assert scene.finish() == ["143", "1|PREEMPTED", "1.0|CANCELLED"]

@@ -22,14 +22,14 @@ SECOND = Run(duration_us=1_000_000)
 FOREVER = Run(duration_us=None)
 
 
-def slurm_cluster(script: Callable[[Allocation], Run], masters: int = 1, seed: int = 0) -> SimCluster:
+def slurm_cluster(script: Callable[[Allocation], Run], masters: int = 1, seed: int = 0, agents: int = 2) -> SimCluster:
     """`script` says how a job's script behaves. The other nodes wait."""
 
     def runs(launch: LaunchContainer) -> Run:
         job = Allocation.of(launch.command.env | launch.env)
         return FOREVER if job.node else script(job)
 
-    return cluster(2, seed, resources="cpus:2;mem:1024;ports:[31000-31009]", masters=masters, runs=runs)
+    return cluster(agents, seed, resources="cpus:2;mem:1024;ports:[31000-31009]", masters=masters, runs=runs)
 
 
 def sbatch(

@@ -121,6 +121,21 @@ def test_a_job_outlasts_the_absence_of_a_node_that_nothing_replaces(line: str) -
     assert (listed(sim), starts) == ({"1": "COMPLETED 0:0"}, [0])
 
 
+@pytest.mark.parametrize(
+    ("script_s", "agents", "away_s", "end"),
+    [(5, 3, 120, "COMPLETED 0:0"), (100, 2, 120, "COMPLETED 0:0"), (5, 2, 9_999, "NODE_FAIL 0:0")],
+)
+def test_a_node_that_is_away_at_the_scripts_end_is_awaited(script_s: int, agents: int, away_s: int, end: str) -> None:
+    sim = slurm_cluster(lambda job: FOREVER if job.restarts else Run(duration_us=script_s * 1_000_000), agents=agents)
+    job = sbatch(sim, "-N 2 --no-requeue" if end.startswith("NODE_FAIL") else "-N 2")
+    sim.run(3)
+    _, second = (agent for agent in sim.agents if agent.running())
+    sim.faults.isolate(second.name, at_s=sim.now_s, for_s=away_s)
+    outcome(sim, job)
+
+    assert listed(sim) == {"1": end}
+
+
 @pytest.mark.parametrize("real", ["-a 5-6", "-N 2"])
 @pytest.mark.parametrize("claimed", ["-a 1", "-a 9,11,12", ""])
 def test_a_label_that_describes_another_job_hides_no_other_job(real: str, claimed: str) -> None:

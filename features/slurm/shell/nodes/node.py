@@ -144,6 +144,7 @@ def _terminate(job: Allocation, keepers: Keepers, script_pid: int, elapsed_s: fl
         text += script.DUE_TO_LIMIT
 
     try:
+        os.close(sandbox.open_output(sandbox.path_of(sandbox.STOP_MARK), appends=True))
         print(f"{text} ***", file=sys.stderr, flush=True)
     finally:  # also if the disk is full
         for number in (signal.SIGCONT, signal.SIGTERM):
@@ -157,7 +158,7 @@ def _terminate(job: Allocation, keepers: Keepers, script_pid: int, elapsed_s: fl
         time.sleep(POLL_INTERVAL_S)
 
     if not script_pid:
-        return 0
+        return signal.SIGTERM  # giving up a node is no success, whoever has sent the signal
     _, wait_status = os.waitpid(script_pid, 0)
     return wait_status
 

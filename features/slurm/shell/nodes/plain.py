@@ -40,6 +40,7 @@ MAX_UNPACKED_BYTES = 256 << 10
 MAX_NAME_BYTES = 1 << 10
 
 _STOP_SCRIPT = f"""[ -p "${SANDBOX}/{sandbox.FOLDER}/control" ] && exit
+true 2>/dev/null >"${SANDBOX}/{sandbox.FOLDER}/{sandbox.STOP_MARK}"
 {sandbox.ORDER_STEPS}
 now=$(date '+%s %Y-%m-%dT%H:%M:%S')
 late_s=$((${{now% *}} - $3))

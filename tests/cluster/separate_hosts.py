@@ -170,6 +170,10 @@ class Host:
     def sleep(self) -> None:
         """Close the lid: no network, and all processes stand still."""
         self.cut_from()
+        self.freeze()
+
+    def freeze(self) -> None:
+        """Let all processes stand still."""
         self._signal_all("STOP")
 
     def wake(self) -> None:

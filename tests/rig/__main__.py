@@ -67,7 +67,7 @@ def keep_records(premises: Premises, output: Path, has_passed: bool) -> None:
         ended = premises.operator.attempt(f"mesos-actor {listing}")
         (output / f"{listing.split()[0]}.txt").write_text(ended.stdout + ended.stderr)
     # tar fails when a daemon writes meanwhile, but the archive is of use all the same.
-    archive = ["tar", "--warning=none", "--exclude=sandboxes", "-czf", str(output / "disks.tar.gz")]
+    archive = ["tar", "--warning=none", "--exclude=sandboxes", "--exclude=*.ext4", "-czf", str(output / "disks.tar.gz")]
     subprocess.run([*archive, "-C", premises.network.directory, "."], check=False)
 
 

@@ -30,6 +30,7 @@ from mesos_actor.simulation.judge.record import (
     Version,
 )
 from mesos_actor.simulation.judge.record import Host as Machine
+from tests.cluster.loop_disks import LoopDisk
 from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until
 from tests.rig.leaders import Lead, read_leads
 from tests.rig.nodes import PROGRAMS, Kind, Node
@@ -38,6 +39,7 @@ HOST_CPUS = 4
 AGENT_OPTIONS = ("--isolation", "process", "--resources", f"cpus:{HOST_CPUS};mem:16GiB;disk:16GiB")
 COPY_SUFFIX = "-copy"
 SMALL_DISK_BYTES = 64 << 20
+LOOP_DISK_BYTES = 4 << 30
 MAX_THREADS = 64
 MISSED_PINGS = 3
 """The judge lets no shorter silence be a cause to give up a host."""
@@ -63,6 +65,8 @@ class Layout(NamedTuple):
     """Otherwise the agents get the cluster's key."""
     has_small_disks: bool = False
     """Whether each work directory is a file system of its own, which a fault can fill."""
+    has_loop_disks: bool = False
+    """Whether each agent's work directory is an ext4 of its own, on which a power cut loses what was not synced."""
     ping_interval_ms: int = 5_000
     variables: Mapping[str, str] = {}
 
@@ -144,7 +148,7 @@ def describe_machine(name: str, since_s: float) -> Machine:
 
 
 class Premises:
-    """`shared` is a directory that all hosts see, and that no fault touches. `mounts` unmounts the small disks."""
+    """`shared` is a directory that all hosts see, and that no fault touches. `mounts` unmounts the hosts' disks."""
 
     def __init__(self, layout: Layout, network: Network, shared: Path, mounts: contextlib.ExitStack, seed: int) -> None:
         self.layout = layout
@@ -161,6 +165,7 @@ class Premises:
         self.marks: list[Mark] = []
         self.machines: dict[str, Machine] = {}
         """The hosts with agents, as the judge sees them."""
+        self.loop_disks: dict[Host, LoopDisk] = {}
         self.rented_names: dict[str, str] = {}
         """The pool's name for a host -> the machine's own."""
         self.is_network_up = threading.Event()
@@ -256,7 +261,12 @@ class Premises:
         return Node("master", name, host, (*MESOS_ACTOR, "start", "--as", "master", "--key-dir", "keys"))
 
     def _add_agent(self, name: str) -> None:
+        disk = LoopDisk(self.network.directory / name / name, LOOP_DISK_BYTES) if self.layout.has_loop_disks else None
         host = self.add_host(name, has_cluster_key=not self.layout.invites_agents, work_dirs=[name, name + COPY_SUFFIX])
+        if disk is not None:
+            self.loop_disks[host] = disk
+            self._mounts.callback(disk.unmount)
+
         command: tuple[str, ...] = (*MESOS_ACTOR, "start", "--as", "agent", *AGENT_OPTIONS)
         if self.layout.invites_agents:
             join = self.operator.run("mesos-actor invite agent --timeout 3m")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import NamedTuple, Protocol
 
 from mesos_actor.runtime.local_processes import QUICK
@@ -11,12 +12,13 @@ from tests.rig.faults import disks, links, operators, processes, victims
 from tests.rig.lab.day import Day
 from tests.rig.lab.incidents import INCIDENTS
 from tests.rig.lab.layout import LAYOUT
-from tests.rig.premises import Layout, Premises
+from tests.rig.premises import Layout, Premises, Team
 from tests.rig.schedules import Fault, Schedule, in_rounds, overlapping, spread_out
 from tests.rig.work.frameworks import Frameworks
 from tests.rig.work.job_files import JobFiles
 from tests.rig.work.laptop import Laptop
 from tests.rig.work.registers import Registers
+from tests.rig.work.results import Results
 
 
 class Work(Protocol):
@@ -75,6 +77,9 @@ BAD_NETWORK = (
     Fault("replace-master", operators.replace_master, victims.oldest_master, weight=3),
 )
 
+POWER_CUTS = (Fault("power-off-agent", processes.cut_power, victims.agent, (0, 1), weight=30),)
+POWER_LAYOUT = Layout(masters=1, agents=2, teams=(Team("ads", "nobody", ("ada",)),), has_loop_disks=True)
+
 SCENARIOS = {
     "short": Scenario(STORM_LAYOUT, STORM_WORK, STORM, overlapping, minutes=0),
     # With such pings, an agent that is paused or cut off is marked unreachable, and then comes back.
@@ -82,5 +87,6 @@ SCENARIOS = {
     "network": Scenario(
         Layout(behind_nat=("a3",), ip_families="46"), (Laptop, JobFiles), BAD_NETWORK, in_rounds, minutes=20
     ),
+    "power": Scenario(POWER_LAYOUT, (Results,), POWER_CUTS, partial(in_rounds, pause_s=(1, 7)), minutes=0),
     "day": Scenario(LAYOUT, (Day,), INCIDENTS, spread_out, minutes=30),
 }

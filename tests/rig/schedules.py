@@ -13,7 +13,7 @@ from tests.rig.nodes import Node
 from tests.rig.premises import Mark, Premises
 
 OVERLAP_PAUSE_S = (0.1, 1.2)
-ROUND_PAUSE_S = 12
+ROUND_PAUSE_S = (12, 12)
 MIN_SPREAD_PAUSE_S = 30
 
 
@@ -80,14 +80,16 @@ def spread_out(premises: Premises, faults: Sequence[Fault], length_s: float) -> 
     time.sleep(max(0, start_s + length_s - premises.now_s()))
 
 
-def in_rounds(premises: Premises, faults: Sequence[Fault], length_s: float) -> None:
-    """One fault at a time, in whole rounds with a drawn order."""
+def in_rounds(
+    premises: Premises, faults: Sequence[Fault], length_s: float, pause_s: tuple[float, float] = ROUND_PAUSE_S
+) -> None:
+    """One fault at a time, in whole rounds with a drawn order. `pause_s` has the bounds of the pause after a fault."""
     end_s = premises.now_s() + length_s
     deck = [fault for fault in faults for _ in range(fault.weight)]
     while True:
         premises.rng.shuffle(deck)
         for fault in deck:
-            _inject_alone(premises, fault, ROUND_PAUSE_S)
+            _inject_alone(premises, fault, premises.rng.uniform(*pause_s))
         if premises.now_s() >= end_s:
             return
 

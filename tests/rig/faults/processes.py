@@ -8,6 +8,7 @@ from collections.abc import Generator
 from mesos_actor.simulation.judge.record import (
     TroubleKind,
 )
+from tests.cluster.separate_hosts import Host
 from tests.rig.nodes import Node
 from tests.rig.premises import Premises
 
@@ -31,16 +32,28 @@ def pause(premises: Premises, node: Node) -> Generator[None]:
 
 @contextlib.contextmanager
 def cut_power(premises: Premises, node: Node) -> Generator[None]:
-    """The disk keeps all that was written, also what was not synced."""
+    """With `Layout.has_loop_disks`, an agent loses what was not synced. Any other disk keeps all that was written."""
     nodes = premises.list_nodes_on(node.host)
     with contextlib.ExitStack() as troubles:
         if node.kind == "agent":
             for agent in nodes:
                 troubles.enter_context(premises.trouble(TroubleKind.AWAY, agent.name, is_power_cut=True))
-            node.host.switch_off()
+            _switch_off_with_disk(premises, node.host)
         else:
             with premises.away(node):  # another master must take over, so only this moment is excused
                 node.host.switch_off()
         yield
         node.host.switch_on()
         premises.start(*nodes)
+
+
+def _switch_off_with_disk(premises: Premises, host: Host) -> None:
+    disk = premises.loop_disks.get(host)
+    if disk is None:
+        host.switch_off()
+        return
+
+    host.freeze()  # or a process could see its disk fail, and tell another host
+    disk.cut_power()
+    host.switch_off()
+    disk.restore_power()

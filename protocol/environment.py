@@ -105,6 +105,9 @@ and must not be listed: their own variables would override a script's `OMP_NUM_T
 OF_THREADS = "|".join((".*_NUM_THREADS", *LIBRARY_THREADS))
 """Not a variable: the pattern of those that size a library's pool of threads."""
 
+PYTHON_UNBUFFERED = "PYTHONUNBUFFERED"
+"""1, so that what a Python program prints reaches its log at once, and outlives a kill. Slurm's jobs do not get it."""
+
 VISIBLE_GPUS = ("CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ZE_AFFINITY_MASK")
 """The task's GPUs. ROCR_VISIBLE_DEVICES is left out: it renumbers the devices before HIP applies these."""
 

@@ -169,15 +169,29 @@ class SandboxClient:
         end = size_bytes - 1  # a final newline begins no line
         while end > 0:
             start = max(0, end - PIECE_BYTES)
-            piece = await self.read(path, start, end - start)
-            head, *last = piece.data[: max(0, end - piece.offset_bytes)].rsplit(b"\n", lines)
+            data = await self._read_last_part(path, start, end)
+            begin = end - len(data)
+            head, *last = data.rsplit(b"\n", lines)
             lines -= len(last)
             if not lines:
-                return piece.offset_bytes + len(head) + 1
-            if piece.offset_bytes > start:
-                return piece.offset_bytes  # rotation has dropped the earlier output
+                return begin + len(head) + 1
+            if begin > start:
+                return begin  # rotation has dropped the earlier output
             end = start
         return 0
+
+    async def _read_last_part(self, path: str, start_bytes: int, end_bytes: int) -> bytes:
+        """Return the bytes of a range, or if the range has a gap, those after the gap."""
+        data = b""
+        while start_bytes < end_bytes:
+            piece = await self.read(path, start_bytes, end_bytes - start_bytes)
+            if not piece.data:  # the file has shrunk
+                return b""
+            if piece.offset_bytes > start_bytes:
+                data = b""
+            data += piece.data[: max(0, end_bytes - piece.offset_bytes)]
+            start_bytes = piece.offset_bytes + len(piece.data)
+        return data
 
     async def pieces(
         self,

@@ -49,6 +49,7 @@ def with_share(
     cpus_milli = (held_by(entry) if resources is None else resources).scalar("cpus")
     defaults = {
         environment.THREADS: str(max(1, cpus_milli // 1_000)),
+        environment.PYTHON_UNBUFFERED: "1",
         environment.HOST_IP: host_of(address(registration.node, "agent")),
         environment.MASTERS: ",".join(node_of(master).removeprefix("tcp://") for master in registration.masters),
     }

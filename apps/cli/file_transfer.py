@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from ...protocol.errors import MesosActorError, NotFound
+from ...protocol.validation.output_limit import gap_line
 from ...runtime.agent_client import SandboxClient
 from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
@@ -142,6 +143,8 @@ async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path,
 
     def dropped(count: int) -> None:
         gaps.append(count)
+        if file.tell():
+            file.write(gap_line(count))
         note(dropped_text(sandbox.task_id, path, count))
 
     def truncated() -> None:

@@ -27,6 +27,7 @@ from ...protocol.messages.scheduler import Refused
 from ...protocol.messages.watching import TaskRow
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.validation.output_limit import head_of
 from ..gateway import routes
 from ..gateway.answers import HTTP, JSON, CallError, WrongMethod, answer, check_method
 from ..gateway.mirroring.feed import Feed
@@ -350,7 +351,7 @@ def _view(ctx: Context, scene: Scene, query: dict[str, str]) -> Parts:
 # -- following a task's output, by reading it from the agent -----------------------------------------------------------
 
 READ_BYTES = 64 << 10
-"""The size of a read, and so of the end of each file that a page gets first."""
+"""The size of a read, and so of the beginning and of the end of each file, which a page gets first."""
 MAX_LAG_BYTES = 4 * READ_BYTES
 """A reader that is further behind skips to the end."""
 READ_US = SECOND_US // 2
@@ -358,7 +359,9 @@ TIMEOUT_US = 5 * SECOND_US
 
 
 class _File(msgspec.Struct):
-    cursor: FileCursor = msgspec.field(default_factory=lambda: FileCursor(-READ_BYTES))
+    cursor: FileCursor = msgspec.field(default_factory=FileCursor)
+    untold_bytes: int = 0
+    """What was skipped after the file's head. A gap is reported with the bytes that follow it."""
     asked: str = ""
     """The id of the read that is under way."""
     asked_us: int = 0
@@ -412,13 +415,16 @@ class OutputReader:
             file.is_over = file.is_last
             return self._tell(f"The output cannot be read: {answer.error}")
 
-        is_first_read = file.cursor.offset_bytes < 0
+        is_first_read = file.cursor.offset_bytes == 0
         piece = file.cursor.advance(answer)
         data = piece.data
-        # The page also says how much precedes the end that it has asked for.
-        skipped_bytes = answer.offset_bytes if is_first_read else piece.skipped_bytes
+        skipped_bytes = file.untold_bytes + piece.skipped_bytes
+        file.untold_bytes = 0
         if piece.was_truncated:
             file.cursor.skip_to_last(READ_BYTES)
+        elif is_first_read and file.cursor.lag_bytes > READ_BYTES:
+            data = head_of(data)
+            file.untold_bytes = len(piece.data) - len(data) + file.cursor.skip_to_last(READ_BYTES)
         elif file.cursor.lag_bytes > MAX_LAG_BYTES:
             skipped_bytes += len(data) + file.cursor.skip_to_last(READ_BYTES)
             data = b""

@@ -29,6 +29,7 @@ from ...protocol.messages.containers import (
     SaveResults,
 )
 from ...protocol.messages.values import FrameworkInfo
+from ...protocol.validation.output_limit import HEAD_BYTES, head_of
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[ReadFile | ListFiles | SaveResults, Any, T]
@@ -128,6 +129,8 @@ class Upload:
                 yield from self._save_error(sandbox, path, read.error)
                 return
 
+            if offset_bytes < 0 < read.offset_bytes and path in STREAMS:
+                offset_bytes = yield from self._save_head(sandbox, path, read.offset_bytes)
             yield from self._add(sandbox, path, max(0, offset_bytes), read)
             offset_bytes = read.offset_bytes + len(read.data)
             if not read.data or offset_bytes >= read.size_bytes:
@@ -135,6 +138,17 @@ class Upload:
 
         self._note_entry(path, listing.entries[0])
         yield from self._add(sandbox, path, 0, listing)
+
+    def _save_head(self, sandbox: Sandbox, path: str, tail_offset_bytes: int) -> Steps[int]:
+        """Save the beginning of a log whose end is saved from `tail_offset_bytes` on. Returns the bytes saved."""
+        length_bytes = min(HEAD_BYTES, tail_offset_bytes)
+        read: FileData = yield ReadFile(sandbox.container_id, sandbox.framework_id, path, 0, length_bytes)
+        if read.offset_bytes or not read.data:
+            return 0  # readers are told of a gap instead
+
+        head = read.data if len(read.data) == tail_offset_bytes else head_of(read.data)
+        yield from self._add(sandbox, path, 0, replace(read, data=head))
+        return len(head)
 
     def _save_error(self, sandbox: Sandbox, path: str, error: str) -> Steps[None]:
         """What nobody could read on the host is no loss, and its readers get the same error as there."""

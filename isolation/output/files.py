@@ -5,8 +5,12 @@ beginning is copied to `stdout.1` (`stdout.1` becomes `stdout.2`, and so on) and
 which loses no concurrent appends. If the file system cannot collapse ranges (tmpfs, btrfs), the range becomes a hole,
 and `stdout` begins with zeros that use no space.
 
+The first rotation also copies the stream's first lines to `.stdout.head`, which is never deleted. So a stream is its
+head, perhaps a gap, and its newest bytes.
+
 Readers see one byte sequence, with offsets counted from the task's first byte. `.stdout.layout` maps offsets to files.
 It is replaced atomically between copying and cutting, so after any crash each retained byte has exactly one location.
+Each step is synced before the next, so that holds for a power cut too, also after the task's success was reported.
 The task owns the sandbox and may replace any of these files, so symlinks are never followed and only regular files with
 a single link are touched.
 """
@@ -21,7 +25,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from ...protocol.validation.output_limit import MAX_FILES
+from ...protocol.validation.output_limit import HEAD_BYTES, MAX_FILES, head_of
 from ..confinement.syscalls import COLLAPSE_RANGE, KEEP_SIZE, PUNCH_HOLE, fallocate
 from ..inside import closed_after, open_inside
 
@@ -31,6 +35,8 @@ MAX_LAYOUT_BYTES = 16 * 1024
 BLOCK_BYTES = 4096
 """Files are cut at multiples of this, or of the file system's own block where that is larger."""
 COPY_BYTES = 16 << 20
+HEADS_PER_FILE = 4
+"""The head is kept besides the rotated files, so under a small limit it has only a quarter of a file's size."""
 READ_TRIES = 20
 """Maximum attempts of a read that races with rotation."""
 
@@ -66,6 +72,8 @@ class Layout(msgspec.Struct, frozen=True, omit_defaults=True):
     """The data before `front`, newest first."""
     dropped: tuple[int, ...] = ()
     """Inodes of former pieces, to be removed."""
+    head_bytes: int = 0
+    """The size of the head. A stream that 0.4.0 has rotated has none."""
 
 
 class Span(msgspec.Struct, frozen=True):
@@ -96,6 +104,7 @@ class OutputFiles:
         self._sandbox = sandbox
         self._name = name
         self._record = f".{name}.layout"
+        self._head = f".{name}.head"
 
     # -- reading ------------------------------------------------------------------------------------------------------
 
@@ -108,7 +117,8 @@ class OutputFiles:
         return False
 
     def read(self, offset_bytes: int, length_bytes: int) -> Span:
-        """Read up to `length_bytes` at `offset_bytes`. A negative offset counts from the end. Raises OSError."""
+        """Read up to `length_bytes` at `offset_bytes`. A negative offset counts from the end, and never
+        reaches back across a gap. Raises OSError."""
         for _ in range(READ_TRIES):
             layout = self._layout()
             with self._opened(self._name, _READ) as live:
@@ -122,8 +132,19 @@ class OutputFiles:
                     for descriptor, _, _ in pieces:
                         os.close(descriptor)
                 if self._layout() == layout and self._shift(live, layout) == shift:
+                    if 0 <= offset_bytes < min(first, layout.head_bytes) and (head := self._read_head(layout)):
+                        return Span(offset_bytes, size, head[offset_bytes:][:length_bytes])
                     return Span(begin, size, data)
         raise OSError(errno.EAGAIN, "the file is being rotated", self._name)
+
+    def _read_head(self, layout: Layout) -> bytes:
+        """Return the head, or nothing if the task has removed or shortened its file. Raises OSError."""
+        try:
+            with self._opened(self._head, _READ) as descriptor:
+                head = os.read(descriptor, HEAD_BYTES)
+        except FileNotFoundError:
+            return b""
+        return head if len(head) == layout.head_bytes else b""
 
     def _pieces(self, layout: Layout) -> tuple[int, list[tuple[int, int, int]]]:
         """The first available offset, and the pieces as (descriptor, begin, end), newest first. The list stops at a
@@ -238,23 +259,41 @@ class OutputFiles:
             # Remove expired pieces first, to free space for the copy.
             old = self._keep(layout, shift, max(0, files - 1 - count))
             new = self._copied(live, found, (start, cut), count, files - 1)
-            layout = Layout(shift + cut, shift, 0, (*new, *old))
+            head_bytes = layout.head_bytes
+            if not layout.front:
+                head_bytes = self._copy_head(live, found, file_bytes // HEADS_PER_FILE)
+            os.fsync(self._sandbox)  # the copies' names
+
+            layout = Layout(shift + cut, shift, 0, (*new, *old), head_bytes=head_bytes)
             self._write(layout)
             self._settle(layout)
             fallocate(live, PUNCH_HOLE | KEEP_SIZE, 0, cut)
+            os.fsync(live)
             if _can(live, COLLAPSE_RANGE):
                 # From here on, a hole at the start means that the range is not collapsed yet.
                 self._write(msgspec.structs.replace(layout, cutting=cut))
                 with contextlib.suppress(OSError):
                     fallocate(live, COLLAPSE_RANGE, 0, cut)
+                os.fsync(live)
             return True
+
+    def _copy_head(self, live: int, found: os.stat_result, max_bytes: int) -> int:
+        """Copy the first lines of a stream that was never rotated, and return their size."""
+        size_bytes = len(head_of(os.pread(live, min(HEAD_BYTES, max_bytes), 0)))
+        try:
+            copy = self._copy(live, found, 0, size_bytes)
+            os.rename(self._part(copy.part), self._head, src_dir_fd=self._sandbox, dst_dir_fd=self._sandbox)
+        except OSError:
+            self._settle(self._layout())
+            raise
+        return size_bytes
 
     def _keep(self, layout: Layout, shift: int, most: int) -> tuple[Piece, ...]:
         """Keep the newest `most` pieces. The others are dropped from the layout before they are deleted, because their
         inodes may be reused immediately."""
         if len(layout.pieces) > most:
             gone = tuple(piece.inode for piece in layout.pieces[most:])
-            layout = Layout(layout.front, shift, 0, layout.pieces[:most], gone)
+            layout = Layout(layout.front, shift, 0, layout.pieces[:most], gone, layout.head_bytes)
             self._write(layout)
             self._settle(layout)
         return layout.pieces
@@ -291,7 +330,7 @@ class OutputFiles:
             if os.geteuid() == 0:
                 os.fchown(new, found.st_uid, found.st_gid)
             os.fchmod(new, stat.S_IMODE(found.st_mode))
-            os.fdatasync(new)  # soon it is the only copy
+            os.fsync(new)  # soon it is the only copy
             return Piece(os.fstat(new).st_ino, end - begin, part)
 
     def _settle(self, layout: Layout) -> None:
@@ -317,7 +356,7 @@ class OutputFiles:
                 taken.add(wanted)
 
     def _write(self, layout: Layout) -> None:
-        """Write the layout atomically, even across a power failure."""
+        """Replace the layout atomically, and return when the new one is on disk."""
         new = f"{self._record}.new"
         self._remove(new)
         with closed_after(
@@ -326,6 +365,7 @@ class OutputFiles:
             os.write(descriptor, msgspec.json.encode(layout))
             os.fdatasync(descriptor)
         os.rename(new, self._record, src_dir_fd=self._sandbox, dst_dir_fd=self._sandbox)
+        os.fsync(self._sandbox)
 
     def _remove(self, name: str) -> None:
         with contextlib.suppress(FileNotFoundError):

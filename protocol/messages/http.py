@@ -196,7 +196,7 @@ class PathContents(Message, frozen=True):
     kind: str
     """`file`, `directory`, `missing`, or `inaccessible` (outside the sandbox, unreadable, or a special file)."""
     offset_bytes: int = 0
-    """Where `data` begins; later than requested if log rotation has dropped the beginning."""
+    """Where `data` begins; later than requested if log rotation has dropped those bytes."""
     size_bytes: int = 0
     data: bytes = b""
     entries: tuple[DirectoryEntry, ...] = ()

@@ -16,6 +16,9 @@ MAX_FILES = 100
 LEAST_FILE_BYTES = 64 * 1024
 MAX_FILE_BYTES = 1 << 50
 
+HEAD_BYTES = 64 << 10
+"""So much of a log's beginning outlasts rotation, because programs print their settings there."""
+
 SHARE_OF_DISK = 200
 """The default file size is 1/200 of the file system, so the 5 files of a stream take 1/40."""
 DEFAULT_LEAST_BYTES = 1 << 20
@@ -60,3 +63,15 @@ def output_limit(task: OutputLimit, agent: OutputLimit, volume_bytes: int, disk_
     if disk_bytes:
         size = min(size, max(LEAST_FILE_BYTES, disk_bytes // (SHARE_OF_REQUEST * files)))
     return OutputLimit(size, files)
+
+
+def head_of(beginning: bytes) -> bytes:
+    """Return what to keep of a log's first bytes if a gap follows: whole lines, unless there is no line's end."""
+    head = beginning[:HEAD_BYTES]
+    lines, newline, _ = head.rpartition(b"\n")
+    return lines + newline or head
+
+
+def gap_line(size_bytes: int) -> bytes:
+    """Return the line that stands for a gap in the middle of a log's copy, where nothing else would show the gap."""
+    return f"[mesos-actor: {size_bytes} bytes of output are missing here]\n".encode()

@@ -554,4 +554,4 @@ async def _fetch_file(client: Client, part: AttemptOutput, path: Path, within: P
             raise
         os.utime(path, (_ended_s(task), _ended_s(task)))  # for `_is_newer`
     if lost_bytes:
-        raise MesosActorError(f"its first {lost_bytes:,} bytes exceeded the output limit, or the task's `disk`")
+        raise MesosActorError(f"{lost_bytes:,} of its bytes exceeded the output limit, or the task's `disk`")

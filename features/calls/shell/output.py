@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import io
-import os
 import re
 import sys
 from pathlib import Path
@@ -62,7 +61,8 @@ class ActorOutput:
 
 
 def print_by_line() -> None:
-    """Flush stdout after each line, as on a terminal, so that a line can be read while the work goes on."""
-    os.environ.setdefault("PYTHONUNBUFFERED", "1")  # for children: a `multiprocessing.Pool` ends its own by a signal
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(line_buffering=True)
+    """Write each line at once and in one piece. Unbuffered, as in other tasks, `print` writes each word by itself, and
+    the lines of a worker's processes would mix."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(line_buffering=True, write_through=False)

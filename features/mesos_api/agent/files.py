@@ -29,6 +29,7 @@ from ....protocol.messages.http import (
     PathContents,
 )
 from ....protocol.senders import Sender
+from ....protocol.validation.output_limit import gap_line
 from ...gateway.answers import HTTP, STATUS_TEXTS, CallError, refuse
 from ...gateway.routes import query_of
 from ..conversion.translation import Json
@@ -217,7 +218,10 @@ class FileServer:
             ctx.send(HTTP, AbortResponse(found.exchange))  # removed or truncated: the client must not see a clean end
             return
         end_bytes = found.offset_bytes + len(found.data)
-        ctx.send(HTTP, HttpChunks(found.exchange, (found.data,), last=end_bytes >= size_bytes))
+        data = found.data
+        if 0 < question.offset_bytes < found.offset_bytes:
+            data = gap_line(found.offset_bytes - question.offset_bytes) + data
+        ctx.send(HTTP, HttpChunks(found.exchange, (data,), last=end_bytes >= size_bytes))
         if end_bytes < size_bytes:
             self._downloads[found.exchange] = (replace(question, offset_bytes=end_bytes), size_bytes, client)
             ctx.send(HTTP, AwaitDrain(found.exchange))

@@ -29,7 +29,7 @@ from ....protocol.messages.containers import (
 )
 from ....protocol.messages.values import FrameworkInfo
 from ....protocol.validation.workdirs import WorkdirName
-from ..upload import normalize
+from ..upload import STREAMS, normalize
 from ..workdirs import INCOMPLETE, WORKDIRS
 
 ROW_BYTES = 200
@@ -91,6 +91,8 @@ class ResultStore:
         size_bytes = ROW_BYTES + len(piece.path) + len(encoded)
         # A file that cannot fit is refused at its first piece, and takes no room from others.
         rest_bytes = answer.size_bytes - answer.offset_bytes - len(answer.data) if isinstance(answer, FileData) else 0
+        if piece.path in STREAMS and isinstance(answer, FileData) and answer.offset_bytes == 0:
+            rest_bytes = 0  # a gap may follow a log's head, so only the second piece tells how much is to come
         problem = self._make_room(piece.team, size_bytes + max(0, rest_bytes), max_bytes)
         if problem:
             return problem
@@ -175,7 +177,7 @@ class ResultStore:
         if piece is None or begin >= piece.offset_bytes + len(piece.data):
             return None
 
-        begin = max(begin, piece.offset_bytes)  # of a log, only the end is here
+        begin = max(begin, piece.offset_bytes)  # a log's middle may be missing
         data = piece.data[begin - piece.offset_bytes :]
         following = self._piece_before(sandbox, path, begin + len(data))
         if following is not None and following.offset_bytes == begin + len(data):

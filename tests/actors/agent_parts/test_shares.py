@@ -66,3 +66,15 @@ def test_a_gpu_has_one_holder_also_across_a_restart(environ: dict[str, str], nam
 def test_an_agent_cannot_declare_more_gpus_than_it_sees() -> None:
     with pytest.raises(ConfigError, match=f"gpus is 3, but {CUDA} names 1"):
         agent({CUDA: "2"})
+
+
+@pytest.mark.parametrize(
+    ("task", "value"),
+    [
+        (command("t"), "1"),
+        (custom("t"), "1"),
+        (command("t", command=Command(("true",), env={"PYTHONUNBUFFERED": ""})), ""),
+    ],
+)
+def test_python_prints_at_once_unless_the_user_says_no(task: Task, value: str) -> None:
+    assert told(agent({}), task)["PYTHONUNBUFFERED"] == value

@@ -11,6 +11,8 @@ import pytest
 
 from mesos_actor.apps.cli.file_transfer import copy_out
 from mesos_actor.isolation import sandbox as sandbox_listing
+from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
 from mesos_actor.isolation.sandbox import ReadError, read_piece
 from mesos_actor.protocol.errors import MesosActorError, NotFound
 from mesos_actor.protocol.messages.containers import FileData, FileList, ListFiles, ReadFile
@@ -69,6 +71,23 @@ def test_the_last_lines(sandbox: SandboxClient, tmp_path: Path, text: str) -> No
     for count in range(5):
         wanted = text.splitlines(keepends=True)[-count:] if count else []
         assert text[asyncio.run(sandbox.start_of_last("log", count)) :] == "".join(wanted)
+
+
+def test_a_rotated_log_has_its_beginning_a_marked_gap_and_its_end(
+    sandbox: SandboxClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sandbox_client, "PIECE_BYTES", 1 << 20)
+    text = b"".join(b"%09d\n" % number for number in range(10_000))
+    (tmp_path / "sandbox/stdout").write_bytes(text)
+    with closed_after(open_sandbox(str(tmp_path / "sandbox"))) as top:
+        OutputFiles(top, "stdout").rotate(16 << 10, 3)
+
+    asyncio.run(copy_out(sandbox, "stdout", str(tmp_path)))
+
+    gap = b"[mesos-actor: 61446 bytes of output are missing here]\n"
+    assert (tmp_path / "stdout").read_bytes() == text[:4_090] + gap + text[65_536:]
+    starts = [asyncio.run(sandbox.start_of_last("stdout", lines)) for lines in (1, 3_000, 5_000)]
+    assert starts == [99_990, 70_000, 65_536]
 
 
 def test_an_unreadable_name_does_not_end_a_copy(sandbox: SandboxClient, tmp_path: Path) -> None:

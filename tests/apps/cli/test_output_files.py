@@ -129,7 +129,7 @@ def test_a_file_without_its_beginning_is_kept_and_told(cluster: Cluster, capsys:
 
     assert not cluster.fetch() and not cluster.fetch()
     assert cluster.files() == {"0": "t.0"}
-    assert capsys.readouterr().err.count("its first 5 bytes") == 2
+    assert capsys.readouterr().err.count("5 of its bytes") == 2
 
 
 def test_an_older_file_is_replaced_with_its_mode_and_a_newer_one_stays(cluster: Cluster) -> None:

@@ -50,7 +50,10 @@ def test_output_is_followed_across_files_and_history_outlives_everybody(make_clu
     assert same(now, before), (now, before)
     logs = cluster.cli("logs", before["task_id"])
     assert "not kept any more" in logs.err
-    kept = [int(line) for line in logs.out.split()[1:]]  # the first may be the rest of one
+    lines = [int(line) for line in logs.out.split()]
+    head_lines = next(count for count, line in enumerate(lines) if line != count + 1)
+    assert head_lines > 1_000
+    kept = lines[head_lines + 1 :]  # the first after the gap may be the rest of a line
     assert kept == list(range(kept[0], LINES + 1))
     why = cluster.ok("why", before["task_id"])
     assert "ago running" in why and "Command exited with status 3" in why

@@ -198,3 +198,16 @@ def test_an_interrupted_step_has_not_completed(scene: Scene, job: str, step: str
     scene.cluster.ok("drain", drained)
 
     assert scene.finish() == ["143", "1|PREEMPTED", "1.0|CANCELLED"]
+
+
+BUFFERING = """
+unset PYTHONUNBUFFERED
+script <<<'echo ${PYTHONUNBUFFERED-unset} $(srun printenv PYTHONUNBUFFERED 2>/dev/null)'
+run job; run -N2 job; PYTHONUNBUFFERED=x run -N2 job
+"""
+
+
+def test_python_buffers_its_output_as_under_slurm(scene: Scene) -> None:
+    scene.begin(BUFFERING)
+
+    assert scene.finish() == ["unset", "unset", "x x x"]

@@ -260,8 +260,9 @@ def test_output_is_followed_to_its_end_and_only_for_those_who_may_read_it() -> N
     sim.run(5)
     page.read()
     pieces, count = [one for one in page.output if one.get("file") == "stdout"], len(reads)
-    shown = "".join(one["text"] for one in pieces).encode("latin-1")
-    assert (text[pieces[0]["skipped_bytes"] :], len(shown), pieces[-1]["end"]) == (shown, 65_536, True)
+    head, *later = (one["text"].encode("latin-1") for one in pieces)
+    assert (head, b"".join(later), pieces[-1]["end"]) == (text[:65_529], text[-65_536:], True)
+    assert [one["skipped_bytes"] for one in pieces[:2]] == [0, len(text) - 65_529 - 65_536]
     sim.run(5)
     assert len(reads) == count
 

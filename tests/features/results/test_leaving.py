@@ -96,7 +96,7 @@ def test_declared_files_and_the_ends_of_logs_outlive_their_host(fault: str) -> N
         leader.crash()
 
     assert read(sim, first, "r00") == read(sim, second, "./r01") == CONTENT
-    assert read(sim, first, "stdout") == CONTENT[-LOG_END_BYTES:]
+    assert read(sim, first, "stdout") == CONTENT[: CONTENT.rindex(b"\n", 0, 64 << 10) + 1] + CONTENT[-LOG_END_BYTES:]
     assert read(sim, first, "stderr") == b""
     assert read(sim, first, "r01") == NOT_SAVED
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import itertools
 import json
 import os
 import shutil
@@ -21,9 +22,11 @@ from hypothesis import strategies as st
 from mesos_actor.isolation.confinement.syscalls import COLLAPSE_RANGE, fallocate
 from mesos_actor.isolation.output import files as output_files
 from mesos_actor.isolation.output.files import BLOCK_BYTES, CannotCut, OutputFiles, open_sandbox
+from tests.cluster.loop_disks import LoopDisk
 
 KIB = 1024
 FILE_BYTES = 16 * KIB
+HEAD_BYTES = FILE_BYTES // 4
 
 
 class Died(BaseException):
@@ -68,10 +71,12 @@ class Stream:
                 return begin, data
 
     def check(self) -> int:
-        """All that is told is what was written. Returns the first byte that is kept."""
-        begin, data = self.read_from(0)
+        """All that is told is what was written. Returns the first byte after the gap, or 0 without a gap."""
+        head = self.files.read(0, HEAD_BYTES)
+        assert (head.begin_bytes, head.data) == (0, self.written[:HEAD_BYTES])
+        begin, data = self.read_from(len(head.data))
         assert data == self.written[begin:]
-        return begin
+        return begin if begin > len(head.data) else 0
 
     def close(self) -> None:
         os.close(self.out)
@@ -275,7 +280,7 @@ STEPS = st.lists(
     st.one_of(
         st.tuples(st.just("write"), st.sampled_from((8, BLOCK_BYTES, 10_000, FILE_BYTES + 8, 5 * FILE_BYTES))),
         st.tuples(st.just("rotate"), st.integers(1, 4)),
-        st.tuples(st.just("die"), st.integers(0, 25)),
+        st.tuples(st.just("die"), st.integers(0, 35)),
     ),
     max_size=12,
 )
@@ -304,7 +309,7 @@ def test_a_crash_during_rotation_neither_loses_nor_repeats_output(steps: list[tu
             return counting
 
         patch.setattr(output_files, "fallocate", counted(cut))
-        for name in ("rename", "unlink", "write", "fdatasync", "copy_file_range"):
+        for name in ("rename", "unlink", "write", "fdatasync", "fsync", "copy_file_range"):
             if hasattr(os, name):
                 patch.setattr(os, name, counted(getattr(os, name)))
         try:
@@ -338,3 +343,66 @@ def test_holes_are_read_as_zeros_and_take_no_space_after_a_rotation(tmp_path: Pa
         assert files.rotate(1 << 20, 100)
         assert [files.read(at, 4).data for at in (0, 1 << 20, 3 << 20, (8 << 20) - 4)] == [b"data", bytes(4)] * 2
     assert sum(path.stat().st_blocks for path in tmp_path.iterdir()) * 512 < 1 << 20
+
+
+@pytest.mark.parametrize("lacks", ["field", "file"], ids=["rotated by 0.4.0", "head removed"])
+def test_a_stream_without_a_head_begins_with_its_gap(stream: Stream, lacks: str) -> None:
+    stream.write(9 * FILE_BYTES)
+    stream.files.rotate(FILE_BYTES, 2)
+    (stream.path / ".stdout.head").unlink()
+    if lacks == "field":
+        layout = json.loads((stream.path / ".stdout.layout").read_text())
+        del layout["head_bytes"]
+        (stream.path / ".stdout.layout").write_text(json.dumps(layout))
+    stream.write(2 * FILE_BYTES)
+    stream.files.rotate(FILE_BYTES, 2)
+
+    begin, data = stream.read_from(0)
+    assert begin > 0 and data == stream.written[begin:]
+
+
+def rotate_until_power_cut(stream: Stream, disk: LoopDisk, steps: int, *, has_neighbour: bool) -> bool:
+    """Cut the power after at most so many changes to the disk. Returns whether the rotation has ended."""
+    numbers = itertools.count()
+
+    def counted(call: Callable[..., Any]) -> Callable[..., Any]:
+        def counting(*arguments: Any, **more: Any) -> Any:
+            if next(numbers) == steps:
+                raise Died
+            return call(*arguments, **more)
+
+        return counting
+
+    with pytest.MonkeyPatch.context() as patch, contextlib.suppress(Died):
+        patch.setattr(output_files, "fallocate", counted(fallocate))
+        for name in ("rename", "fsync", "fdatasync"):
+            patch.setattr(os, name, counted(getattr(os, name)))
+        assert stream.files.rotate(FILE_BYTES, 5)
+
+    if has_neighbour:  # its sync commits the journal, and none of our data
+        with (stream.path / "neighbour").open("w") as file:
+            os.fsync(file)
+    disk.cut_power()
+    return next(numbers) <= steps
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not os.access("/dev/loop-control", os.W_OK), reason="needs root and loop devices")
+@pytest.mark.parametrize("has_neighbour", [False, True])
+def test_a_power_cut_at_any_step_of_a_rotation_loses_nothing_that_was_safe(tmp_path: Path, has_neighbour: bool) -> None:
+    disk = LoopDisk(tmp_path / "disk", 32 << 20)
+    try:
+        for steps in itertools.count():
+            with contextlib.closing(Stream(Path(tempfile.mkdtemp(dir=disk.directory)))) as before:
+                before.write(2 * FILE_BYTES + 800)
+                os.fsync(before.out)
+                has_ended = rotate_until_power_cut(before, disk, steps, has_neighbour=has_neighbour)
+            disk.restore_power()
+
+            with contextlib.closing(Stream(before.path)) as after:
+                after.written = before.written
+                assert after.check() == 0, f"after {steps} steps"
+            if has_ended:
+                break
+    finally:
+        disk.unmount()

@@ -72,9 +72,9 @@ class Bench:
         os.close(descriptor)
 
     def kept(self, name: str = "c", stream: str = "stdout") -> int:
-        """How many bytes of the stream can still be read."""
+        """How many bytes of the stream can still be read, apart from its head."""
         top = open_sandbox(self.path(name))
-        span = OutputFiles(top, stream).read(0, 1)
+        span = OutputFiles(top, stream).read(-(1 << 40), 1)
         os.close(top)
         return span.size_bytes - span.begin_bytes
 

@@ -53,7 +53,7 @@ export function measured(ui, agentIds) {
 /** Save a file of a sandbox, up to the size that it has at first. Rejects with the reason. */
 export async function download(params, name) {
   const pieces = [];
-  let [offset, size, failures] = [0, Infinity, 0];
+  let [offset, size, failures, missing] = [0, Infinity, 0, 0];
   while (offset < size) {
     const piece = await ask("read", { ...params, what: "file", offset }).catch((error) => ({ error: error.message, mayPass: true }));
     if (piece.mayPass && ++failures < MAX_DOWNLOAD_TRIES) {
@@ -63,10 +63,14 @@ export async function download(params, name) {
     if (piece.error) throw new Error(piece.error);
     const data = Uint8Array.from(atob(piece.data ?? ""), (character) => character.charCodeAt(0));
     if (size === Infinity) size = piece.size_bytes;
-    if (size > MAX_DOWNLOAD_BYTES) throw new Error("It is too large for a browser; use mesos-actor files cp.");
-    if (piece.offset_bytes !== offset || (!data.length && offset < size)) throw new Error("A part of it has been dropped; mesos-actor files cp gets the rest.");
+    const gap = piece.offset_bytes - offset;
+    missing += gap;
+    // A gap may follow a log's first piece, so only the second tells how much there is.
+    if (offset && size - missing > MAX_DOWNLOAD_BYTES) throw new Error("It is too large for a browser; use mesos-actor files cp.");
+    if (!data.length && offset < size) throw new Error("A part of it has been dropped; mesos-actor files cp gets the rest.");
+    if (gap) pieces.push(`[mesos-actor: ${gap} bytes of output are missing here]\n`);
     pieces.push(data);
-    [offset, failures] = [offset + data.length, 0];
+    [offset, failures] = [piece.offset_bytes + data.length, 0];
   }
   const href = URL.createObjectURL(new Blob(pieces, { type: "application/octet-stream" }));
   Object.assign(document.createElement("a"), { href, download: name }).click();

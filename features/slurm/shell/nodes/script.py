@@ -7,7 +7,7 @@ import re
 import time
 from collections.abc import Mapping
 
-from .....protocol.environment import OF_THREADS, SANDBOX
+from .....protocol.environment import OF_THREADS, PYTHON_UNBUFFERED, SANDBOX
 from ...allocation import NODES, PACKED, TIME_LIMIT, Allocation
 from .. import sandbox
 
@@ -20,6 +20,7 @@ UNLIMITED_S = 365 * 86_400
 """Slurm expects a job without a time limit to end after a year."""
 _IS_OUR_DEFAULT = re.compile(
     rf"{OF_THREADS}|(LOCAL_)?(RANK|WORLD_SIZE)|MASTER_(ADDR|PORT)|PORTS?\d*|GLOO_SOCKET_IFNAME|{PACKED}"
+    rf"|{PYTHON_UNBUFFERED}"
 ).fullmatch
 _USER_VARIABLES = ("HOME", "USER", "LOGNAME", "XDG_RUNTIME_DIR")
 

@@ -1,16 +1,25 @@
 """Printed lines leave their process at once."""
 
+import os
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
-import os, subprocess, sys
+import os
 from mesos_actor.features.calls.shell.output import print_by_line
-os.environ.pop("PYTHONUNBUFFERED", None)
 print_by_line()
-subprocess.run([sys.executable, "-c", "import os; print('child'); os._exit(0)"])
+if os.fork() == 0:
+    print("a whole", end=" ")
+    os.write(1, b"another process\\n")
+    print("line")
+    os._exit(0)
 """
 
 
-def test_a_child_that_ends_abruptly_loses_no_line() -> None:
-    assert subprocess.check_output([sys.executable, "-c", PROGRAM]) == b"child\n"
+@pytest.mark.parametrize("unbuffered", ["1", ""])
+def test_a_child_that_ends_abruptly_has_written_whole_lines(unbuffered: str) -> None:
+    env = os.environ | {"PYTHONUNBUFFERED": unbuffered}
+
+    assert subprocess.check_output([sys.executable, "-c", PROGRAM], env=env) == b"another process\na whole line\n"

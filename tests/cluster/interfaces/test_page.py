@@ -79,3 +79,32 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, tmp_path: 
         assert errors == []
         page.goto(f"{address}x")
         page.get_by_text("Open the address that `mesos-actor page` printed").wait_for()
+
+
+def test_a_rotated_log_is_shown_and_saved_with_its_beginning_its_gap_and_its_end(bare: Cluster) -> None:
+    api = pytest.importorskip("playwright.sync_api", reason="the extra `dev` has it")
+    chromium = shutil.which("chromium") or pytest.skip("needs chromium, which scripts/test --all installs")
+    bare.start_master()
+    bare.start_agent()
+    own = bare.spawn_cli("page", "--port", "0")
+    shell = "echo settings; seq 100000; echo result; sleep 999"
+    bare.ok("submit", "--name", "long", "--output-limit", "64KiB:2", "--shell", "--", shell)
+    until(lambda: "not kept any more" in bare.cli("logs", "long").err, "the log has a gap")
+
+    with api.sync_playwright() as playwright, playwright.chromium.launch(executable_path=chromium) as browser:
+        page = browser.new_page()
+        page.set_default_timeout(LIMIT_S * 1_000)
+        page.goto(until(own.out, "the page's address").strip())
+        page.get_by_role("navigation").get_by_role("link", name="Tasks").click()
+        page.get_by_role("link", name="long.0").click()
+        for text in ("settings", "of stdout are not shown", "result"):
+            page.get_by_role("log").get_by_text(text).wait_for()
+
+        page.get_by_role("button", name="Files").click()
+        with page.expect_download() as saved:
+            page.get_by_role("button", name="stdout", exact=True).click()
+        words = [line for line in Path(saved.value.path()).read_text().splitlines() if line and not line.isdecimal()]
+
+    first, gap, last = words
+    assert (first, last) == ("settings", "result")
+    assert gap.endswith("bytes of output are missing here]")

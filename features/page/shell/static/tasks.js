@@ -68,9 +68,10 @@ export function output(ui, heading) {
   const { pieces, notice, ended } = model.output;
   const piece = ({ file, text, skipped }) =>
     html`${skipped ? html`<small>${bytes(skipped)} of ${file} are not shown\n</small>` : nothing}<span class=${file}>${file === "stderr" && text ? html`<b>stderr</b>` : nothing}${text}</span>`;
+  const trimmed = pieces[0]?.id > 1 ? html`<small>earlier output is not shown any more\n</small>` : nothing;
   const position = ended.size === 2 ? (pieces.length ? "complete" : "the task wrote nothing") : ui.following ? "following the end" : html`<button @click=${ui.toEnd}>go to the end</button>`;
   return html`<section class="rest tall log"><header>${heading}<p>${notice || position}</p></header>
-    <pre tabindex="0" role="log" aria-live="off" aria-label="Output of the task" @scroll=${ui.logScroll}>${repeat(pieces, (one) => one.id, piece)}</pre></section>`;
+    <pre tabindex="0" role="log" aria-live="off" aria-label="Output of the task" @scroll=${ui.logScroll}>${trimmed}${repeat(pieces, (one) => one.id, piece)}</pre></section>`;
 }
 
 export function task(ui) {

@@ -1,7 +1,7 @@
 """Replaces the sandbox of a task that has left nothing by a tombstone, which takes 32 bytes and no inode.
 
 A tombstone tells readers that the task printed nothing, which they could not tell from output that was removed.
-Tombstones are not synced: without its tombstone, a sandbox only counts as removed.
+So a tombstone is on disk before its sandbox goes. The sandboxes that are removed together share that sync.
 """
 
 from __future__ import annotations
@@ -10,7 +10,8 @@ import contextlib
 import errno
 import os
 import stat
-from itertools import islice
+from collections.abc import Callable, Generator, Iterable
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from .inside import closed_after
@@ -45,18 +46,42 @@ def find_tombstone(sandbox: str) -> Tombstone | None:
     return None if numbers is None else Tombstone(*numbers)
 
 
-def remove_if_empty(sandbox: str) -> None:
-    """Remove an ended container's sandbox if it holds at most empty streams and an empty /tmp. Use one thread.
-    Raises OSError."""
-    with closed_after(os.open(sandbox, _DIRECTORY)) as directory:
-        tombstone = _describe_if_empty(directory)
-        if tombstone is None:
-            return
+def remove_empty(sandboxes: Iterable[str], is_wanted: Callable[[], bool] = lambda: True) -> list[str]:
+    """Remove those of an agent's ended sandboxes that hold at most empty streams and an empty /tmp, for as long as
+    `is_wanted`. Returns the errors; those sandboxes go by their age. Use one thread."""
+    errors: list[str] = []
+    empty: dict[str, Tombstone] = {}
+    for sandbox in takewhile(lambda _: is_wanted(), sandboxes):
+        with _collecting_errors(sandbox, errors), closed_after(os.open(sandbox, _DIRECTORY)) as directory:
+            tombstone = _describe_if_empty(directory)
+            if tombstone is not None:
+                _FILES.write(sandbox, tombstone)
+                empty[sandbox] = tombstone
+    if not empty:
+        return errors
 
-        _FILES.write(sandbox, tombstone)  # first, so that a reader who misses a file finds this
-        for name in tombstone.modes():
-            os.unlink(name, dir_fd=directory)
-    os.rmdir(sandbox)  # noqa: PTH106 - once for every task: a Path would cost as much as the call
+    first = next(iter(empty))
+    try:
+        _FILES.sync(first)
+    except OSError as error:
+        return [*errors, f"{first}: its tombstone cannot be written to disk: {error.strerror}"]
+
+    for sandbox in takewhile(lambda _: is_wanted(), empty):
+        with _collecting_errors(sandbox, errors), closed_after(os.open(sandbox, _DIRECTORY)) as directory:
+            for name in empty[sandbox].modes():
+                os.unlink(name, dir_fd=directory)
+            os.rmdir(sandbox)  # noqa: PTH106 - once for every task: a Path would cost as much as the call
+    return errors
+
+
+@contextlib.contextmanager
+def _collecting_errors(sandbox: str, errors: list[str]) -> Generator[None]:
+    try:
+        yield
+    except FileNotFoundError:
+        return  # the sandbox was never made, or is collected already
+    except OSError as error:
+        errors.append(f"{sandbox}: {error.strerror}")
 
 
 def _describe_if_empty(directory: int) -> Tombstone | None:

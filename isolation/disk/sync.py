@@ -162,7 +162,7 @@ class SyncPort:
 
     def _sync(self, request: SyncFiles) -> list[Path] | str:
         """Return the directories that are on disk now, or an error. Runs on a thread."""
-        synced = []
+        synced: list[Path] = []
         try:
             for container_id in {request.container_id, request.group_container or request.container_id}:
                 sandbox = Path(sandbox_of(self._work_dir, request.framework_id, container_id))

@@ -15,8 +15,8 @@ import errno
 import heapq
 import os
 import time
-from collections.abc import Callable, Iterable
-from itertools import count, takewhile
+from collections.abc import Callable
+from itertools import count
 from pathlib import Path
 
 import msgspec
@@ -32,7 +32,7 @@ from ...protocol.resources.bundle import Resources
 from ...protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
 from ..containerizer import Containerizer
 from ..disk.usage import LoopSchedule, Schedule
-from ..empty_sandboxes import remove_if_empty
+from ..empty_sandboxes import remove_empty
 from ..pipeline.paths import sandbox_of
 from .files import STREAMS, CannotCut, OutputFiles, open_sandbox
 
@@ -189,7 +189,7 @@ class OutputWatch:
             self._schedule.call_later(SWEEP_S, lambda: self._sweep(waiting))
             return
 
-        sandboxes = takewhile(lambda _: not self._closed, self._silent.copy())
+        sandboxes = self._silent.copy()
 
         def then(failed: list[str]) -> None:
             if failed:
@@ -199,7 +199,7 @@ class OutputWatch:
                 self._schedule.call_later(SWEEP_S, self._sweep)
 
         if not self._closed:
-            self._schedule.on_thread(lambda: _remove_empty(sandboxes), then)
+            self._schedule.on_thread(lambda: remove_empty(sandboxes, lambda: not self._closed), then)
 
     def _rotate(self, container_id: ContainerId, watched: _Watched) -> None:
         limit = self._limit_of(watched)
@@ -255,19 +255,6 @@ def _looked_at(work_dir: Path, due: list[tuple[ContainerId, _Watched]]) -> tuple
                 sizes.append(0)  # not there yet, or not any more
         found.append((container_id, watched, tuple(sizes)))
     return time.thread_time() - began_s, found
-
-
-def _remove_empty(sandboxes: Iterable[str]) -> list[str]:
-    """Returns the errors. Those sandboxes go by their age."""
-    failed = []
-    for sandbox in sandboxes:
-        try:
-            remove_if_empty(sandbox)
-        except FileNotFoundError:
-            continue  # never made, or collected already
-        except OSError as error:
-            failed.append(f"{sandbox}: {error.strerror}")
-    return failed
 
 
 def _rotated(path: str, limit: OutputLimit) -> str | CannotCut:

@@ -235,7 +235,9 @@ class ContainerTable:
         empty_streams = tuple(name for name in STREAMS if is_empty(sandbox, name))
         is_silent_success = exited.exit_status == 0 and len(empty_streams) == len(STREAMS)
         shares_files = bool(launch.volumes or launch.group_container)
-        has_left_nothing = is_silent_success and not shares_files and _has_no_files(sandbox)
+        # Output that its owner will fetch is a result even if it is empty, and only the sandbox shows that it is.
+        needs_sandbox = shares_files or bool(launch.command.results)
+        has_left_nothing = is_silent_success and not needs_sandbox and _has_no_files(sandbox)
         statistics = replace(exited.statistics, empty_streams=empty_streams)
         return replace(exited, statistics=statistics, has_left_nothing=has_left_nothing)
 

@@ -1,6 +1,6 @@
 """Small records about sandboxes that no longer exist, which take no inode each.
 
-Records are appended to BUCKETS files, so a look-up reads little. They are not synced.
+Records are appended to BUCKETS files, so a look-up reads little. They outlive a power cut only after `sync`.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import struct
 from collections.abc import Iterable
 from pathlib import Path
 
+from ..disk.sync import sync_tree
 from ..inside import closed_after
 
 BUCKETS = 64
@@ -52,6 +53,11 @@ class TombstoneFiles:
             os.write(descriptor, key + self._fields.pack(*numbers))
             if os.lseek(descriptor, 0, os.SEEK_CUR) >= MAX_BUCKET_BYTES:
                 Path(bucket).replace(f"{bucket}.old")
+
+    def sync(self, sandbox: str) -> None:
+        """Write all records of this sandbox's agent to disk. Raises OSError."""
+        bucket, _ = self._locate(sandbox)
+        sync_tree(Path(bucket).parent, changed_since_s=0, parents=1)
 
     def _locate(self, sandbox: str) -> tuple[str, bytes]:
         """Return the file for a sandbox's record, and its key there."""

@@ -333,7 +333,7 @@ def test_no_reader_can_tell_that_an_empty_sandbox_has_gone(files: Files, streams
             yield from (files.read(path, offset) for offset in (-5, 0, 5))
 
     before = list(read_all())
-    empty_sandboxes.remove_if_empty(str(sandbox))
+    assert empty_sandboxes.remove_empty([str(sandbox)]) == []
 
     assert not sandbox.exists()
     assert list(read_all()) == before
@@ -355,7 +355,7 @@ def test_mount_points_in_its_tmp_do_not_keep_a_sandbox(files: Files, left: str) 
         for number in range(empty_sandboxes.MAX_TEMPORARY_FOLDERS):
             (point / str(number)).mkdir()
 
-    empty_sandboxes.remove_if_empty(str(sandbox))
+    assert empty_sandboxes.remove_empty([str(sandbox)]) == []
 
     assert sandbox.exists() == (left != "nothing")
     assert outside.exists()
@@ -367,7 +367,7 @@ def test_the_oldest_tombstones_make_room(files: Files, monkeypatch: pytest.Monke
     for name in "abcde":
         sandbox = files.make(ContainerId(name))
         (sandbox / "stdout").write_text("")
-        empty_sandboxes.remove_if_empty(str(sandbox))
+        assert empty_sandboxes.remove_empty([str(sandbox)]) == []
 
     assert [files.read("stdout", container=name).error for name in "abcde"] == [removal_error(Removal(A))] * 2 + [
         ""

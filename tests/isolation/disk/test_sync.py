@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.isolation.disk import sync
+from mesos_actor.isolation.empty_sandboxes import find_tombstone, remove_empty
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from mesos_actor.protocol.messages.base import Message
@@ -81,11 +82,15 @@ def disk(tmp_path: Path) -> Iterator[Path]:
         yield directory
 
 
-def whole_after_power_cut(disk: Path) -> set[str]:
-    """Return the paths of the files that have all of DATA when the power is back."""
+def after_power_cut(disk: Path) -> contextlib.AbstractContextManager[Path]:
     image = disk.with_name("cut.img")
     subprocess.run(("cp", "--sparse=always", disk.with_suffix(".img"), image), check=True)
-    with mounted(image) as top:
+    return mounted(image)
+
+
+def whole_after_power_cut(disk: Path) -> set[str]:
+    """Return the paths of the files that have all of DATA when the power is back."""
+    with after_power_cut(disk) as top:
         files = (path for path in top.rglob("*") if path.is_file() and not path.is_symlink())
         return {str(path.relative_to(top)) for path in files if path.read_bytes() == DATA}
 
@@ -115,6 +120,15 @@ def test_a_tree_beyond_a_bound_is_safe_too(disk: Path, monkeypatch: pytest.Monke
 
     assert first_answer(disk, SyncFiles(1, JOB, TASK)) == FilesSynced(1, TASK)
     assert whole_after_power_cut(disk) == own
+
+
+@pytest.mark.slow
+def test_a_silent_task_is_known_as_such_after_a_power_cut(disk: Path) -> None:
+    (disk / "sandboxes/job/task").mkdir(parents=True)
+
+    assert remove_empty([f"{disk}/sandboxes/job/task"]) == []
+    with after_power_cut(disk) as top:
+        assert find_tombstone(f"{top}/sandboxes/job/task") is not None
 
 
 def test_a_failing_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -266,3 +266,9 @@ def test_only_a_task_that_has_left_nothing_needs_no_sync(real: RealBench, make_l
     real.send(RecoverContainers(()), make_launch(A, Command((line,), shell=True)))
 
     assert real.expect(ContainerExited, A).has_left_nothing == (line == "true")
+
+
+def test_empty_output_that_will_be_fetched_is_synced(real: RealBench, make_launch: Launch) -> None:
+    real.send(RecoverContainers(()), make_launch(A, Command(("true",), results=("stdout",))))
+
+    assert not real.expect(ContainerExited, A).has_left_nothing

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.isolation.confinement.syscalls import SYS_KEYCTL
-from mesos_actor.isolation.empty_sandboxes import remove_if_empty
+from mesos_actor.isolation.empty_sandboxes import remove_empty
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher import process_tree as tree
@@ -156,7 +156,7 @@ def test_a_sandbox_is_empty_unless_its_tmp_holds_files(job: Job) -> None:
     for script, stays in (("true", False), ("touch /var/tmp/left", True)):
         job.run(script)
         sandbox = job.sandbox(job.last.container_id)
-        remove_if_empty(str(sandbox))
+        assert remove_empty([str(sandbox)]) == []
         assert sandbox.exists() == stays
     assert job.parent() == runner
 

@@ -49,8 +49,10 @@ LIVE = {
         "recovery_removal_limit_permille",
         "registry_max_age_ms",
         "reregister_window_ms",
+        "results_max_age_ms",
     ),
     "agent": (
+        "disk_low_bytes",
         "executor_registration_timeout_ms",
         "executor_reregistration_timeout_ms",
         "gc_delay_ms",

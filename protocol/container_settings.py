@@ -21,8 +21,9 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     output_files: int = 5
     """Files kept per stream, including the current one (Kubernetes: containerLogMaxFiles, 5)."""
     images_max_bytes: int = 20 << 30
-    """Disk limit for all unpacked images. Above the limit, unused images are removed, least recently used first; images
-    in use stay. A single image above the limit is refused. (Mesos: --image_gc_config)"""
+    """Disk limit for all unpacked images. Above the limit, or above a quarter of the file system, unused images are
+    removed, least recently used first; images in use stay. A single image above the limit is
+    refused. (Mesos: --image_gc_config)"""
     fetcher_cache_bytes: int = 2 << 30
     """Disk limit for cached downloads, at most 1/20 of the file system. (Mesos: --fetcher_cache_size, 2 GB)"""
     fetcher_stall_timeout_ms: int = 60_000

@@ -13,11 +13,22 @@ from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailab
 from ..protocol.ids import Address, FrameworkId
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Query, QueryResult
-from ..protocol.messages.containers import NOT_SAVED, REMOVED, DirectoryEntry, FileData, FileList, ListFiles, ReadFile
+from ..protocol.messages.containers import (
+    NOT_SAVED,
+    REMOVED,
+    DirectoryEntry,
+    FileData,
+    FileList,
+    FindRemovals,
+    ListFiles,
+    ReadFile,
+    RemovalsFound,
+)
 from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
 from ..protocol.messages.scheduler import Refused
 from ..protocol.task_state import TERMINAL, TaskState
 from .client import Client, new_id
+from .removal_text import removal_error, utc_text
 
 if TYPE_CHECKING:
     from ..protocol.rows import JsonObject
@@ -43,7 +54,7 @@ def not_started_text(task_id: str) -> str:
 
 
 class ResultLost(NotFound):
-    """A task's host has left, and the masters have no copy of the file."""
+    """A task's host has left or has removed the sandbox, and the masters have no copy of the file."""
 
 
 class SandboxClient:
@@ -75,14 +86,35 @@ class SandboxClient:
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
         answer = await self._ask_holder(request)
+        subject = f"{request.path or '.'} of {self.task_id}"
+        if isinstance(answer, Refused) and answer.reason == "unauthorized" and (removed := await self._why_removed()):
+            raise ResultLost(f"{subject}: {removed}")
         if not isinstance(answer, kind):
             raise MesosActorError(f"the agent refused: {answer.text if isinstance(answer, Refused) else answer}")
         if answer.error and self._task["state"] == TaskState.STAGING:
             raise NotFound(not_started_text(self.task_id))
+        if answer.error == NOT_SAVED:
+            raise ResultLost(f"{subject}: {answer.error}{await self._when_host_left()}")
         if answer.error:
-            error = ResultLost if answer.error == NOT_SAVED else NotFound
-            raise error(f"{request.path or '.'} of {self.task_id}: {answer.error}")
+            error = ResultLost if answer.error.startswith(REMOVED) else NotFound
+            raise error(f"{subject}: {answer.error}")
         return answer
+
+    async def _why_removed(self) -> str:
+        """An agent forgets a job's owner after the job's last sandbox, and then refuses even the owner's reads."""
+        agent = self._task["agent_address"]
+        if not agent or self._task["state"] not in TERMINAL:
+            return ""
+
+        request = FindRemovals(new_id(), self.framework_id, (self._task["container_id"],))
+        answer = await self.client.ask(agent, request, request.operation_id, self.client.timeout_s)
+        return removal_error(answer.removals[0]) if isinstance(answer, RemovalsFound) and answer.removals else ""
+
+    async def _when_host_left(self) -> str:
+        for host in await self.client.query("agents", {"agent_id": self._task["agent_id"], "state": "gone"}):
+            if since_us := host.get("since_us"):
+                return f" ({host['hostname']} left at {utc_text(since_us / 1e6)})"
+        return ""
 
     async def _ask_holder(self, request: ReadFile | ListFiles) -> Message:
         """Ask the agent, or the leader if the agent has left, is silent, or no longer has the sandbox."""

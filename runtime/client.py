@@ -43,7 +43,7 @@ from .progress import activity, tell_once
 if TYPE_CHECKING:
     from ..protocol.messages.access import Join
     from ..protocol.messages.clients import Order, ResolveImage
-    from ..protocol.messages.containers import ListFiles, ReadFile, SendWorkdir
+    from ..protocol.messages.containers import FindRemovals, ListFiles, ReadFile, SendWorkdir
     from ..protocol.messages.history import QueryHistory
     from ..protocol.messages.jobs import ReadJob, SubmitJob
     from ..protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
@@ -230,7 +230,7 @@ class Client:
             raise _refusal(answer.reason, answer.text)
         return answer
 
-    async def read_saved(self, request: ReadFile | ListFiles) -> Message:
+    async def read_saved(self, request: ReadFile | ListFiles | FindRemovals) -> Message:
         """Ask the leader for results that a host has saved. Raises Unavailable, InvalidInput."""
         return await self._ask_leader(request, request.operation_id)
 

@@ -1,7 +1,7 @@
 """Disk pressure: while the disk of its work directory is full, the agent frees space and accepts no new tasks.
 
 The port `sandbox` decides what goes (protocol/retention.py). It is first asked without the sizes of the running tasks,
-which take long to measure. If that frees nothing, the tasks are measured, and the port is asked again. Orders to the
+which take long to measure. If no sandbox can go, the tasks are measured, and the port is asked again. Orders to the
 ports do not wait for the agent's pending writes, because those writes need the space that the orders free.
 
 A launch can run out of space on a disk that does not count as full. Then the port is asked as well, and if it has made
@@ -158,7 +158,8 @@ class DiskPressure:
             ctx.send_at_once(DISK, LookAtDisk())
             return
 
-        self._must_measure = not (message.has_freed or message.removed or message.to_kill)
+        # Shrunk caches do not count: a task could refill its own for ever, and so never be measured.
+        self._must_measure = not (message.removed or message.to_kill)
         if self.full and message.to_kill in self._workload.containers and message.to_kill in self._sizes:
             self._kill(ctx, self._sizes[message.to_kill])
         elif self.full and self._must_measure and order.excesses is not None:

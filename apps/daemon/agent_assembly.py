@@ -173,7 +173,8 @@ class AgentAssembly:
 
             self.http = AgentHttp(runtime, config, work_dir, keys, listen, self._executor_keys.valid)
         runtime.add_port("containerizer", KeyTrackingContainerizer(containers, self._executor_keys))
-        runtime.add_port("sandbox", FileSandbox(work_dir, containers.is_live, (self.downloads.free,)))
+        caches = (self.downloads.free, partial(_free_images, work_dir), partial(_free_environments, work_dir))
+        runtime.add_port("sandbox", FileSandbox(work_dir, containers.is_live, caches))
         runtime.add_port("workdirs", self._workdirs)
         runtime.add_port("exec", sessions)
         has_keys = keys is not None and (config.http or not self._has_master)
@@ -318,6 +319,21 @@ class AgentAssembly:
             environment.EXECUTOR_KEY: keys.secret.decode(),
             environment.CLUSTER_PUBLIC_KEY: keys.server_public.decode(),
         }
+
+
+def _free_images(work_dir: Path, missing_bytes: int) -> bool:
+    if not (work_dir / "images").exists():
+        return False
+
+    from ...isolation.images.store import free_images
+
+    return free_images(work_dir / "images", missing_bytes)
+
+
+def _free_environments(work_dir: Path, missing_bytes: int) -> bool:
+    from ...features.calls.shell.eviction import free_environments
+
+    return free_environments(work_dir, missing_bytes)
 
 
 def _load_shortcuts(hostname: str) -> FindShortcut | None:

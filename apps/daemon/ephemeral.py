@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import json
 import os
 import signal
@@ -81,12 +82,28 @@ def own_work_dir(config: StartConfig) -> Iterator[Path]:
     theirs.close()
     os.waitpid(child, 0)
     try:
-        yield work_dir
+        with _locked_against_cleaning(work_dir):
+            yield work_dir
     finally:
         _clean_up(work_dir)
         with ours, contextlib.suppress(ConnectionError):  # somebody has killed the janitor
             ours.sendall(b"!")
             ours.recv(1)
+
+
+@contextlib.contextmanager
+def _locked_against_cleaning(work_dir: Path) -> Iterator[None]:
+    """systemd-tmpfiles deletes old files in /tmp and /var/tmp, but skips a locked directory: see tmpfiles.d(5)."""
+    descriptor = os.open(work_dir, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_SH)
+    except OSError as error:  # some network file systems have no locks
+        say(f"{work_dir} cannot be locked ({error.strerror}), so make sure that systemd-tmpfiles does not clean it")
+
+    try:
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def _make_directory(config: StartConfig) -> Path:

@@ -9,7 +9,15 @@ from ...actors.agent_parts.client_requests import read_refusal_text
 from ...actors.leader_state.entries import AgentEntry
 from ...actors.leader_term import LeaderTerm
 from ...protocol.ids import Address
-from ...protocol.messages.containers import ArchiveAnswer, AskArchive, ListFiles, ReadFile, SaveResults
+from ...protocol.messages.containers import (
+    ArchiveAnswer,
+    AskArchive,
+    FindRemovals,
+    ListFiles,
+    ReadFile,
+    RemovalsFound,
+    SaveResults,
+)
 from ...protocol.messages.scheduler import Refused
 from ...protocol.senders import Sender
 from .workdirs import RESULTS, workdir_reply
@@ -20,6 +28,7 @@ class ResultsAccess:
 
     def __init__(self, term: LeaderTerm) -> None:
         self._access = term.cluster.access
+        self._tables = term.tables
 
     @handles(SaveResults, sender=Sender.AGENT)
     def on_save(self, ctx: Context, agent: AgentEntry, message: SaveResults) -> None:
@@ -33,6 +42,10 @@ class ResultsAccess:
     @handles(ReadFile, ListFiles, sender=Sender.ANYBODY)
     def on_read(self, ctx: Context, sender: Address, message: ReadFile | ListFiles) -> None:
         ctx.send(RESULTS, AskArchive(sender, ctx.principal, message.agent_id, message))
+
+    @handles(FindRemovals, sender=Sender.ANYBODY)
+    def on_find_removals(self, ctx: Context, sender: Address, message: FindRemovals) -> None:
+        ctx.send(sender, RemovalsFound(message.operation_id, kept_ms=self._tables.settings.results_max_age_ms))
 
     @handles(ArchiveAnswer, sender=Sender.PORT)
     def on_answer(self, ctx: Context, _sender: Address, message: ArchiveAnswer) -> None:

@@ -20,9 +20,10 @@ from ...protocol.environment import INDEX
 from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, id_number
 from ...protocol.messages.agents import Vacate, Vacated
 from ...protocol.messages.base import Record
-from ...protocol.messages.containers import FileData, FileList, ResultsSaved, SaveResults
+from ...protocol.messages.containers import FetchNoted, FileData, FileList, ResultsFetched, ResultsSaved, SaveResults
 from ...protocol.messages.records import UserRecord
 from ...protocol.messages.values import FrameworkInfo, Status
+from ...protocol.ownership import may_act_for
 from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..history.accountant import Accountant
@@ -69,7 +70,7 @@ class Saver:
         self._order: Vacate | None = None
         self._last_end_us = 0
         agent.unsaved_results = self._unsaved
-        agent.disk.unfetched = self._unsaved.keys
+        agent.disk.unfetched = self._unfetched
 
     # -- what there is to save ----------------------------------------------------------------------------------------
 
@@ -130,6 +131,21 @@ class Saver:
                 ctx.persist(KEY_PREFIX + container_id, None)
         if had_some and not self._unsaved:
             self._agent.send_pong(ctx)
+
+    @handles(ResultsFetched, sender=Sender.ANYBODY)
+    def on_fetched(self, ctx: Context, sender: Address, message: ResultsFetched) -> None:
+        """Only the owner's word counts. A drain still saves the files, since others may want to read them."""
+        for name in message.containers:
+            sandbox = self._unsaved.get(name)
+            if sandbox is None or sandbox.is_fetched or sandbox.framework_id != message.framework_id:
+                continue
+            if may_act_for(sandbox.owner.principal, ctx.principal):
+                self._unsaved[name] = replace(sandbox, is_fetched=True)
+                ctx.persist(KEY_PREFIX + name, UserRecord(msgpack.encode(self._unsaved[name])))
+        ctx.send(sender, FetchNoted(message.operation_id))
+
+    def _unfetched(self) -> Iterator[ContainerId]:
+        return (name for name, sandbox in self._unsaved.items() if not sandbox.is_fetched)
 
     def _due_files(self) -> Iterator[Sandbox]:
         return (sandbox for name, sandbox in self._unsaved.items() if name not in self._problems)

@@ -55,6 +55,7 @@ class Sandbox(Struct, frozen=True, array_like=True):
     task_id: str
     owner: FrameworkInfo
     declared: tuple[str, ...] = ()
+    is_fetched: bool = False
 
 
 def normalize(path: str) -> str:

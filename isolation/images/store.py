@@ -27,6 +27,7 @@ import hashlib
 import os
 import tempfile
 import threading
+import uuid
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -39,7 +40,7 @@ from ...protocol.messages.values import ContainerSpec
 from ...protocol.validation.image_reference import parse_image_reference
 from ...runtime.storage.checksummed import Unusable, seal, unseal
 from ...runtime.store import sync_directory
-from ..disk.space import sync_file_system
+from ..disk.space import space_of, sync_file_system
 from ..host_paths.rights import AGENTS_RULES, ReadRules
 from ..inside import closed_after, remove_all
 from ..pipeline.paths import directory_name
@@ -54,6 +55,8 @@ from .unpack import LayerOrder, Unpack, Unpacked, checked_record_bytes, unpack_h
 
 IMAGES_MAX_BYTES = 20 << 30
 """Above this total, unused images are evicted, least recently used first. (AgentSettings.images_max_bytes)"""
+DISK_SHARE = 4
+"""The same happens above one part in this many of the file system."""
 
 
 class ImageFacts(msgspec.Struct, frozen=True):
@@ -368,8 +371,20 @@ class ImageStore:
     def collect(self, max_bytes: int) -> Collected:
         """Evict least recently used images, except held ones, until the total is at most `max_bytes`. Always removes
         unreferenced layers. The layers of an image that is being added count as held."""
-        with self._staging() as staging, self._locked():
-            return self._collect(max_bytes, staging)
+        trash: list[Path] = []
+        with self._locked(_UNPACKING, fcntl.LOCK_SH):
+            try:
+                with self._locked():
+                    return self._collect(max_bytes, trash)
+            finally:
+                for folder in trash:
+                    remove_all(folder)
+
+    def size_bytes(self) -> int:
+        """The unpacked size of all layers."""
+        with self._locked():
+            _, layers = self._facts()
+        return sum(layers.values())
 
     def _unfinished_images(self) -> Iterator[ImageFacts]:
         for staging in (self._root / "staging").iterdir():
@@ -394,7 +409,8 @@ class ImageStore:
             layers[folder.name.replace("-", ":", 1)] = record.unpacked.size_bytes if record else 0
         return images, layers
 
-    def _collect(self, max_bytes: int, staging: Path) -> Collected:
+    def _collect(self, max_bytes: int, trash: list[Path]) -> Collected:
+        """Adds to `trash` what the caller must delete. Creates nothing, since the disk may be full."""
         images, layers = self._facts()
         gone, unused, freed_bytes = to_remove(images, layers, max_bytes)
         for image_id in gone:
@@ -410,7 +426,7 @@ class ImageStore:
             record = self._read(folder / "layer.json", _LayerRecord)
             if record is not None:
                 (self._root / "s" / str(record.number)).unlink(missing_ok=True)
-            folder.rename(staging / folder.name)
+            trash.append(folder.rename(self._root / "staging" / uuid.uuid4().hex))
         left_bytes = sum(layers.values()) - freed_bytes
         return Collected(tuple(gone), freed_bytes, left_bytes)
 
@@ -458,8 +474,11 @@ class ImageCaches:
             return list(self._stores.values())
 
     def collect(self, used: ImageStore, max_bytes: int) -> list[Collected]:
-        """Evict unused images until all stores together have at most `max_bytes`, from the largest stores. No store
-        loses an image while it has at most an equal part. `used` is the store that may have grown."""
+        """Evict unused images until all stores together have at most `max_bytes` and their share of the disk, from
+        the largest stores. No store loses an image while it has at most an equal part.
+
+        `used` is the store that may have grown."""
+        max_bytes = min(max_bytes, space_of(self._root).size_bytes // DISK_SHARE or max_bytes)
         stores = self.all()
         results = []
 
@@ -475,6 +494,18 @@ class ImageCaches:
             if len(stores) > 1 and self._sizes_bytes[store] > level_bytes:
                 collect(store, level_bytes)
         return results
+
+
+def free_images(root: Path, missing_bytes: int) -> bool:
+    """Evict unused images of this size in all from the stores of `ImageCaches(root)`, the largest store first. Returns
+    whether any went. Raises OSError."""
+    stores = map(ImageStore, (root, *(root / _TEAMS).glob("*")))
+    sizes_bytes = {store: store.size_bytes() for store in stores}
+    freed_bytes = 0
+    for store in sorted(sizes_bytes, key=sizes_bytes.__getitem__, reverse=True):
+        if freed_bytes < missing_bytes:
+            freed_bytes += store.collect(max(0, sizes_bytes[store] - (missing_bytes - freed_bytes))).freed_bytes
+    return freed_bytes > 0
 
 
 def provide(

@@ -118,9 +118,9 @@ class Collector:
             return usage.entries if order.counts_inodes else usage.used_bytes
 
         while True:
-            if not caches and self._free(order) < wanted:  # a scan takes time, in which a task may fill the disk
-                paths = self._find_ended(order)
             missing = wanted - self._free(order)
+            if missing > 0 and not caches:  # not sooner: a scan takes time, in which a task may fill the disk
+                paths = self._find_ended(order)
             decision = decide_what_goes(order, missing, bool(caches), list(paths), size_of)
             if decision.action is not Action.SHRINK_CACHES:
                 break

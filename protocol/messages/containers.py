@@ -420,7 +420,8 @@ class Removal(Value, frozen=True):
 
 
 class FindRemovals(Message, frozen=True):
-    """Asks an agent which of a job's sandboxes it no longer has. Answer: RemovalsFound."""
+    """Asks an agent which of a job's sandboxes it no longer has. Answer: RemovalsFound. The leader answers too, only
+    with the time for which the masters keep saved results."""
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -433,6 +434,21 @@ class RemovalsFound(Message, frozen=True):
     operation_id: Id[OperationId]
     removals: Few[Removal] = ()
     kept_ms: int = 0
+
+
+class ResultsFetched(Message, frozen=True):
+    """A job's owner has the output files of these containers, so a full disk may take their sandboxes like any others.
+    Answer: FetchNoted."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+    containers: Few[Id[ContainerId]]
+
+
+class FetchNoted(Message, frozen=True):
+    """The agent has received a ResultsFetched."""
+
+    operation_id: Id[OperationId]
 
 
 class CollectGarbage(Message, frozen=True):

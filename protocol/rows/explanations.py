@@ -132,6 +132,21 @@ class HostHolder(TypedDict):
     """What a drain does with them, or empty."""
 
 
+class KeptFiles(TypedDict):
+    """What has become of the sandboxes of the ended tasks that `show` has looked at."""
+
+    kept_until_us: NotRequired[int]
+    """Until when the hosts keep all sandboxes that they still have, unless a disk fills or a host leaves."""
+    removed: dict[str, str]
+    """For each task whose sandbox is gone: when and why."""
+    on_former_hosts: int
+    """The tasks whose hosts have left."""
+    saved_until_us: NotRequired[int]
+    """Until when the masters keep the output files that those hosts have saved."""
+    unknown: int
+    """The tasks whose hosts do not answer."""
+
+
 class Description(TypedDict):
     """What `show` knows of a job or a task."""
 
@@ -139,8 +154,10 @@ class Description(TypedDict):
     """The job."""
     tasks: list[TaskRow]
     """Its tasks with their measured use, or the one that was asked about."""
+    files: NotRequired[KeptFiles]
+    """Until when the files of ended tasks are kept, and which are gone."""
     lost_results: NotRequired[int]
-    """If hosts of a batch have left: the instances whose output files are neither here nor in the cluster."""
+    """The instances of a batch whose output files are neither here nor in the cluster."""
     addresses: NotRequired[list[str]]
     """`HOST:PORT` of those that are ready."""
     runs: NotRequired[list[ListedJob]]

@@ -9,7 +9,7 @@ from ...protocol.ids import Address, Node, OperationId, Principal, node_of
 from ...protocol.known_masters import KnownMasters
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Leader, QueryResult
-from ...protocol.messages.containers import FileData, FileList, RemovalsFound
+from ...protocol.messages.containers import FetchNoted, FileData, FileList, RemovalsFound
 from ...protocol.messages.exec_sessions import ExecResult
 from ...protocol.messages.history import ExportedHistory
 from ...protocol.messages.raft import MemberDescription, RegistryPiece
@@ -31,6 +31,7 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
         OperationResult,
         FileData,
         FileList,
+        FetchNoted,
         RemovalsFound,
         ExecResult,
         MemberDescription,

@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, NamedTuple, cast
@@ -44,6 +44,7 @@ from ....runtime.agent_client import ResultLost, SandboxClient
 from ....runtime.client import Client, new_id
 from ....runtime.connection import Connection
 from ..file_transfer import copy_files, copy_out
+from ..kept_files import find_removals, report_fetched
 from ..names import JobTarget, tasks_of
 from ..output import note
 from . import jobs
@@ -120,6 +121,9 @@ async def fetch_declared(client: Client, parts: list[AttemptOutput]) -> bool:
         except MesosActorError as error:
             note(f"mesos-actor: {part.name} is missing: {error}")
             is_whole = False
+
+    if is_whole:
+        await report_fetched(client, (part.task for part in parts))
     return is_whole
 
 
@@ -247,6 +251,11 @@ class _Fetcher:
                 with self._collecting_problem(path):
                     await _fetch_attempts(self._client, attempts, set(), path, output_dir, self._silent_agents)
 
+    @property
+    def has_all_markers(self) -> bool:
+        """Whether every directory was completed in place."""
+        return len(self._own_markers) == len(self._plan.directories())
+
     def remove_markers(self) -> None:
         for marker in self._own_markers:
             with _writing(), contextlib.suppress(FileNotFoundError):
@@ -306,11 +315,19 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -
         return False
     if has_ended:
         fetcher.remove_markers()
+        if fetcher.has_all_markers:
+            await report_fetched(client, (part.task for part in parts))
     return True
 
 
 async def lost_instances(client: Client, batch: JobRow) -> set[tuple[str, int]]:
-    """Return the group and index of each finished instance with a file that is neither here nor in the cluster."""
+    """Return the group and index of each finished instance with a file that is neither here nor in the cluster.
+
+    A batch without output files has its results in the sandboxes, if anywhere in the cluster.
+    """
+    if OUTPUT_LABEL not in batch["labels"]:
+        return await _instances_without_sandbox(client, batch)
+
     plan = _plan_of(batch)
     items = _items_of(plan, batch["framework_id"])
     if items is None:
@@ -319,12 +336,26 @@ async def lost_instances(client: Client, batch: JobRow) -> set[tuple[str, int]]:
     tasks = await _tasks_of(client, batch)
     parts, unknown = _parts_of(plan, items, batch, tasks)
     finished = [part for part in parts if part.task["state"] == "FINISHED"]
-    lost = [part for part in _not_here(plan, batch, finished) if await _is_lost(client, part)]
+    missing = _not_here(plan, batch, finished)
+    removals = await find_removals(client, (part.task for part in missing))
+    off_host = [part for part in missing if not part.task["agent_address"] or part.task["container_id"] in removals]
+    lost = [part for part in off_host if await _is_lost(client, part)]
     if unknown and is_over(batch):
         lost += _not_here(plan, batch, await _forgotten_parts(client, plan, items, batch, tasks))
 
-    names = (instance_of(part.task["task_id"]).rpartition(".") for part in lost)
-    return {(group, int(index)) for group, _, index in names}
+    return _instances_of(part.task for part in lost)
+
+
+async def _instances_without_sandbox(client: Client, batch: JobRow) -> set[tuple[str, int]]:
+    finished = [task for task in await _tasks_of(client, batch) if task["state"] == "FINISHED"]
+    removals = await find_removals(client, finished)
+    recorded = {name for name, removal in removals.items() if removal.removed_s}  # the others were empty
+    return _instances_of(task for task in finished if task["container_id"] in recorded)
+
+
+def _instances_of(tasks: Iterable[LocatedTask]) -> set[tuple[str, int]]:
+    names = (instance_of(task["task_id"]).rpartition(".") for task in tasks)
+    return {(group, int(index)) for group, _, index in names if index.isdecimal()}  # not sidecars
 
 
 def _not_here(
@@ -383,8 +414,6 @@ def _name_values(items: Items, batch: JobRow, group: str, index: int, task_id: s
 
 
 async def _is_lost(client: Client, part: AttemptOutput) -> bool:
-    if part.task["agent_address"]:
-        return False
     try:
         for path in part.streams or (part.source,):
             await SandboxClient(client, part.task).entries(path)

@@ -99,8 +99,11 @@ def _ended_batch(
 
 
 def _lost_instances(cluster: Connection, row: JobRow | None) -> set[tuple[str, int]]:
-    if row is None or row["state"] != "removed" or OUTPUT_LABEL not in row["labels"]:
+    if row is None or row["state"] != "removed":
         return set()
+    if OUTPUT_LABEL not in row["labels"] and row.get("outcome") != "finished":
+        return set()  # its user wants the failures repeated, and its results may be on a file server
+
     from .output_files import lost_instances
 
     return cluster.call(partial(lost_instances, batch=row))

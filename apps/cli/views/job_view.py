@@ -23,7 +23,7 @@ from .queue_view import queue_text, starts_in
 
 if TYPE_CHECKING:
     from ....protocol.rows import Amounts
-    from ....protocol.rows.explanations import Description
+    from ....protocol.rows.explanations import Description, KeptFiles
     from ....protocol.rows.jobs import JobAccounting, JobRow, ListedJob, PastJob, ScaleState
     from ....protocol.rows.tasks import TaskRow
 
@@ -151,6 +151,7 @@ async def describe(client: Client, target: JobTarget) -> Description:
 
     from ....features.dns.shell.endpoints import read_endpoints
     from ....protocol.messages.jobs import OUTPUT_LABEL
+    from ..kept_files import describe_files
     from .top_view import read_usage
 
     (job,) = await with_history(client, [target.job])
@@ -175,6 +176,11 @@ async def describe(client: Client, target: JobTarget) -> Description:
     ids = {task["task_id"] for task in tasks}
     addresses = [endpoint.address("") for endpoint in ready if endpoint.task_id in ids and endpoint.ports]
     description: Description = {"job": job, "tasks": tasks, "addresses": list(filter(None, addresses))}
+
+    if kind_of(job) not in ("calls", "actors"):  # their results go to the caller
+        # The oldest tasks lose their files first, so the promise must cover them too.
+        is_cut = len(tasks) >= MAX_MEASURED and kind_of(job) == "batch"
+        description["files"] = await describe_files(client, await tasks_of(client, target) if is_cut else tasks)
 
     may_have_lost_files = job["state"] == "removed" or not all(task["agent_address"] for task in tasks)
     if not target.part and OUTPUT_LABEL in job["labels"] and may_have_lost_files:
@@ -229,6 +235,8 @@ def print_description(found: Description, is_task: bool) -> None:
     if kind_of(job) not in ("calls", "actors"):  # their command only starts our worker
         fields["command"] = next(filter(None, commands), "")
     fields["addresses"] = " ".join(found.get("addresses", ()))
+    if "files" in found:
+        fields |= _file_fields(found["files"])
     if lost := found.get("lost_results"):
         fields["lost files"] = f"those of {lost:,} instances; run them with: mesos-actor submit --again {job['number']}"
     fields["measured"] = _measured(tasks)
@@ -246,6 +254,24 @@ def print_description(found: Description, is_task: bool) -> None:
         print("", *View().lines(sorted(tasks, key=_by_interest)[:MAX_TASKS], TASKS, style), sep="\n")
         if len(tasks) > MAX_TASKS:
             print(f"and more; see: mesos-actor tasks {job['number']}")
+
+
+def _file_fields(files: KeptFiles) -> dict[str, str]:
+    from ....runtime.removal_text import utc_text
+
+    fields = {}
+    if "kept_until_us" in files:
+        fields["files"] = f"kept until {utc_text(files['kept_until_us'] / 1e6)}, unless a disk fills or a host leaves"
+    if files["removed"]:
+        (task_id, cause), *others = files["removed"].items()
+        more = f" (and {len(others):,} more, which --json lists)" if others else ""
+        fields["files gone"] = f"those of {task_id}: {cause}{more}"
+    if "saved_until_us" in files:
+        saved = f"output files that were saved on the masters are kept until {utc_text(files['saved_until_us'] / 1e6)}"
+        fields["hosts gone"] = f"with the sandboxes of {files['on_former_hosts']:,} of the tasks; {saved}"
+    if files["unknown"]:
+        fields["files unknown"] = f"for {files['unknown']:,} of the tasks, whose hosts do not answer"
+    return fields
 
 
 def _measured(tasks: Sequence[TaskRow]) -> str:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import fcntl
 import gzip
 import json
 import os
@@ -14,7 +12,7 @@ import subprocess
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future
 from importlib.metadata import version
 from importlib.util import find_spec
@@ -29,9 +27,8 @@ from ....runtime.session import run_executor
 from ..environment import BUILDING, BUILDING_TEXT, REQUIREMENTS_FILE, Environment
 from .caches import DESCRIPTION_FILE, PACKAGE, PYLOCK, VERSION, activate, directory_of, hold
 from .environments import describe_environment, names_file
+from .eviction import evict_for, locked
 
-MAX_CACHED = 8
-"""A user's environments on one host. Beyond this, the least recently started ones are deleted unless in use."""
 REPORT_S = 5.0
 POLL_S = 0.1
 NEEDED = {"pyzmq": "zmq", "msgspec": "msgspec", "msgpack": "msgpack", "cloudpickle": "cloudpickle"}
@@ -122,8 +119,8 @@ def run_command(packages: list[str], argv: list[str]) -> None:
 
 def build(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:
     """Build the environment, or wait for whoever does, and `hold` it. `tell` gets each step. Raises OSError."""
-    _evict(directory)
-    with _locked(directory, 0):
+    evict_for(directory)
+    with locked(directory, 0):
         if hold(directory):
             return
         if directory.exists():
@@ -134,34 +131,6 @@ def build(directory: Path, wanted: Environment, tell: Callable[[str], object]) -
         (directory / "new").write_text(wanted.description)
         (directory / "new").rename(directory / DESCRIPTION_FILE)
         hold(directory)
-
-
-@contextlib.contextmanager
-def _locked(directory: Path, flags: int) -> Iterator[None]:
-    """Exclude others from building or deleting an environment. There are 256 lock files, so none needs deleting."""
-    with directory.with_name(f".lock-{directory.name[:2]}").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX | flags)
-        yield
-
-
-def _evict(new: Path) -> None:
-    """Make room for the environment `new`, and delete what interrupted builds have left."""
-    used_s = {path: _last_use_s(path) for path in new.parent.iterdir() if path.is_dir() and path != new}
-    for rank, directory in enumerate(sorted(used_s, key=used_s.__getitem__, reverse=True), 1):
-        if rank >= MAX_CACHED or not used_s[directory]:
-            with contextlib.suppress(BlockingIOError, FileNotFoundError), _locked(directory, fcntl.LOCK_NB):
-                if (mark := directory / DESCRIPTION_FILE).exists():
-                    with mark.open("r+") as file:
-                        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                        mark.unlink()
-                shutil.rmtree(directory)
-
-
-def _last_use_s(directory: Path) -> float:
-    try:
-        return (directory / DESCRIPTION_FILE).stat().st_mtime
-    except FileNotFoundError:
-        return 0
 
 
 def _install(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:

@@ -47,6 +47,9 @@ class Cluster:
             return self.frameworks
         return self.tasks if what == "tasks" else [{"agent_id": "a", "address": "tcp://a:1/agent", "state": "active"}]
 
+    async def ask(self, *_request: object) -> None:
+        """The hosts do not answer the news of a fetch."""
+
     async def order(self, order: object) -> None:
         raise InvalidInput("you may not read the records of this job")
 

@@ -17,6 +17,7 @@ import pytest
 import zstandard
 
 from mesos_actor.isolation.confinement.plan import MAX_OPTION_BYTES
+from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.isolation.images.blob import Blob, UnpackLimits
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.manifest import ImageConfig
@@ -28,6 +29,7 @@ from mesos_actor.isolation.images.store import (
     ImageStore,
     StoredImage,
     fair_level,
+    free_images,
     to_remove,
 )
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
@@ -424,3 +426,19 @@ def test_the_records_of_an_images_layers_are_limited(tmp_path: Path, monkeypatch
     assert store.add(MemorySource(first), "one")
     with pytest.raises(ImageError, match="directories without an entry have more than 10000 bytes"):
         store.add(MemorySource(first, second), "two")
+
+
+@pytest.mark.parametrize("cause", ["full disk", "small disk"])
+def test_unused_images_of_every_team_give_way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cause: str) -> None:
+    caches = ImageCaches(tmp_path, ImageStore)
+    for team in ("", "ads"):
+        caches.of(team).add(MemorySource(OTHER), "unused")
+        caches.of(team).hold(caches.of(team).add(MemorySource(BASE), "used").image_id, "c.1")
+
+    if cause == "full disk":
+        assert [free_images(tmp_path, 1) for _ in range(3)] == [True, True, False]
+    else:
+        monkeypatch.setattr("mesos_actor.isolation.images.store.space_of", lambda _: Space(100, 0))
+        caches.collect(caches.of(""), 1 << 40)
+
+    assert all(store.find("used") and not store.find("unused") for store in caches.all())

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell import building
+from mesos_actor.features.calls.shell import building, eviction
 from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, directory_of
 from mesos_actor.features.calls.shell.environments import Packages, describe_environment, requirements_of
 from mesos_actor.protocol.errors import InvalidInput
@@ -37,11 +37,14 @@ def test_an_environment_is_built_once_and_takes_mesos_actor_from_no_index(tmp_pa
     subprocess.run([first / "bin/python", "-I", "-c", "import solver; from mesos_actor import *"], check=True)
 
 
-def test_only_environments_that_nobody_uses_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("bound", "value"), [("MAX_CACHED", 1), ("DISK_SHARE", 1 << 60)])
+def test_only_environments_that_nobody_uses_are_evicted(
+    monkeypatch: pytest.MonkeyPatch, bound: str, value: int
+) -> None:
     held = built(INDEX)
     monkeypatch.setattr(building, "hold", lambda _: False)  # as if their tasks had ended
     running, _ = built(INDEX * 2), built(INDEX * 3)
-    monkeypatch.setattr(building, "MAX_CACHED", 1)
+    monkeypatch.setattr(eviction, bound, value)
     program = [str(running / "bin/python"), "-uc", "print(); open(0).read()"]
     with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout

@@ -1,0 +1,105 @@
+"""Asks the hosts of ended tasks until when the tasks' files are kept, and which files are gone."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from ...features.commands.runs import may_have_written
+from ...protocol.ids import AgentId, ContainerId
+from ...protocol.messages.base import Message
+from ...protocol.messages.bounds import MAX_FEW
+from ...protocol.messages.containers import FindRemovals, Removal, RemovalsFound, ResultsFetched
+from ...protocol.task_state import TERMINAL
+from ...runtime.client import Client, new_id
+from ...runtime.removal_text import removal_cause
+from .output import note
+
+if TYPE_CHECKING:
+    from ...protocol.rows.explanations import KeptFiles
+    from ...protocol.rows.tasks import LocatedTask, TaskRow
+
+PATIENCE_S = 3.0
+"""How long a command waits for a host whose answer it can do without."""
+
+
+async def _ask_hosts(
+    client: Client, tasks: Iterable[LocatedTask], kind: type[FindRemovals | ResultsFetched], timeout_s: float
+) -> dict[ContainerId, Message]:
+    """Send each connected host the containers of its tasks, which are of one job. Returns the answer for each."""
+    by_host: dict[AgentId, list[LocatedTask]] = defaultdict(list)
+    for task in {task["container_id"]: task for task in tasks if task["container_id"]}.values():
+        by_host[task["agent_id"]].append(task)
+    if not by_host:
+        return {}
+
+    addresses = {row["agent_id"]: row["address"] for row in await client.query("agents", {"state": "active"})}
+    answers: dict[ContainerId, Message] = {}
+
+    async def ask(host: AgentId) -> None:
+        own = by_host[host]
+        for first in range(0, len(own), MAX_FEW):
+            containers = tuple(task["container_id"] for task in own[first : first + MAX_FEW])
+            request = kind(new_id(), own[0]["framework_id"], containers)
+            answer = await client.ask(addresses[host], request, request.operation_id, timeout_s)
+            if answer is None:
+                return
+            answers.update(dict.fromkeys(containers, answer))
+
+    await asyncio.gather(*map(ask, by_host.keys() & addresses.keys()))
+    return answers
+
+
+def _removals_in(answers: Iterable[Message]) -> dict[ContainerId, Removal]:
+    distinct = {answer.operation_id: answer for answer in answers if isinstance(answer, RemovalsFound)}
+    return {removal.container_id: removal for answer in distinct.values() for removal in answer.removals}
+
+
+async def find_removals(client: Client, tasks: Iterable[LocatedTask]) -> dict[ContainerId, Removal]:
+    """Return the sandboxes that the tasks' hosts no longer have. Prints a note about hosts that do not say."""
+    on_hosts = [task for task in tasks if task["agent_address"] and task["container_id"]]
+    answers = await _ask_hosts(client, on_hosts, FindRemovals, client.timeout_s)
+    silent = {task["hostname"] for task in on_hosts if not isinstance(answers.get(task["container_id"]), RemovalsFound)}
+    if silent:
+        others = f" and {len(silent) - 1} more" if len(silent) > 1 else ""
+        note(f"mesos-actor: no answer from the host {min(silent)}{others}, whose files do not count as lost yet")
+    return _removals_in(answers.values())
+
+
+async def report_fetched(client: Client, tasks: Iterable[LocatedTask]) -> None:
+    """Tell the hosts that these tasks' output files have arrived. A host that misses this only guards them longer."""
+    await _ask_hosts(client, tasks, ResultsFetched, PATIENCE_S)
+
+
+async def describe_files(client: Client, tasks: Sequence[TaskRow]) -> KeptFiles:
+    """Return what has become of the sandboxes of those tasks that have ended."""
+    ended = [task for task in tasks if task["state"] in TERMINAL and task["container_id"]]
+    ended = [task for task in ended if may_have_written(task["state"], task["reason"])]
+    answers = await _ask_hosts(client, ended, FindRemovals, PATIENCE_S)
+    removals = _removals_in(answers.values())
+
+    files: KeptFiles = {"removed": {}, "on_former_hosts": 0, "unknown": 0}
+    for task in ended:
+        answer = answers.get(task["container_id"])
+        if task["container_id"] in removals:
+            files["removed"][task["task_id"]] = removal_cause(removals[task["container_id"]])
+        elif isinstance(answer, RemovalsFound):
+            until_us = _end_us(task) + answer.kept_ms * 1_000
+            files["kept_until_us"] = min(until_us, files.get("kept_until_us", until_us))
+        elif task["agent_address"]:
+            files["unknown"] += 1
+        else:
+            files["on_former_hosts"] += 1
+
+    if files["on_former_hosts"]:
+        first = min((task for task in ended if not task["agent_address"]), key=_end_us)
+        answer = await client.read_saved(FindRemovals(new_id(), first["framework_id"], ()))
+        if isinstance(answer, RemovalsFound):
+            files["saved_until_us"] = _end_us(first) + answer.kept_ms * 1_000
+    return files
+
+
+def _end_us(task: TaskRow) -> int:
+    return task.get("ended_us") or task["updated_us"]

@@ -179,7 +179,7 @@ def test_an_attempt_that_follows_no_failure_continues_the_file(tmp_path: Path) -
 
 def test_progress_tells_the_time_that_is_left(capfd: Capture) -> None:
     assert Bench(lambda _: Run(duration_us=2_000_000), array="101-170", max_running=1).status() == 0
-    assert "35 of 70 finished, 0 running, about 1m1" in capfd.readouterr().err
+    assert "35 of 70 done, 0 running, about 1m1" in capfd.readouterr().err
 
 
 # -- attempts

@@ -373,12 +373,13 @@ class FakeContainerizer:
             return
         now_us = self._outlet.now_us()
         duration_us = _FOREVER_US if run.duration_us is None else run.duration_us
+        writes = run.stdout or run.result or run.copies_input
         exited = ContainerExited(
             container_id,
             exit_status=None if run.signal is not None else run.exit_status,
             signal=run.signal,
             text=run.text,
-            has_left_nothing=not (run.stdout or run.result or run.copies_input or message.volumes),
+            has_left_nothing=not (writes or message.volumes or message.command.results),
         )
         if fate is Fate.OOM or fate is Fate.DIE:
             duration_us = min(duration_us, LONGEST_HALF_LIFE_US) // 2

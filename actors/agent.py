@@ -517,7 +517,8 @@ class Agent(Actor):
     def on_gc_timer(self, ctx: Context, _rest: str) -> None:
         """Collect the sandboxes whose time is over."""
         in_use = self.workload.sandboxes_in_use()
-        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, in_use, self.workload.owners.frameworks()))
+        owned = self.workload.owners.frameworks()
+        ctx.send(SANDBOX, CollectGarbage(self.settings.gc_delay_ms, in_use, owned, tuple(self.disk.unfetched())))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

@@ -7,6 +7,9 @@ A sandbox stays for `gc_delay` after its task has ended. Only a lack of room end
 3. Last come unfetched results and running tasks. Results go only if that ends the shortage. A task is killed only if
    it is noticeably above its disk request. If either would help, the side that holds more gives way, so one runaway
    task cannot wipe out everybody's results.
+
+A busy host must not live at the brim, where one large checkpoint fails before room is made. So the first two steps also
+keep some **headroom** free, but only with sandboxes of HEADROOM_MIN_AGE_S.
 """
 
 from __future__ import annotations
@@ -20,6 +23,9 @@ from .messages.containers import MakeRoom
 
 MIN_FREED_SHARE = 10
 """A part of the missing room is noticeable if it is at least one in this many."""
+HEADROOM_SHARE = 10
+"""The headroom is one in this many bytes of the disk (Mesos: --gc_disk_headroom)."""
+HEADROOM_MIN_AGE_S = 24 * 3_600
 
 
 class Action(enum.Enum):

@@ -11,12 +11,13 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId, FrameworkId
 from ...protocol.messages.containers import CollectGarbage, GarbageCollected, MakeRoom, RoomMade
-from ...protocol.retention import Action, decide_what_goes, wanted_room
+from ...protocol.retention import HEADROOM_MIN_AGE_S, HEADROOM_SHARE, Action, decide_what_goes, wanted_room
 from ..disk.space import space_of
 from ..disk.usage import DiskUsage, DiskWalk
 from ..inside import remove_tree
@@ -30,6 +31,8 @@ DELETIONS_PER_S = 100
 MAX_PAUSES_S = 10.0
 """The pauses of one collection in all. A backlog goes faster, or a busy agent would fill its disk."""
 MAX_ERRORS = 100
+HEADROOM_PAUSE_S = 3_600
+"""If other programs' files take the headroom, the sandboxes are not measured again for this long."""
 EVERYTHING_BYTES = 1 << 62
 
 ShrinkCache = Callable[[int], bool]
@@ -62,9 +65,10 @@ class Collector:
         self._ages = SandboxAges(work_dir, self.errors.append)
         #: By path, until the next collection: a disk that stays full is looked at every few seconds.
         self._usages: dict[str, DiskUsage] = {}
+        self._headroom_due_s = 0.0
 
     def collect(self, order: CollectGarbage) -> GarbageCollected:
-        """Remove the sandboxes whose time is over."""
+        """Remove the sandboxes whose time is over, and old ones that take the headroom."""
         self._usages.clear()
         is_kept = self._keeping(order.keep)
         due = self._ages.take_due(time.time(), order.max_age_ms / 1_000, is_kept, MAX_DELETIONS)
@@ -81,9 +85,30 @@ class Collector:
             else:
                 failed += 1
 
-        self._save_removals()
         self._ages.count -= len(removed)
+        try:
+            removed += self._keep_headroom(order)
+        except OSError as error:
+            self.errors.append(f"{error.filename}: {error.strerror}")
+
+        self._save_removals()
         return GarbageCollected(tuple(removed), failed, self._ages.count, self._find_vanished(order.frameworks))
+
+    def _keep_headroom(self, collection: CollectGarbage) -> tuple[ContainerId, ...]:
+        space = space_of(self._work_dir)
+        order = MakeRoom(space.size_bytes // HEADROOM_SHARE, keep=collection.keep, unfetched=collection.unfetched)
+        missing = order.wanted - space.free_bytes
+        if missing <= 0 or time.monotonic() < self._headroom_due_s:
+            return ()
+
+        # Caches give way only in place of sandboxes. Otherwise a well-filled laptop would never keep an image.
+        paths = self._find_ended(order, HEADROOM_MIN_AGE_S)
+        size_of = partial(self._size_of, order, paths)
+        without_caches = decide_what_goes(order, missing, has_caches=False, ended=list(paths), size_of=size_of)
+        if without_caches.action is Action.NOTHING:
+            self._headroom_due_s = time.monotonic() + HEADROOM_PAUSE_S
+            return ()
+        return self._free_room(order, HEADROOM_MIN_AGE_S).removed
 
     def make_room(self, order: MakeRoom) -> RoomMade:
         """Free what `decide_what_goes` allows."""
@@ -107,20 +132,16 @@ class Collector:
                     discarded.append(name)
         return discarded
 
-    def _free_room(self, order: MakeRoom) -> RoomMade:
+    def _free_room(self, order: MakeRoom, min_age_s: float = 0) -> RoomMade:
         wanted = wanted_room(order, self._free(order))
         caches = deque(self._caches)
         paths: dict[ContainerId, str] = {}
         has_freed = False
-
-        def size_of(name: ContainerId) -> int:
-            usage = self._measure(paths[name])
-            return usage.entries if order.counts_inodes else usage.used_bytes
-
         while True:
             missing = wanted - self._free(order)
             if missing > 0 and not caches:  # not sooner: a scan takes time, in which a task may fill the disk
-                paths = self._find_ended(order)
+                paths = self._find_ended(order, min_age_s)
+            size_of = partial(self._size_of, order, paths)
             decision = decide_what_goes(order, missing, bool(caches), list(paths), size_of)
             if decision.action is not Action.SHRINK_CACHES:
                 break
@@ -137,12 +158,18 @@ class Collector:
                 removed.append(name)
         return RoomMade(tuple(removed), has_freed or bool(removed))
 
-    def _find_ended(self, order: MakeRoom) -> dict[ContainerId, str]:
-        """Return the paths of the sandboxes that are not in use, oldest first."""
+    def _size_of(self, order: MakeRoom, paths: dict[ContainerId, str], name: ContainerId) -> int:
+        usage = self._measure(paths[name])
+        return usage.entries if order.counts_inodes else usage.used_bytes
+
+    def _find_ended(self, order: MakeRoom, min_age_s: float) -> dict[ContainerId, str]:
+        """Return the paths of the sandboxes that have been out of use for `min_age_s`, oldest first."""
         now_s = time.time()
         empty_since_s = now_s if order.counts_inodes else 0
         ended = sorted(self._ages.scan(now_s, empty_since_s, self._keeping(order.keep)))
         self._ages.scan_soon()
+        if min_age_s:
+            ended = [sandbox for sandbox in ended if sandbox.stamp.ended_s <= now_s - min_age_s]
 
         ids = _names_of(order.unfetched)
         return {ContainerId(ids.get(sandbox.name, sandbox.name)): sandbox.path for sandbox in ended}

@@ -459,6 +459,8 @@ class CollectGarbage(Message, frozen=True):
     keep: tuple[ContainerId, ...] = ()
     frameworks: tuple[FrameworkId, ...] = ()
     """Those whose owners the agent remembers."""
+    unfetched: tuple[ContainerId, ...] = ()
+    """As in MakeRoom, for the headroom that a collection keeps free."""
 
 
 class GarbageCollected(Message, frozen=True):

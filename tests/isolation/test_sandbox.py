@@ -423,6 +423,29 @@ def test_what_falls_due_between_scans_goes_unless_it_is_used_again(crowded: File
     assert [crowded.collect(14 * 3_600_000 + 1_800_000) for _ in range(3)] == [{"18", "17"}, {"16", "15"}, set()]
 
 
+@pytest.mark.parametrize(("missing", "removed"), [(0, set()), (1, {"50"}), (5, {"50", "30"}), (100, set())])
+def test_day_old_sandboxes_make_way_before_the_disk_is_full(
+    files: Files, monkeypatch: pytest.MonkeyPatch, missing: int, removed: set[str]
+) -> None:
+    sandboxes = [files.make(ContainerId(str(hours)), hours * 3_600) for hours in (10, 30, 50, 70)]
+    each = sum(512 * path.stat().st_blocks for path in (sandboxes[0], sandboxes[0] / "stdout"))
+    shrunk: list[int] = []
+
+    def shrink(missing_bytes: int) -> bool:
+        shrunk.append(missing_bytes)
+        return False
+
+    def space_of(_: Path) -> Space:
+        gone = sum(not sandbox.exists() for sandbox in sandboxes)
+        return Space(10_000 * each, (1_000 - missing + gone) * each)
+
+    files.caches.append(shrink)
+    monkeypatch.setattr(collector, "space_of", space_of)
+
+    assert files.carry_out(CollectGarbage(7 * 24 * 3_600_000, unfetched=(ContainerId("70"),))) == removed
+    assert bool(shrunk) == bool(removed)
+
+
 def test_a_full_disk_does_not_rely_on_an_earlier_scan(crowded: Files, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(collector, "space_of", lambda _: Space(1_000, 0))
     for hours in range(17, 21):

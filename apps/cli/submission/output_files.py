@@ -223,8 +223,8 @@ class _Fetcher:
         if receipts is None:
             if self._has_ended and not all(os.path.lexists(directory / part.name) for part in parts):
                 elsewhere = f"mesos-actor wait --output-dir DIR {id_number(self._framework_id)}"
-                advice = f"run `wait` where the job was submitted, or: {elsewhere}"
-                note(f"mesos-actor: output files for {directory} are not fetched here; {advice}")
+                cause = "`wait` puts them there only once, and only for the user and machine that submitted the job"
+                note(f"mesos-actor: output files are not in {directory}: {cause}; for a copy: {elsewhere}")
             return
 
         self._own_markers.append(marker)
@@ -350,7 +350,7 @@ async def _instances_without_sandbox(client: Client, batch: JobRow) -> set[tuple
     finished = [task for task in await _tasks_of(client, batch) if task["state"] == "FINISHED"]
     removals = await find_removals(client, finished)
     recorded = {name for name, removal in removals.items() if removal.removed_s}  # the others were empty
-    return _instances_of(task for task in finished if task["container_id"] in recorded)
+    return _instances_of(task for task in finished if task["container_id"] in recorded or not task["agent_address"])
 
 
 def _instances_of(tasks: Iterable[LocatedTask]) -> set[tuple[str, int]]:

@@ -109,6 +109,16 @@ def test_a_batch_with_another_ones_label_writes_nothing(cluster: Cluster, capsys
     assert "wait --output-dir DIR 7" in capsys.readouterr().err
 
 
+def test_files_that_were_moved_are_not_fetched_twice(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cluster.fetch()
+    for name in cluster.files():
+        (cluster.marker.parent / name).unlink()
+
+    assert cluster.fetch()
+    assert cluster.files() == {}
+    assert "only once" in capsys.readouterr().err
+
+
 def test_nothing_is_written_outside_the_directory(cluster: Cluster, tmp_path: Path) -> None:
     (tmp_path / "elsewhere").mkdir()
     (cluster.directory / "t").symlink_to(tmp_path / "elsewhere")

@@ -74,6 +74,18 @@ def test_a_lost_result_is_told_and_made_again(bare: Cluster, disk: Path, tmp_pat
     assert (tmp_path / "r1").exists() == is_declared
 
 
+def test_the_sandboxes_of_a_host_that_is_gone_are_made_again(bare: Cluster) -> None:
+    bare.start_master()
+    bare.start_agent("h1")
+    finish(bare, "plain", "echo 42 >r")
+    assert "every instance has finished" in bare.cli("submit", "--again", "plain").err
+
+    bare.ok("gone", "h1")
+    bare.start_agent("h2")
+    bare.ok("wait", bare.ok("submit", "--again", "plain").strip())
+    assert bare.ok("files", "cat", "plain.1", "r") == "42\n"
+
+
 def test_a_fetched_result_goes_before_an_older_unfetched_one(bare: Cluster, disk: Path, tmp_path: Path) -> None:
     for name in ("older", "fetched"):
         finish(bare, name, SECOND_IS_LARGE, "--output-file", f"r={tmp_path}/{name}%a")

@@ -15,7 +15,7 @@ def utc_text(time_s: float) -> str:
 def removal_cause(removal: Removal) -> str:
     """Say when and why the sandbox was removed."""
     if not 0 < removal.removed_s < 1 << 32:
-        return "the agent has no record of when or why"
+        return "the agent has no record of when or why, which is usual if the task wrote nothing"
 
     why = "the host's disk was full" if removal.is_for_room else "the host's time for files (gc_delay) was over"
     return f"removed at {utc_text(removal.removed_s)}, because {why}"

@@ -191,15 +191,16 @@ def _writing() -> Iterator[None]:
         raise MesosActorError(f"{error.filename}: {error.strerror}; make that writable for the output files") from None
 
 
-async def fetch(client: Client, batch: JobRow, output_dir: Path | None) -> bool:
+async def fetch(client: Client, batch: JobRow, output_dir: Path | None, *, is_earlier_run: bool = False) -> bool:
     """Fetch the missing output files of a batch, a row of `frameworks`; before its end, those of finished tasks. With
-    `output_dir` they go there, and replace nothing. Returns False, after a note, if it has ended and files are lost.
-    At its end, it also fetches those of the batches that it runs `--again`. Raises Unavailable if no master answers."""
-    is_whole = await _fetch_batch(client, batch, output_dir)
+    `output_dir` they go there, and replace nothing. Returns False, after a note, if it has ended and files are not
+    here. At its end, it also fetches those of the batches that it runs `--again`; the user may have moved what such an
+    earlier run has delivered. Raises Unavailable if no master answers."""
+    is_whole = await _fetch_batch(client, batch, output_dir, is_earlier_run)
     if is_over(batch) and (before := batch["labels"].get(AGAIN_LABEL)):
         for row in await client.query("frameworks", {"framework_id": before}):
             if OUTPUT_LABEL in row["labels"]:
-                is_whole &= await fetch(client, row, output_dir)
+                is_whole &= await fetch(client, row, output_dir, is_earlier_run=True)
     return is_whole
 
 
@@ -215,13 +216,17 @@ class _Fetcher:
         self._own_markers: list[Path] = []
         self.problems: list[str] = []
         self.has_lost_results = False
+        self.has_undelivered_files = False
+        """Whether files are absent from a directory in which this `wait` may not write."""
 
     async def fetch_in_place(self, directory: Path, parts: list[AttemptOutput]) -> None:
         """Complete the files without a receipt, if this user has submitted the batch for this directory."""
         marker = directory / self._plan.marker
         receipts = _receipts(marker, self._framework_id)
         if receipts is None:
-            if self._has_ended and not all(os.path.lexists(directory / part.name) for part in parts):
+            finished = (part for part in parts if part.task["state"] == TaskState.FINISHED)
+            if self._has_ended and not all(os.path.lexists(directory / part.name) for part in finished):
+                self.has_undelivered_files = True
                 elsewhere = f"mesos-actor wait --output-dir DIR {id_number(self._framework_id)}"
                 cause = "`wait` puts them there only once, and only for the user and machine that submitted the job"
                 note(f"mesos-actor: output files are not in {directory}: {cause}; for a copy: {elsewhere}")
@@ -270,7 +275,7 @@ class _Fetcher:
             self.has_lost_results |= isinstance(error, ResultLost)
 
 
-async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -> bool:
+async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None, is_earlier_run: bool) -> bool:
     framework_id = batch["framework_id"]
     has_ended = is_over(batch)
     plan = _plan_of(batch)
@@ -308,7 +313,7 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -
 
     if has_ended and problems:
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        advice = "`wait` tries again each time"
+        advice = "if that cause can be mended, repeat `wait` afterwards"
         if fetcher.has_lost_results:
             advice = f"to run those instances: mesos-actor submit --again {id_number(framework_id)}"
         note(f"mesos-actor: output of job {id_number(framework_id)} is missing: {problems[0]}{more}; {advice}")
@@ -317,7 +322,7 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -
         fetcher.remove_markers()
         if fetcher.has_all_markers:
             await report_fetched(client, (part.task for part in parts))
-    return True
+    return is_earlier_run or not fetcher.has_undelivered_files
 
 
 async def lost_instances(client: Client, batch: JobRow) -> set[tuple[str, int]]:

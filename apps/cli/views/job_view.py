@@ -267,7 +267,7 @@ def _file_fields(files: KeptFiles) -> dict[str, str]:
         more = f" (and {len(others):,} more, which --json lists)" if others else ""
         fields["files gone"] = f"those of {task_id}: {cause}{more}"
     if "saved_until_us" in files:
-        saved = f"output files that were saved on the masters are kept until {utc_text(files['saved_until_us'] / 1e6)}"
+        saved = f"whatever the masters have saved of these is kept until {utc_text(files['saved_until_us'] / 1e6)}"
         fields["hosts gone"] = f"with the sandboxes of {files['on_former_hosts']:,} of the tasks; {saved}"
     if files["unknown"]:
         fields["files unknown"] = f"for {files['unknown']:,} of the tasks, whose hosts do not answer"

@@ -84,10 +84,11 @@ def test_only_last_attempts_without_a_receipt_are_fetched_and_only_once(cluster:
     cluster.tasks = [task("t.0.10"), task("t.0.9", "FAILED"), task("t.1"), task("t.1:helper")]
     cluster.forgotten = [task("t.2")]
     (cluster.marker / "t.1.stdout").touch()
+    (cluster.directory / "1").write_text("its own")
     (cluster.directory / "0").write_text("of an earlier batch")
 
     assert cluster.fetch(count=3) and cluster.fetch(count=3)
-    assert (cluster.files(), sorted(cluster.copied)) == ({"0": "t.0.10", "2": "t.2"}, ["t.0.10", "t.2"])
+    assert (cluster.files(), sorted(cluster.copied)) == ({"0": "t.0.10", "1": "its own", "2": "t.2"}, ["t.0.10", "t.2"])
     assert not cluster.marker.exists()
 
 
@@ -104,7 +105,7 @@ def test_what_is_missing_is_told_and_fetched_next_time(cluster: Cluster, capsys:
 
 
 def test_a_batch_with_another_ones_label_writes_nothing(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    assert cluster.fetch(framework_id="c-0007")
+    assert not cluster.fetch(framework_id="c-0007")
     assert (cluster.files(), cluster.marker.exists()) == ({}, True)
     assert "wait --output-dir DIR 7" in capsys.readouterr().err
 
@@ -114,7 +115,7 @@ def test_files_that_were_moved_are_not_fetched_twice(cluster: Cluster, capsys: p
     for name in cluster.files():
         (cluster.marker.parent / name).unlink()
 
-    assert cluster.fetch()
+    assert not cluster.fetch()
     assert cluster.files() == {}
     assert "only once" in capsys.readouterr().err
 

@@ -26,7 +26,7 @@ def test_after_a_restore_only_the_instances_whose_files_are_missing_run_again(
     bare.ok("wait", "fetched")
     finish("saved")
     bare.ok("drain", "h1", "--mark-gone", "--watch", "--timeout", "60")
-    assert "saved on the masters are kept until" in bare.ok("show", "saved")
+    assert "masters have saved of these is kept until" in bare.ok("show", "saved")
 
     backup = str(bare.directory / "backup.json")
     bare.ok("registry", "export", backup, *options)

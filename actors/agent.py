@@ -164,6 +164,7 @@ class Agent(Actor):
 
         # Earlier parts reach later ones through callbacks.
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
+        self.tasks.exit_listeners.append(self.disk.on_container_exited)
         self.tasks.health = self.health
         self.tasks.watch_idleness = self.idle_limits.watch
         self.idle_limits.send_pong = self.send_pong

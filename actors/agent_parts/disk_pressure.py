@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from ...protocol.ids import Address, ContainerId, FrameworkId, local
 from ...protocol.messages.containers import (
+    ContainerExited,
     ContainerFailed,
     DiskSpace,
     KillContainer,
@@ -176,6 +177,12 @@ class DiskPressure:
         text = f"{self.space.text}, and nothing else here had written as much: {writer.text}"
         ctx.warn("biggest_writer_ended", container=name, text=text)
         ctx.send_at_once(CONTAINERIZER, KillContainer(name, 0, "disk", text))
+
+    def on_container_exited(self, _ctx: Context, exited: ContainerExited) -> None:
+        """A task that has succeeded before its kill arrived keeps its sandbox, like any other finished task."""
+        has_succeeded = exited.exit_status == 0 and not (exited.killed or exited.limitation)
+        if has_succeeded and self._ending is not None and self._ending[1] == exited.container_id:
+            self._ending = None
 
     def _requested_bytes(self, name: ContainerId) -> int:
         entry = self._workload.containers[name]

@@ -362,6 +362,8 @@ class Executors:
 
     def _finish_after_sync(self, ctx: Context, executor: Executor, run: TaskRun, success: Status) -> None:
         def finish(ctx: Context, error: str) -> None:
+            if run.stream.terminal:  # recovery has found no container
+                return
             if error:
                 self._reports.end(ctx, run, unsynced_outcome(error))
             else:
@@ -549,6 +551,7 @@ class Executors:
         self, ctx: Context, executor: Executor, outcome: TaskOutcome, exited: ContainerExited | None = None
     ) -> None:
         """Remove the executor and end its tasks with `outcome`, or with the agent's own reason for terminating it."""
+        self._resources.sizes.on_ended(ctx, executor.container_id)
         self._workload.containers.pop(executor.container_id, None)
         self._workload.counters.executors_terminated += 1
         framework = self._workload.frameworks[executor.framework_id]

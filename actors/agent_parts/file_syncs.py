@@ -71,6 +71,11 @@ class FileSyncs:
         self._number = 0
         self._is_timer_set = False
 
+    @property
+    def has_containers_of_earlier_boot(self) -> bool:
+        """True from a reboot until the containers are recovered. No task is launched meanwhile."""
+        return self._registration.identity.unsynced_boot_id != self._boot_id
+
     def is_syncing(self, container_id: ContainerId) -> bool:
         return container_id in self._syncs
 
@@ -140,11 +145,10 @@ class FileSyncs:
 
         This also persists the present boot, so the caller must end these tasks in the same turn.
         """
-        identity = self._registration.identity
-        if identity.unsynced_boot_id == self._boot_id:
+        if not self.has_containers_of_earlier_boot:
             return recovered
 
-        self._registration.identity = replace(identity, unsynced_boot_id=self._boot_id)
+        self._registration.identity = replace(self._registration.identity, unsynced_boot_id=self._boot_id)
         ctx.persist(IDENTITY_KEY, self._registration.identity)
         return ContainersRecovered(tuple(map(_without_success, recovered.containers)))
 

@@ -509,7 +509,6 @@ class Tasks:
             ctx.send(CONTAINERIZER, ForgetContainer(message.container_id))
             return
 
-        self._resources.sizes.on_ended(ctx, message.container_id)  # it may have fetched into a volume
         self._workload.counters.container_launch_errors += 1
         if message.reason in ("fetch", "fetch-full"):
             self._workload.counters.task_fetches_failed += 1
@@ -522,6 +521,9 @@ class Tasks:
     @handles(ContainerExited, sender=Sender.PORT)
     def on_exited(self, ctx: Context, _sender: Address, message: ContainerExited) -> None:
         """The container has exited. Its exit status is either known or permanently lost."""
+        if message.exit_status == 0 and self._syncs.has_containers_of_earlier_boot:
+            return  # one containerizer tells of it while recovery waits for another, and recovery will end the task
+
         # Slurm and systemd signal all processes of a host that ends, and the agent may be the last.
         is_terminated = message.signal == SIGTERM or message.exit_status == 128 + SIGTERM
         if is_terminated and self._settings.ephemeral and not (message.killed or self._workload.is_host_ending):
@@ -540,8 +542,6 @@ class Tasks:
     def _apply_exit(self, ctx: Context, message: ContainerExited) -> None:
         for listener in self.exit_listeners:
             listener(ctx, message)
-        if self._resources.volumes:
-            self._resources.sizes.on_ended(ctx, message.container_id)
 
         entry = self._workload.containers.get(message.container_id)
         if entry is None:
@@ -582,6 +582,9 @@ class Tasks:
 
     def _end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
         """Persist the task's end, then let the containerizer delete its own record of it."""
+        if self._resources.volumes:  # even a failed launch may have fetched into one
+            self._resources.sizes.on_ended(ctx, run.container_id)
+
         if run.stream.sidecar_failure and outcome.state is TaskState.KILLED:
             text = run.stream.sidecar_failure
             reason = Reason.COMMAND_FAILED if run.pid else Reason.CONTAINER_LAUNCH_FAILED

@@ -14,7 +14,7 @@ import contextlib
 import heapq
 import os
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -76,6 +76,8 @@ class SandboxAges:
     def __init__(self, work_dir: Path, on_error: Callable[[str], None]) -> None:
         self.count = 0
         """The sandboxes of ended containers at the last scan. Whoever removes one subtracts it."""
+        self.in_use: Collection[str] = ()
+        """The sandboxes that lose their stamps, such as one whose task has ended while its group still writes there."""
         self._sandboxes = sandboxes_of(work_dir)
         self._stamps = work_dir / "sandbox-ends"
         self._on_error = on_error
@@ -122,7 +124,7 @@ class SandboxAges:
         known = _read_stamps(file)
         stamps = {}
         for sandbox in _folders(framework.path):
-            if sandbox.name in known:
+            if sandbox.name in known and sandbox.name not in self.in_use:
                 stamps[sandbox.name] = known[sandbox.name]
             elif not is_kept(sandbox.name):
                 with contextlib.suppress(FileNotFoundError):  # it was empty, and has just been swept

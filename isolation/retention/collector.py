@@ -176,6 +176,7 @@ class Collector:
 
     def _keeping(self, keep: Iterable[ContainerId]) -> Callable[[str], bool]:
         names = _names_of(keep)
+        self._ages.in_use = names
         return lambda name: name in names or self._is_live(ContainerId(name)) or self.stop.is_set()
 
     def _free(self, order: MakeRoom) -> int:

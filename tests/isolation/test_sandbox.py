@@ -446,6 +446,13 @@ def test_day_old_sandboxes_make_way_before_the_disk_is_full(
     assert bool(shrunk) == bool(removed)
 
 
+def test_a_sandbox_that_its_group_still_uses_ages_from_the_end_of_that_use(files: Files) -> None:
+    files.make(A, age_s=100)
+
+    assert files.collect(50_000, A) == set()
+    assert files.collect(50_000) == set()
+
+
 def test_a_full_disk_does_not_rely_on_an_earlier_scan(crowded: Files, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(collector, "space_of", lambda _: Space(1_000, 0))
     for hours in range(17, 21):

@@ -87,6 +87,18 @@ def test_a_disk_that_stays_full_ends_the_biggest_writer_and_removes_its_sandbox(
     assert [name for _, name in only(MakeRoom, bench.port(FULL)).discard] == [kill.container_id]
 
 
+def test_a_writer_that_succeeds_before_its_kill_keeps_its_sandbox(bench: Bench) -> None:
+    launch(bench, command("a"))
+    bench.port(FULL)
+    bench.port(RoomMade())
+    bench.port(FULL)
+    kill = only(KillContainer, measured(bench, a=9_000))
+
+    bench.port(ContainerExited(kill.container_id, 0))
+
+    assert only(MakeRoom, bench.port(FULL)).discard == ()
+
+
 def test_no_task_is_ended_for_data_that_other_programs_wrote(bench: Bench) -> None:
     launch(bench, command("a"))
     bench.port(FULL)

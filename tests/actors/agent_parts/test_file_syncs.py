@@ -101,6 +101,7 @@ def test_a_success_from_the_launchers_log_counts_only_in_its_boot(bench: Bench, 
     crashed_during_recovery = Bench(replace(SETTINGS, boot_id=boot_id), bench.disk)
     again = crashed_during_recovery.restart()
 
+    again.port(ContainerExited(container, 0))
     again.port(ContainersRecovered((RecoveredContainer(container, running=False, exit_status=0),)))
 
     assert states(again.tell(M1, registered()))[-1] == ("a", state)

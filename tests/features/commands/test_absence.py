@@ -33,6 +33,7 @@ def default_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def check_jobs_in_every_state(kind: str, for_s: float) -> None:
     bench = Bench(1)
+    bench.sim.agents[0].survivors.file_sync_us = 0  # so that a task's end arrives before its output is read
     jobs = [bench.running("sleep", seconds, streams_output=True) for seconds in ("30", "700")]
     for _ in range(12):  # some are launched, some have ended with their output unread, and some wait
         jobs.append(bench.submit("echo", "once", streams_output=True))

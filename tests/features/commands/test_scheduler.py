@@ -231,6 +231,7 @@ def test_a_start_that_was_not_recorded_is_not_repeated() -> None:
 
 def output_arrives_before_the_result() -> None:
     bench = Bench(1)
+    bench.sim.agents[0].survivors.file_sync_us = 0  # so that a task's end arrives before its output is read
     run = bench.submit("echo", "words", streams_output=True)
     bench.result(run)
     assert bench.user.records[run].output["stdout"] == b"words\n"

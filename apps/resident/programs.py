@@ -20,16 +20,27 @@ def load() -> None:
     cli.import_msgspec()
 
     from ...transport import codec
-    from ..cli.app import command_tree
 
-    for name in SERVED["mesos-actor"]:
-        command_tree().commands.get(name)  # builds the command, and the tree keeps it
+    _build_commands()
     _import_late_modules()
     codec.build_frame_decoder()
     _rehearse()
     if has_feature("slurm"):
         _load_slurm()
         _rehearse_slurm()
+
+
+def _build_commands() -> None:
+    """The tree keeps each command that it has built, and a command keeps the option `--help` from its first use."""
+    from typer import Context
+
+    from ..cli.app import command_tree
+
+    program = command_tree()
+    context = Context(program, **program.context_settings)
+    program.get_params(context)
+    for name in SERVED["mesos-actor"]:
+        program.commands[name].get_params(context)
 
 
 def _import_late_modules() -> None:

@@ -91,8 +91,9 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
 
     where = f"Send this to {name}" if name else "Run this on the new host"
     if not _for_others(token.masters.split(",")):
-        note(_how_to_open())
-        where = "Until then, this works only on this host"
+        where = "This cluster listens on loopback, so this works only on this host"
+        if "," not in token.masters:  # several masters know each other by their addresses, which must stay
+            note(_how_to_open())
     times = "once" if uses == 1 else f"{uses} times"
     print(
         f"{where}. Keep the token secret: whoever has it can join {times} until it expires.",
@@ -105,7 +106,7 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
 def _how_to_open() -> str:
     address = outward_address().strip("[]") or "ADDRESS"
     return (
-        "This cluster listens on loopback. To open it to other hosts, with its jobs: press Ctrl-C where it runs, "
+        "To open this cluster to other hosts, with its jobs: press Ctrl-C where it runs, "
         f"repeat your command as `mesos-actor start --advertise {address} …`, and invite again."
     )
 

@@ -69,7 +69,9 @@ def wait(
     has not, 75 when --for runs out first.
 
     `wait` fetches the files of --output-file, and those of --stdout and --stderr that tasks could not write themselves;
-    it exits with 74 if files are lost. If the scheduler of a batch is not running, a line says why and what to do;
+    it exits with 74 if files are not in their place afterwards.
+
+    If the scheduler of a batch is not running, a line says why and what to do;
     the waiting goes on.
     """
     deadline_s = time.monotonic() + (for_s or math.inf)

@@ -58,6 +58,8 @@ BATCH_FILE = "batch"
 """The file in a marker that holds the batch's id and, in a second line, the items that are too many for a label. Tasks
 copy its mode, which is that of the submitter's new files."""
 MAX_LABEL_ITEMS_BYTES = 4_096
+CLOCK_SLACK_S = 5
+"""How far the clock of a host or a file server may be behind the leader's."""
 FORGOTTEN = "its task has finished, but the cluster no longer has that task or its files, as after a restore"
 
 Items = dict[str, tuple[str, ...]]
@@ -194,8 +196,8 @@ def _writing() -> Iterator[None]:
 async def fetch(client: Client, batch: JobRow, output_dir: Path | None, *, is_earlier_run: bool = False) -> bool:
     """Fetch the missing output files of a batch, a row of `frameworks`; before its end, those of finished tasks. With
     `output_dir` they go there, and replace nothing. Returns False, after a note, if it has ended and files are not
-    here. At its end, it also fetches those of the batches that it runs `--again`; the user may have moved what such an
-    earlier run has delivered. Raises Unavailable if no master answers."""
+    here. At its end, it also fetches those of the batches that it runs `--again`.
+    Raises Unavailable if no master answers."""
     is_whole = await _fetch_batch(client, batch, output_dir, is_earlier_run)
     if is_over(batch) and (before := batch["labels"].get(AGAIN_LABEL)):
         for row in await client.query("frameworks", {"framework_id": before}):
@@ -219,13 +221,13 @@ class _Fetcher:
         self.has_undelivered_files = False
         """Whether files are absent from a directory in which this `wait` may not write."""
 
-    async def fetch_in_place(self, directory: Path, parts: list[AttemptOutput]) -> None:
+    async def fetch_in_place(self, directory: Path, parts: list[AttemptOutput], submitted_s: float) -> None:
         """Complete the files without a receipt, if this user has submitted the batch for this directory."""
         marker = directory / self._plan.marker
         receipts = _receipts(marker, self._framework_id)
         if receipts is None:
             finished = (part for part in parts if part.task["state"] == TaskState.FINISHED)
-            if self._has_ended and not all(os.path.lexists(directory / part.name) for part in finished):
+            if self._has_ended and not all(_exists_since(directory / part.name, submitted_s) for part in finished):
                 self.has_undelivered_files = True
                 elsewhere = f"mesos-actor wait --output-dir DIR {id_number(self._framework_id)}"
                 cause = "`wait` puts them there only once, and only for the user and machine that submitted the job"
@@ -284,9 +286,10 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None, i
         if has_ended:
             note(
                 f"mesos-actor: the files of job {id_number(framework_id)} are fetched only once, "
-                "by `wait` where it was submitted"
+                "by `wait` where it was submitted, so this `wait` cannot tell whether they are in place"
             )
-        return output_dir is None
+        # An earlier run has lost its marker, which held the names of its files, when all of them were delivered.
+        return output_dir is None and (is_earlier_run or not has_ended)
 
     tasks = await _tasks_of(client, batch)
     parts, unknown = _parts_of(plan, items, batch, tasks)
@@ -307,7 +310,7 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None, i
     for directory in plan.directories():
         own = [part for part in parts if Path(part.directory) == directory]
         if output_dir is None:
-            await fetcher.fetch_in_place(directory, own)
+            await fetcher.fetch_in_place(directory, own, batch.get("submitted_us", 0) / 1e6)
         else:
             await fetcher.fetch_into(output_dir, directory, own)
 
@@ -322,7 +325,7 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None, i
         fetcher.remove_markers()
         if fetcher.has_all_markers:
             await report_fetched(client, (part.task for part in parts))
-    return is_earlier_run or not fetcher.has_undelivered_files
+    return not fetcher.has_undelivered_files
 
 
 async def lost_instances(client: Client, batch: JobRow) -> set[tuple[str, int]]:
@@ -513,6 +516,14 @@ def _receipts(marker: Path, framework_id: str) -> set[str] | None:
 
 def _ended_s(task: LocatedTask) -> float:
     return int(task["updated_us"]) / 1e6
+
+
+def _exists_since(path: Path, submitted_s: float) -> bool:
+    """Whether `path` exists, and is no leftover from before the batch's submission."""
+    try:
+        return path.lstat().st_mtime >= submitted_s - CLOCK_SLACK_S
+    except OSError:
+        return False
 
 
 def _is_newer(path: Path, ended_s: float, marker: Path) -> bool:

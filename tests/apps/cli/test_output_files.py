@@ -36,6 +36,7 @@ class Cluster:
         self.copied: list[str] = []
         self.answers, self.lost_bytes = True, 0
         self.plan: dict[str, Any] = {"retrying": ["t"]}
+        self.submitted_us = 0
         self.labels: dict[str, str] = {}
         self.frameworks: list[JsonObject] = []
         self.marker.mkdir(parents=True)
@@ -67,7 +68,12 @@ class Cluster:
 
     def fetch(self, pattern: str = "%a", count: int = 1, framework_id: str = "f", to: Path | None = None) -> bool:
         plan = {"marker": ".marker", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}, **self.plan}
-        batch = {"framework_id": framework_id, "state": "removed", "outcome": "finished"}
+        batch = {
+            "framework_id": framework_id,
+            "state": "removed",
+            "outcome": "finished",
+            "submitted_us": self.submitted_us,
+        }
         row: Any = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan), **self.labels}}
         return asyncio.run(output_files.fetch(cast(Client, self), row, to))
 
@@ -118,6 +124,19 @@ def test_files_that_were_moved_are_not_fetched_twice(cluster: Cluster, capsys: p
     assert not cluster.fetch()
     assert cluster.files() == {}
     assert "only once" in capsys.readouterr().err
+
+
+def test_an_older_file_of_the_same_name_does_not_pass_for_the_result(cluster: Cluster) -> None:
+    (cluster.directory / "0").write_text("of last week")
+    cluster.submitted_us = round(((cluster.directory / "0").stat().st_mtime + 3_600) * 1e6)
+
+    assert not cluster.fetch(framework_id="c-0007")
+
+
+def test_files_whose_names_are_unknown_here_do_not_count_as_delivered(cluster: Cluster) -> None:
+    cluster.plan["items"] = None
+
+    assert not cluster.fetch(framework_id="c-0007")
 
 
 def test_nothing_is_written_outside_the_directory(cluster: Cluster, tmp_path: Path) -> None:

@@ -221,13 +221,13 @@ class _Fetcher:
         self.has_undelivered_files = False
         """Whether files are absent from a directory in which this `wait` may not write."""
 
-    async def fetch_in_place(self, directory: Path, parts: list[AttemptOutput], submitted_s: float) -> None:
+    async def fetch_in_place(self, directory: Path, parts: list[AttemptOutput], began_s: float) -> None:
         """Complete the files without a receipt, if this user has submitted the batch for this directory."""
         marker = directory / self._plan.marker
         receipts = _receipts(marker, self._framework_id)
         if receipts is None:
             finished = (part for part in parts if part.task["state"] == TaskState.FINISHED)
-            if self._has_ended and not all(_exists_since(directory / part.name, submitted_s) for part in finished):
+            if self._has_ended and not all(_exists_since(directory / part.name, began_s) for part in finished):
                 self.has_undelivered_files = True
                 elsewhere = f"mesos-actor wait --output-dir DIR {id_number(self._framework_id)}"
                 cause = "`wait` puts them there only once, and only for the user and machine that submitted the job"
@@ -307,10 +307,11 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None, i
         if never_run > 0 and batch.get("outcome") == "finished":
             problems.append(f"the cluster remembers no task of {never_run} instances; were they cancelled?")
 
+    began_s = min((task["launched_us"] for task in tasks), default=0) / 1e6
     for directory in plan.directories():
         own = [part for part in parts if Path(part.directory) == directory]
         if output_dir is None:
-            await fetcher.fetch_in_place(directory, own, batch.get("submitted_us", 0) / 1e6)
+            await fetcher.fetch_in_place(directory, own, began_s)
         else:
             await fetcher.fetch_into(output_dir, directory, own)
 
@@ -518,10 +519,10 @@ def _ended_s(task: LocatedTask) -> float:
     return int(task["updated_us"]) / 1e6
 
 
-def _exists_since(path: Path, submitted_s: float) -> bool:
-    """Whether `path` exists, and is no leftover from before the batch's submission."""
+def _exists_since(path: Path, began_s: float) -> bool:
+    """Whether `path` exists, and is no leftover from before the batch's first task."""
     try:
-        return path.lstat().st_mtime >= submitted_s - CLOCK_SLACK_S
+        return path.lstat().st_mtime >= began_s - CLOCK_SLACK_S
     except OSError:
         return False
 

@@ -36,7 +36,6 @@ class Cluster:
         self.copied: list[str] = []
         self.answers, self.lost_bytes = True, 0
         self.plan: dict[str, Any] = {"retrying": ["t"]}
-        self.submitted_us = 0
         self.labels: dict[str, str] = {}
         self.frameworks: list[JsonObject] = []
         self.marker.mkdir(parents=True)
@@ -68,12 +67,7 @@ class Cluster:
 
     def fetch(self, pattern: str = "%a", count: int = 1, framework_id: str = "f", to: Path | None = None) -> bool:
         plan = {"marker": ".marker", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}, **self.plan}
-        batch = {
-            "framework_id": framework_id,
-            "state": "removed",
-            "outcome": "finished",
-            "submitted_us": self.submitted_us,
-        }
+        batch = {"framework_id": framework_id, "state": "removed", "outcome": "finished"}
         row: Any = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan), **self.labels}}
         return asyncio.run(output_files.fetch(cast(Client, self), row, to))
 
@@ -128,7 +122,7 @@ def test_files_that_were_moved_are_not_fetched_twice(cluster: Cluster, capsys: p
 
 def test_an_older_file_of_the_same_name_does_not_pass_for_the_result(cluster: Cluster) -> None:
     (cluster.directory / "0").write_text("of last week")
-    cluster.submitted_us = round(((cluster.directory / "0").stat().st_mtime + 3_600) * 1e6)
+    cluster.tasks = [task("t.0") | {"launched_us": END_US - 1}]
 
     assert not cluster.fetch(framework_id="c-0007")
 

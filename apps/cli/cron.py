@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument
 
+from ...features.jobs.shell.lookup import label
+from ...features.jobs.shell.names import find_live_job
 from ...features.jobs.summary import RESTORE_ADVICE
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
@@ -14,7 +16,6 @@ from ...protocol.messages.scheduler import Teardown
 from ...protocol.task_state import HELD_BY_RESTORE
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from .names import find_live_job, label
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group
 from .output import Column, Row, fail, note, print_rows, print_submitted
 from .submission import jobs

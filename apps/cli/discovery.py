@@ -13,9 +13,9 @@ from typer import Argument, Option
 
 from ...actors.endpoint_list import Endpoint
 from ...features.dns.shell.endpoints import read_endpoints, refreshed, watch_endpoints
+from ...features.jobs.shell.names import find_job
 from ...runtime.client import Client
 from ...runtime.connection import Connection
-from .names import find_job
 from .options import CLUSTER, AsJson, number_option, seconds, whole
 from .output import Column, Row, note, print_rows
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 from typer import BadParameter, Option
 
+from ...features.jobs.shell.names import job_id
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import id_number
@@ -23,7 +24,6 @@ from ...runtime.connection import Connection
 from ...runtime.moments import parse_moment
 from ..terminal.style import PLAIN, Style, colour_of
 from ..terminal.table import INDENT
-from .names import job_id
 from .options import CLUSTER, OnlyJob, choice
 from .output import Row, note, printable
 

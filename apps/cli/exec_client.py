@@ -23,7 +23,10 @@ from ...features.commands.shell.exec_session import (
     write_output,
 )
 from ...features.commands.shell.ssh.config import SUFFIX, config_text
+from ...features.jobs.shell.lookup import label
+from ...features.jobs.shell.names import find_job, find_task, resolve, restore_case
 from ...features.jobs.shell.orders import signal_number
+from ...features.jobs.shell.tasks import JobTarget, chosen_tasks, tasks_of
 from ...features.jobs.summary import count_waiting, has_ended, instance_of, state_of
 from ...protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ...protocol.ids import is_sidecar
@@ -40,7 +43,6 @@ from ...runtime.connection import Connection
 from ...runtime.loop_signals import loop_signals
 from ..terminal.cells import printable
 from .file_transfer import Filter, output_filter
-from .names import JobTarget, chosen_tasks, find_job, find_task, label, resolve, restore_case, tasks_of
 from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName, number_option
 from .output import note
 

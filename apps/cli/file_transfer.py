@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
+from ...features.jobs.shell.names import find_task
 from ...protocol.errors import MesosActorError, NotFound
 from ...protocol.validation.output_limit import gap_line
 from ...runtime.agent_client import SandboxClient
@@ -20,7 +21,6 @@ from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.escaping import Escaper
-from .names import find_task
 from .output import dropped_text, note, size, truncated_text
 
 Filter = Callable[[int, bytes], bytes]

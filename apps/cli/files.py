@@ -9,6 +9,8 @@ from typing import Annotated
 from msgspec.structs import asdict
 from typer import Argument, Option
 
+from ...features.jobs.shell.names import resolve
+from ...features.jobs.shell.tasks import chosen_tasks
 from ...features.jobs.summary import instance_of
 from ...protocol.errors import MesosActorError
 from ...protocol.ids import id_error
@@ -17,7 +19,6 @@ from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .file_transfer import copy_out, in_sandbox, print_file
-from .names import chosen_tasks, resolve
 from .options import CLUSTER, AsJson, Group, JobOrTask, OfJob, Raw, TaskName, whole
 from .output import Column, age, fail, note, print_rows, size
 

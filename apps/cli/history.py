@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from typer import Argument, Option
 
 from ...features.history.shell.spans import STEPS, spans, trace_id
+from ...features.jobs.shell.names import find_task, id_if_number
 from ...protocol.errors import InvalidInput, NotFound
 from ...protocol.ids import id_number
 from ...protocol.messages.clients import MAX_PAGE
@@ -23,7 +24,6 @@ from ..terminal.cells import Quantity, duration, number, printable, size
 from ..terminal.listing import listing
 from ..terminal.table import WIDE, Column, Row
 from .events import Since, Until, period_us
-from .names import find_task, id_if_number
 from .options import SLOWEST_CLUSTER, AsJson, OfJob, TaskName, choice, number_option
 from .output import note, print_object, print_rows
 

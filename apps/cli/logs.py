@@ -9,6 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import BadParameter, Option
 
+from ...features.jobs.shell.lookup import label, latest_run
+from ...features.jobs.shell.names import find_job, resolve
+from ...features.jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, tasks_of
 from ...features.jobs.summary import has_ended, instance_of, kind_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import MesosActorError, Unavailable
@@ -18,7 +21,6 @@ from ...runtime.agent_client import SandboxClient, check_path, not_started_text
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from .file_transfer import Filter, output_filter, read_pieces
-from .names import JobTarget, chosen_tasks, find_job, label, latest_attempts, latest_run, resolve, tasks_of
 from .options import CLUSTER, FailoverTimeout, JobOrTask, OfJob, Raw, whole
 from .output import note, printable
 

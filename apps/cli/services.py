@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 from typer import Argument, Option
 
 from ...actors.problems.problem import counted, named
+from ...features.jobs.shell.lookup import label
+from ...features.jobs.shell.names import find_live_job, job_id, the_only
 from ...features.jobs.summary import instance_of, state_of
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput, Unavailable
@@ -18,7 +20,6 @@ from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity
 from ..terminal.listing import listing
-from .names import find_live_job, job_id, label, the_only
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group, OfJob, whole
 from .output import Column, Row, fail, note, print_rows, print_submitted, printable
 from .submission import jobs

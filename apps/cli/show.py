@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, BadParameter, Option
 
+from ...features.jobs.shell.names import agents_named, find_job, job_id, resolve
+from ...features.jobs.shell.tasks import JobTarget, tasks_of
 from ...features.jobs.summary import has_ended, state_of
 from ...protocol.errors import NotFound
 from ...protocol.task_state import JOB_STATES, TaskState, is_terminal
@@ -15,7 +17,6 @@ from ...runtime.connection import Connection
 from ..terminal.listing import Sort, listing, watchable
 from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
-from .names import JobTarget, agents_named, find_job, job_id, resolve, tasks_of
 from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
 from .output import fail, note, print_object, print_rows
 from .views.columns import AGENTS, FRAMEWORKS, OFFERS, TASKS

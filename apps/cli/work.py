@@ -12,7 +12,10 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, BadParameter, Option
 
+from ...features.jobs.shell.lookup import label, latest_run, runs_of
+from ...features.jobs.shell.names import find_job, find_task, resolve
 from ...features.jobs.shell.orders import move_to_top
+from ...features.jobs.shell.tasks import JobTarget, chosen_tasks
 from ...features.jobs.summary import RESTORE_ADVICE, away_s, away_text, has_ended, is_over, kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
@@ -27,7 +30,6 @@ from ...runtime.moments import unix_time_s
 from ...runtime.progress import Activity, activity
 from ...runtime.standard_streams import say
 from .exit_status import Exit
-from .names import JobTarget, chosen_tasks, find_job, find_task, label, latest_run, resolve, runs_of
 from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option
 from .output import fail, note, printable
 from .submission.jobs import instruct

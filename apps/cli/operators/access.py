@@ -12,6 +12,7 @@ from typing import Annotated, Any
 import msgspec
 from typer import Argument, BadParameter, Option
 
+from ....features.jobs.shell.names import resolve
 from ....features.jobs.shell.roles import ask_role
 from ....protocol.access import AGENT_USER, DEFAULT_ROLE, GROUP_PREFIX, OWN_USER, RIGHTS, Access, is_group
 from ....protocol.ids import Role
@@ -22,7 +23,6 @@ from ....protocol.validation.access import changed_table
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ..events import Since, Until, local_time, period_us
-from ..names import resolve
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_rows, printable
 from ..views.job_view import read_definition

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, Option
 
+from ....features.jobs.shell.names import agents_named
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
@@ -30,7 +31,6 @@ from ....runtime.connection import Connection, new_id
 from ....runtime.moments import unix_time_s
 from ...terminal.listing import listing
 from ..events import holder_text, local_time, poll
-from ..names import agents_named
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_rows, printable
 

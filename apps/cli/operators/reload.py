@@ -9,6 +9,7 @@ from typing import Annotated
 from typer import Argument
 
 from ....actors.problems.problem import named
+from ....features.jobs.shell.names import agents_named
 from ....protocol.errors import NotFound
 from ....protocol.ids import Node, address, node_of
 from ....protocol.messages.reload import ReloadSettings
@@ -17,7 +18,6 @@ from ....runtime.client import Client
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import activity
 from ....runtime.registry_client import describe
-from ..names import agents_named
 from ..options import CLUSTER, AsJson
 from ..output import Column, Row, fail, note, print_rows
 

@@ -33,6 +33,8 @@ from ....features.jobs.batch.output_names import (
 from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
+from ....features.jobs.shell.lookup import read_log
+from ....features.jobs.shell.tasks import JobTarget, tasks_of
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....features.jobs.specs.placeholders import PLACEHOLDER
 from ....features.jobs.summary import AGAIN_LABEL, instance_of, is_over
@@ -45,7 +47,6 @@ from ....runtime.client import Client, new_id
 from ....runtime.connection import Connection
 from ..file_transfer import copy_files, copy_out
 from ..kept_files import find_removals, report_fetched
-from ..names import JobTarget, tasks_of
 from ..output import note
 from . import jobs
 
@@ -397,7 +398,7 @@ async def _forgotten_parts(
     """Return the parts of the instances that have finished by the batch's own records, and of which the cluster knows
     no task. A backup has those records, but neither the tasks nor their saved files."""
     try:
-        submission, kept = await jobs.read_log(client, batch["framework_id"])
+        submission, kept = await read_log(client, batch["framework_id"])
     except InvalidInput:  # not everybody who may fetch a batch's files may read its records
         return []
 

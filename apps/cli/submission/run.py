@@ -586,7 +586,7 @@ def run_command(
     """
     written = given(command or [])
     if "parent" in written:
-        from ..names import job_id
+        from ....features.jobs.shell.names import job_id
 
         written["parent"] = job_id(cluster, written["parent"], exact=True)
 

@@ -11,6 +11,7 @@ from typer import Argument, BadParameter, Context, Option
 from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
+from ....features.jobs.shell.names import id_if_number, job_id
 from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ....features.jobs.specs.fields import index_texts, workdirs_in
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
@@ -21,7 +22,6 @@ from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....protocol.ownership import may_act_for
 from ....runtime.connection import Connection
 from ..exit_status import Exit
-from ..names import id_if_number, job_id
 from ..options import HAS_DASHES, SLOWEST_CLUSTER
 from ..output import note, print_submitted
 from . import advice, jobs, own_variables

@@ -8,6 +8,8 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from ....features.jobs.shell.lookup import label, read_history, runs_of
+from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, tasks_of
 from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, kind_of, state_of
 from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.task_state import TERMINAL
@@ -16,7 +18,6 @@ from ....runtime.connection import Connection
 from ...terminal.cells import age, amount, cpu_time, duration, printable, size
 from ...terminal.style import Style
 from ...terminal.table import WIDE, Column, View
-from ..names import JobTarget, chosen_tasks, label, read_history, runs_of, tasks_of
 from ..output import print_object
 from .columns import ends_in, progress_of, resource_columns, scalars, task_reason
 from .queue_view import queue_text, starts_in

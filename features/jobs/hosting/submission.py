@@ -23,7 +23,7 @@ MIN_FAILOVER_TIMEOUT_MS = 600_000
 """Each change of leader restarts the schedulers, which must not end their tasks."""
 
 
-class Submission(msgspec.Struct, frozen=True):
+class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
     """A job as its user defined it. `spec` is parsed TOML or JSON; `labels` are added to the framework's labels."""
 
     kind: JobKind
@@ -31,6 +31,8 @@ class Submission(msgspec.Struct, frozen=True):
     labels: dict[str, str] = {}
     scheduler: str = ""
     """The name of another feature's scheduler, in place of the built-in one for `kind`."""
+    lacks_files: bool = False
+    """Set in the history's copy, if the contents of carried files were left out: their `data` is then empty."""
 
     def info(self, own: FrameworkInfo) -> FrameworkInfo:
         """Return the job's FrameworkInfo, given the scheduler's own."""

@@ -12,73 +12,31 @@ end `build-prod`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
+from typing import TYPE_CHECKING
 
-from ...features.jobs.summary import AGAIN_LABEL, CRON_LABEL, has_ended, instance_of, kind_of, state_of
-from ...protocol.errors import InvalidInput, NotFound, Unavailable
-from ...protocol.ids import Address, AgentId, ContainerId, Role, id_number, is_sidecar, qualified_name
-from ...protocol.messages.history import REQUEUED, QueryHistory
-from ...protocol.task_state import TERMINAL
-from ...runtime.client import Client, new_id
-from ...runtime.connection import Connection
-from .output import note
+from ....protocol.errors import InvalidInput, NotFound
+from ....protocol.ids import Role, id_number, qualified_name
+from ....protocol.task_state import TERMINAL
+from ....runtime.client import Client
+from ....runtime.connection import Connection
+from ..summary import AGAIN_LABEL, CRON_LABEL, has_ended, instance_of, kind_of, state_of
+from .lookup import label, latest_run, read_history
+from .tasks import JobTarget, chosen_tasks, task_from_history, tasks_of
 
 if TYPE_CHECKING:
-    from ...protocol.rows import Amounts
-    from ...protocol.rows.hosts import HostRow
-    from ...protocol.rows.jobs import JobRow, PastJob
-    from ...protocol.rows.tasks import PastTask, TaskRow
+    from ....protocol.rows.hosts import HostRow
+    from ....protocol.rows.jobs import JobRow, PastJob
+    from ....protocol.rows.tasks import TaskRow
 
 
 MAX_CHOICES = 8
 """How many candidates an error lists."""
 
 
-class JobTarget(NamedTuple):
-    """A job, as a row of the query `frameworks`; and a task's id or an instance in it, or "" for all of the job."""
-
-    job: JobRow
-    part: str = ""
-
-    def has(self, task: TaskRow) -> bool:
-        """Whether one of the job's tasks is meant."""
-        return self.part in ("", task["task_id"], instance_of(task["task_id"]), f"{task['task_id']}.0")
-
-
-def label(job: JobRow) -> str:
-    """Return how a message names a job: `count (12)`."""
-    return f"{job['name']} ({job['number']})"
-
-
 def _listed(names: Sequence[str]) -> str:
     return ", ".join(names[:MAX_CHOICES]) + (", ..." if len(names) > MAX_CHOICES else "")
-
-
-@overload
-async def read_history(
-    client: Client, table: Literal["tasks"], match: dict[str, str], most: int = 0
-) -> list[PastTask]: ...
-@overload
-async def read_history(
-    client: Client, table: Literal["frameworks"], match: dict[str, str], most: int = 0
-) -> list[PastJob]: ...
-async def read_history(
-    client: Client, table: Literal["tasks", "frameworks"], match: dict[str, str], most: int = 0
-) -> list[Any]:
-    """Return the newest `most` rows of the history (0: all); none if the cluster keeps no history, or cannot now."""
-    found: list[Any] = []
-    after = None
-    try:
-        while after != "" and not 0 < most <= len(found):
-            rows, after = await client.page(QueryHistory(new_id(), table, match, after=after or "", limit=most or 1000))
-            found += rows
-    except InvalidInput:
-        return []
-    except Unavailable as error:
-        note(f"mesos-actor: older jobs and tasks are left out, because the history cannot be read: {error}")
-    return found
 
 
 def agents_named(agents: Sequence[HostRow], name: str) -> list[HostRow]:
@@ -218,21 +176,6 @@ async def _not_found(client: Client, word: str, what: str) -> NotFound:
     return NotFound(f"there is no {what} {word!r}; {near}see: mesos-actor jobs --all")
 
 
-async def runs_of(client: Client, cron_job: JobRow) -> list[JobRow]:
-    """Return the batches that a cron job has started, oldest first."""
-    named = await client.query("frameworks", {"name": cron_job["name"]})
-    return [job for job in named if job["labels"].get(CRON_LABEL) == cron_job["framework_id"]]
-
-
-async def latest_run(client: Client, job: JobRow) -> JobRow:
-    """Return a cron job's latest run, and any other job itself. Raises NotFound before the first run."""
-    if kind_of(job) != "cron":
-        return job
-    if not (runs := await runs_of(client, job)):
-        raise NotFound(f"{label(job)} has not run yet; to run it now: mesos-actor cron trigger {job['number']}")
-    return runs[-1]
-
-
 # -- tasks ----------------------------------------------------------------------------------------------------------
 
 
@@ -263,7 +206,7 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     if not tasks and first_id != word:  # the history hears of a task later than the leader does
         tasks = await client.query("tasks", {"task_id": first_id})
     if not tasks and "," not in word:
-        tasks = [_task_from_history(past, {}) for past in await read_history(client, "tasks", {"task_id": first_id}, 1)]
+        tasks = [task_from_history(past, {}) for past in await read_history(client, "tasks", {"task_id": first_id}, 1)]
     if not tasks:
         if jobs := await _in_history(client, word) or await _by_prefix(client, word, exact):
             return JobTarget(await _choose_job(client, word, jobs))
@@ -341,73 +284,6 @@ async def restore_case(client: Client, word: str) -> str:
 
 def _lower_names(job: JobRow) -> tuple[str, str]:
     return job["name"].lower(), qualified_name(job["name"], job["roles"]).lower()
-
-
-async def tasks_of(client: Client, target: JobTarget, most: int | None = 0) -> list[TaskRow]:
-    """Return the target's tasks, oldest first, as rows of the query `tasks`; for a cron job, those of its latest run.
-
-    The `most` newest rows of the history (0: all; None: none) add tasks that the leader has forgotten, and fields.
-    """
-    match: dict[str, str] = {"framework_id": (await latest_run(client, target.job))["framework_id"]}
-    tasks: dict[str, TaskRow] = {}
-    if most is not None and (past := await read_history(client, "tasks", match, most)):
-        addresses = {row["agent_id"]: row["address"] for row in await client.query("agents") if row["state"] != "gone"}
-        tasks = {row["task_id"]: _task_from_history(row, addresses) for row in reversed(past)}
-
-    for task in sorted(await client.query("tasks", match), key=lambda task: task["launched_us"]):
-        known = tasks.get(task["task_id"], task)
-        task["container_id"] = task["container_id"] or known["container_id"]
-        task["agent_address"] = task["agent_address"] or known["agent_address"]
-        task["hostname"] = task["hostname"] or known["hostname"]
-        if known["reason"] == REQUEUED:  # only the history tells a requeue from a failure
-            task["reason"] = REQUEUED
-        tasks[task["task_id"]] = known | task
-    return sorted(filter(target.has, tasks.values()), key=lambda task: task["launched_us"])
-
-
-def _task_from_history(past: PastTask, addresses: Mapping[AgentId, Address]) -> TaskRow:
-    """Return the row of a task that the leader may have forgotten. What the history does not keep is empty."""
-    resources: Amounts = {
-        "cpus": past.get("cpus_milli", 0) / 1e3,
-        "mem": past.get("mem_bytes", 0) / 2**20,
-        "gpus": past.get("gpus_milli", 0) / 1e3,
-    }
-    return {
-        **past,
-        "container_id": ContainerId(past.get("run_id", "")),
-        "agent_address": addresses.get(past["agent_id"], Address("")),
-        "resources": resources,
-        "updated_us": past.get("seen_us", 0),
-        "executor_id": "",
-        "healthy": None,
-        "labels": {},
-    }
-
-
-def latest_attempts(tasks: Sequence[TaskRow]) -> list[TaskRow]:
-    """Return each instance's live tasks, or else its last one."""
-    last = {instance_of(task["task_id"]): task for task in tasks}
-    return [task for task in tasks if task["state"] not in TERMINAL or last[instance_of(task["task_id"])] is task]
-
-
-async def chosen_tasks(client: Client, target: JobTarget, must_run: bool = False) -> list[TaskRow]:
-    """Return the tasks that a command on `target` is about, without sidecars unless one is named. Raises NotFound if
-    there are none, or with `must_run` if none is live."""
-    tasks = await tasks_of(client, target, None if must_run else 0)
-    tasks = [task for task in tasks if target.part or not is_sidecar(task["task_id"])]
-    live = [task for task in tasks if task["state"] not in TERMINAL]
-    found = live if must_run else latest_attempts(tasks)
-    if found:
-        return found
-    job = target.job
-    if target.part and tasks:
-        raise NotFound(
-            f"task {tasks[-1]['task_id']!r} is {tasks[-1]['state'].lower()}; this command needs a running task"
-        )
-    if target.part:
-        raise NotFound(f"{label(job)} has started no task {target.part!r}; see: mesos-actor tasks {job['number']}")
-    none = "no running task" if must_run else "started no task"
-    raise NotFound(f"{label(job)} is {state_of(job)} and has {none}; see: mesos-actor why {job['number']}")
 
 
 async def find_task(client: Client, word: str, job_word: str = "", must_run: bool = False) -> TaskRow:

@@ -10,6 +10,7 @@ A feature is pure, like `actors/`, except for its `shell/`. It may import the fe
     calls         `ClusterExecutor`: Python functions
     user_actors   `Actor`: users' own actors
     commands      `Commands`: single commands as futures
+    job_client    submits jobs, waits for them and fetches their results, for the command line and for Python
     dns           names of services
     pmi           makes an MPI world of a gang or a step
     slurm         `sbatch`, `srun` and Slurm's other commands

@@ -3,6 +3,8 @@
 It is off until the command line calls `enable`, and only ever drawn on a terminal. tqdm makes the line, and is
 loaded when the first one is due. A timer signal draws it, because a thread would make forks unsafe. Any other output
 erases the line first.
+
+Notices for the user take one way too: code that both commands and Python programs call passes them to `tell`.
 """
 
 from __future__ import annotations
@@ -11,6 +13,7 @@ import contextlib
 import os
 import signal
 import sys
+from contextvars import ContextVar
 from time import monotonic  # by name: the line is also drawn during a simulation, which guards `time.monotonic`
 
 from .standard_streams import complain
@@ -113,6 +116,32 @@ def enable() -> None:
 def draw_for(is_in_foreground: Callable[[], bool]) -> None:
     """In a process that works for another: draw while that one has the terminal. The function may raise OSError."""
     _line.is_in_foreground = is_in_foreground
+
+
+_listener: ContextVar[Callable[[str], None] | None] = ContextVar("listener", default=None)
+
+
+def tell(text: str) -> None:
+    """Give the user a notice. The command line prints it; in a program it is a warning of the logger `mesos_actor`."""
+    listener = _listener.get()
+    if listener is None:
+        import logging
+
+        listener = logging.getLogger("mesos_actor").warning
+
+    # Text from a peer must not control the terminal.
+    line = " ".join(text.splitlines())
+    listener("".join(character if character.isprintable() else "?" for character in line))
+
+
+@contextlib.contextmanager
+def notices_to(listener: Callable[[str], None]) -> Iterator[None]:
+    """Within the block, pass each notice of `tell` to `listener`, as one printable line."""
+    token = _listener.set(listener)
+    try:
+        yield
+    finally:
+        _listener.reset(token)
 
 
 def tell_once(text: str) -> None:

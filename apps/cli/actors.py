@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, Option
 
+from ...features.job_client.shell import jobs
 from ...protocol.errors import InvalidInput, NotFound
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
 from .options import CLUSTER, AsJson, Group
 from .output import Column, Row, note, print_rows
-from .submission import jobs
 
 if TYPE_CHECKING:
     from ...protocol.rows.jobs import JobRow

@@ -16,12 +16,13 @@ from typer._click.shell_completion import CompletionItem
 from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import TyperException
 
+from ...runtime.progress import notices_to
 from ..resident.front import OFF_VARIABLE
 from ..terminal.signatures import Command
 from .commands import COMMANDS, command_of
 from .exit_status import Exit, exit_on_error
 from .options import COMPLETE_VARIABLE, HAS_DASHES, Group, with_connection_options
-from .output import fail
+from .output import fail, note
 
 CLIENT_VARIABLES = {
     *("MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"),
@@ -177,7 +178,7 @@ def run(arguments: list[str]) -> None:
 
         complete_line(command_tree())
 
-    with exit_on_error():
+    with exit_on_error(), notices_to(lambda text: note(f"mesos-actor: {text}")):
         _check_environment()
         _invoke(arguments or ["--help"])
     # Flush before choosing the status: a command that only prints fails if its output is lost (OutputLost).

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from typer import Argument
 
-from ...features.jobs.shell.lookup import label
+from ...features.job_client.shell import jobs
 from ...features.jobs.shell.names import find_live_job
 from ...features.jobs.summary import RESTORE_ADVICE
 from ...protocol.errors import InvalidInput
@@ -17,13 +17,7 @@ from ...protocol.task_state import HELD_BY_RESTORE
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group
-from .output import Column, Row, fail, note, print_rows, print_submitted
-from .submission import jobs
-
-if TYPE_CHECKING:
-    from ...protocol.rows.jobs import JobRow
-    from .submission.job_file import JobFile
-
+from .output import Column, Row, fail, note, print_applied, print_rows
 
 Name = Annotated[str, Argument(help="The cron job's name or number.")]
 CRON_JOBS = (
@@ -67,60 +61,16 @@ def apply(
       name = "build"
       command = ["python3", "/srv/report.py"]
     """
-    from .submission.job_file import JobFile
+    from ...features.job_client.shell.cron_jobs import apply_cron_job
+    from ...features.job_client.shell.job_file import JobFile
 
-    apply_cron_job(cluster, JobFile(file), role)
-
-
-def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> None:
-    """Create or change the cron job of a file, and say which."""
-    from ...features.jobs.hosting.submission import Submission
-    from ...features.jobs.shell.cron_schedule import CronSchedule
-    from ...features.jobs.specs.cron import cron_spec
-    from ...features.jobs.specs.jobs import batch_spec
-    from .submission import advice
-    from .submission.image_pins import ImagePins
-    from .submission.workdirs import with_sent_workdirs
-
-    with source.located():
-        spec = cron_spec(source.data)
-        CronSchedule(spec.schedule, spec.time_zone)
-
-    data = jobs.with_role(cluster, source.data, role)
-    is_role_chosen = "role" in source.data or data["role"] != spec.role
-    jobs.check_namesakes(cluster, "cron", spec.name, data["role"], is_role_chosen=is_role_chosen)
-    spec = cron_spec(data)
-
-    # Only for the refusal: each run gets the default of its own day.
-    run = batch_spec(spec.batch({}))
-    advice.apply_time_limits(cluster, run, spec.batch({}))
-    advice.warn(cluster, f"a run of {spec.name}", spec.role, run.task)
-    advice.check_can_notify(cluster, spec.notify)
-    data = with_sent_workdirs(cluster, spec.role, data)
-
-    def read_current() -> object:
-        own = [job for job in _cron_jobs(cluster, spec.name) if jobs.is_in_team(job, spec.role)]
-        return [shown.get("spec") for shown in jobs.describe(cluster, own)]
-
-    data = ImagePins(cluster, spec.role, read_current).pin_groups(data, run.task)
-
-    for job in _cron_jobs(cluster, spec.name):
-        if job["name"] == spec.name and jobs.is_in_team(job, spec.role) and job.get("job", {}).get("complete"):
-            before = jobs.instruct(cluster, job["framework_id"], {"do": "show"})
-            after = jobs.instruct(cluster, job["framework_id"], {"do": "apply", "spec": data})
-            jobs.take_over(cluster, job)
-            change = jobs.describe_change(f"the cron job {label(job)}", before["spec"], after["spec"])
-            print_submitted(job["framework_id"], change)
-            return
-
-    framework_id = jobs.submit(cluster, Submission("cron", data))
-    print_submitted(framework_id, f"created the cron job {spec.name} ({id_number(framework_id)})")
+    print_applied(apply_cron_job(cluster, JobFile(file), role))
 
 
 @listing
 def list_jobs(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List the cron jobs, each with its next time and the outcome of its last run."""
-    rows = jobs.describe(cluster, _cron_jobs(cluster))
+    rows = jobs.describe(cluster, jobs.cron_jobs(cluster))
     print_rows(rows, CRON_JOBS, as_json, "no cron jobs; create one with: mesos-actor apply FILE")
     for row in rows:
         if row.get("away") or row.get("problem"):
@@ -160,10 +110,6 @@ def remove(name: Name, cluster: Connection = CLUSTER) -> None:
     """Remove a cron job and its history. Active runs continue; end them with `cancel`."""
     cluster.order(Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
     print(f"{name}: removed")
-
-
-def _cron_jobs(cluster: Connection, name: str = "") -> list[JobRow]:
-    return [row for row in jobs.named(cluster, name) if row.get("job", {}).get("kind") == "cron"]
 
 
 def _id_of(cluster: Connection, name: str) -> str:

@@ -9,6 +9,7 @@ from typing import Annotated
 from msgspec.structs import asdict
 from typer import Argument, Option
 
+from ...features.job_client.shell.copying import copy_out
 from ...features.jobs.shell.names import resolve
 from ...features.jobs.shell.tasks import chosen_tasks
 from ...features.jobs.summary import instance_of
@@ -18,7 +19,7 @@ from ...runtime.agent_client import SandboxClient, check_path
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
-from .file_transfer import copy_out, in_sandbox, print_file
+from .file_transfer import in_sandbox, print_file
 from .options import CLUSTER, AsJson, Group, JobOrTask, OfJob, Raw, TaskName, whole
 from .output import Column, age, fail, note, print_rows, size
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import BadParameter, Option
 
+from ...features.job_client.shell.copying import read_pieces
 from ...features.jobs.shell.lookup import label, latest_run
 from ...features.jobs.shell.names import find_job, resolve
 from ...features.jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, tasks_of
@@ -20,7 +21,7 @@ from ...protocol.task_state import TERMINAL, TaskState
 from ...runtime.agent_client import SandboxClient, check_path, not_started_text
 from ...runtime.client import Client
 from ...runtime.connection import Connection
-from .file_transfer import Filter, output_filter, read_pieces
+from .file_transfer import Filter, output_filter
 from .options import CLUSTER, FailoverTimeout, JobOrTask, OfJob, Raw, whole
 from .output import note, printable
 

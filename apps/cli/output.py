@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Sequence
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
-from ...protocol.ids import id_number
 from ...runtime.standard_streams import complain
 from ..terminal.cells import age as age
 from ..terminal.cells import printable as printable
@@ -17,6 +16,9 @@ from ..terminal.table import VIEW, RowT, sorted_rows
 from ..terminal.table import Column as Column
 from ..terminal.table import Row as Row
 from ..terminal.table import table_lines as table_lines
+
+if TYPE_CHECKING:
+    from ...protocol.rows.jobs import Applied
 
 
 def print_rows(rows: Sequence[RowT], columns: Sequence[Column[RowT]], as_json: bool, empty: str) -> None:
@@ -44,16 +46,6 @@ def print_object(data: Row, as_json: bool) -> None:
         print(name.replace("_", " ").ljust(indent) + f"\n{' ' * indent}".join(style.wrap(printable(value), indent)))
 
 
-def dropped_text(task_id: str, path: str, size_bytes: int) -> str:
-    """Return the notice that part of a task's output is no longer stored."""
-    return f"mesos-actor: {size(size_bytes)} of {task_id}'s {path} are not kept any more; what follows is newer"
-
-
-def truncated_text(task_id: str, path: str) -> str:
-    """Return the notice that a task has truncated the file that is being followed."""
-    return f"mesos-actor: {task_id} has truncated its {path}, so output may be missing; let it append (>>, tee -a)"
-
-
 def fail(text: str, status: int = 1) -> NoReturn:
     """Print one line on standard error and exit."""
     note(f"mesos-actor: {' '.join(text.split())}")
@@ -66,6 +58,10 @@ def note(text: str) -> None:
     complain(text and printable(" ".join(text.splitlines())))
 
 
-def print_submitted(framework_id: str, sentence: str) -> None:
-    """Tell a person what was done to a job. A pipe gets only the job's number."""
-    print(printable(sentence) if sys.stdout.isatty() else id_number(framework_id), flush=True)
+def print_applied(applied: Applied) -> None:
+    """Tell a person what was done with a definition. For a job, a pipe gets only its number."""
+    if "number" in applied and not sys.stdout.isatty():
+        print(applied["number"], flush=True)
+        return
+    for line in applied["lines"]:
+        print(line and printable(line), flush=True)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, BadParameter, Option
 
+from ...features.job_client.shell.jobs import instruct
 from ...features.jobs.shell.lookup import label, latest_run, runs_of
 from ...features.jobs.shell.names import find_job, find_task, resolve
 from ...features.jobs.shell.orders import move_to_top
@@ -32,7 +33,6 @@ from ...runtime.standard_streams import say
 from .exit_status import Exit
 from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option
 from .output import fail, note, printable
-from .submission.jobs import instruct
 from .views.columns import REPORT_AWAY_S, ends_in, progress_of
 
 if TYPE_CHECKING:
@@ -145,7 +145,7 @@ class _JobWatcher:
         is_due = is_over(job) or time.monotonic() - fetched_s > FETCH_S
         if OUTPUT_LABEL not in job["labels"] or not is_due:
             return
-        from .submission.output_files import fetch
+        from ...features.job_client.shell.output_files import fetch
 
         if not cluster.call(partial(fetch, batch=job, output_dir=self._output_dir)):
             self._has_lost_output = True
@@ -354,13 +354,13 @@ def _check_time_limit(cluster: Connection, job: JobRow, text: str) -> None:
     """Raise InvalidInput if the operator does not allow this limit for all groups of the batch."""
     from msgspec.structs import replace
 
+    from ...features.job_client.shell.jobs import read
     from ...features.jobs.shell.time_limits import ask_time_limit
     from ...features.jobs.specs.jobs import batch_spec
     from ...protocol.durations import duration_ms
     from ...protocol.ids import Role
     from ...protocol.messages.clients import Needs, TimeRequest
     from ...protocol.resources.bundle import Resources
-    from .submission.jobs import read
 
     # A task that needs nothing finds out whether there are limits at all, without reading the definition.
     limit_ms = duration_ms(text, "time_limit")

@@ -394,3 +394,11 @@ def scalar_json(milli: int) -> int | float:
 
 def ranges_json(ranges: Ranges) -> dict[str, list[dict[str, int]]]:
     return {"range": [{"begin": begin, "end": end} for begin, end in ranges]}
+
+
+def size_text(size_bytes: int) -> str:
+    """Return a number of bytes for people: `3.1 MiB`."""
+    for unit, unit_bytes in (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
+        if size_bytes >= unit_bytes:
+            return f"{size_bytes / unit_bytes:.1f} {unit}"
+    return f"{size_bytes} B"

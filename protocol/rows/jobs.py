@@ -135,6 +135,25 @@ class JobRow(JobStanding):
     """In `jobs`, `show` and `why`, while it has tasks that wait for a host."""
 
 
+class Applied(TypedDict):
+    """What `submit` or `apply` has done with one definition."""
+
+    kind: Literal["batch", "service", "cron", "pool", "teams"]
+    """What was defined."""
+    name: str
+    """The name of the job or the pool; empty for the teams."""
+    change: Literal["created", "changed", "unchanged", "planned"]
+    """What has become of the definition; `planned` in a dry run."""
+    lines: list[str]
+    """The same for people, with the details."""
+    number: NotRequired[int]
+    """The job's number, except in a dry run."""
+    framework_id: NotRequired[str]
+    """The job's id, except in a dry run."""
+    can_start: NotRequired[bool]
+    """In the dry run of a batch: whether the hosts could run all its tasks."""
+
+
 class JobAccounting(TypedDict, total=False):
     """What the history adds to a job, if the cluster keeps one."""
 

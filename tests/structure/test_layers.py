@@ -39,6 +39,7 @@ FEATURES = (
     "calls",
     "user_actors",
     "commands",
+    "job_client",
     "dns",
     "pmi",
     "slurm",

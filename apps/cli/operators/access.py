@@ -3,29 +3,30 @@
 from __future__ import annotations
 
 import json
-import tomllib
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable
 from datetime import datetime
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 from typer import Argument, BadParameter, Option
 
+from ....features.job_client.shell.access_warnings import (
+    OFF,
+    find_losses,
+    require_consent,
+    warn_of_agents,
+)
 from ....features.jobs.shell.names import resolve
 from ....features.jobs.shell.roles import ask_role
-from ....protocol.access import AGENT_USER, DEFAULT_ROLE, GROUP_PREFIX, OWN_USER, RIGHTS, Access, is_group
-from ....protocol.ids import Role
+from ....protocol.access import AGENT_USER, DEFAULT_ROLE, OWN_USER, RIGHTS, Access
 from ....protocol.messages.access import AccessRule, AccessTable, ChangeAccess
 from ....protocol.messages.values import FrameworkInfo
-from ....protocol.rows.jobs import JobRow
 from ....protocol.validation.access import changed_table
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ..events import Since, Until, local_time, period_us
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_rows, printable
-from ..views.job_view import read_definition
 
 Name = Annotated[str, Argument(metavar="NAME", help="A user, or @GROUP.")]
 DryRun = Annotated[bool, Option("--dry-run", help="Show the resulting table and change nothing.")]
@@ -39,24 +40,6 @@ LINES = (
     Column("ANSWER", lambda row: row["answer"].partition(":")[0] or "unknown"),
     Column("ORDER", "order", prose=True),
 )
-OFF = "the access table is not enforced: every client may use any role and Unix user, and see every task"
-UNENFORCED = {
-    "root": "not run by root, so all teams have one Unix user",
-    "cgroups": "no cgroups, so a task can take all memory and processors; see `start --check` there",
-    "project-quotas": "no project quotas, so a task can fill the disk; start the agent with --disk-image SIZE",
-    "xfs-allocsize": "XFS allocates ahead, so a task within its `disk` can be terminated; mount it with allocsize=64k",
-    "source-ports": (
-        "the offered ports overlap the source ports, 32768 to 60999, so a team can take another's port or datagrams; "
-        "offer other ports"
-    ),
-    "docker": "tasks in Docker Engine have no limit on disk or ports, and share its images",
-}
-"""Name in AgentInfo.unenforced -> the consequence, and the fix."""
-ON_HOST_NETWORK = "tasks share the host's network, with its loopback and its ports; set --network bridge"
-WITHOUT_SEGMENT = "all teams reach the tasks' published ports; set --segment NUMBER, or --segment open if they should"
-SHARED_USER = "tasks may run as root, as the agent or as another team's user; give each team its own with --users"
-MAX_NAMES = 10
-"""Hosts or principals that one warning names; the others are counted."""
 OF_FRAMEWORK = ("see", "read", "kill", "exec")
 ACTIONS = ("role", "user", *OF_FRAMEWORK, *(right for right in RIGHTS if right not in OF_FRAMEWORK))
 
@@ -76,39 +59,6 @@ def _print(table: AccessTable) -> None:
         note(OFF)
 
 
-def warn_of_agents(cluster: Connection, table: AccessTable) -> None:
-    """If the table restricts anybody, name the principals and hosts that lack a limit between teams."""
-
-    access = Access(table)
-    if not table.enforced or not access.restricted:
-        return
-    if on_host := sorted(name for name in access.restricted if not access.is_kept_off_host_network(name)):
-        note(f"warning: {_some(on_host, 'access show')}: {ON_HOST_NETWORK}")
-    decided = {name for rule in table.rules if rule.segment for name in (rule.name, *rule.members)}
-    if undecided := sorted(access.restricted - decided - set(on_host)):
-        note(f"warning: {_some(undecided, 'access show')}: {WITHOUT_SEGMENT}")
-    if sharing := _without_own_user(access):
-        note(f"warning: {_some(sharing, 'access show')}: {SHARED_USER}")
-    hosts: dict[str, list[str]] = {}
-    for row in cluster.query("agents"):
-        for name in row.get("unenforced", ()) if row["state"] != "gone" else ():
-            hosts.setdefault(UNENFORCED.get(name) or name, []).append(row["hostname"])
-    for text, names in hosts.items():
-        note(f"warning: {_some(sorted(names), 'agents --json')}: {text}")
-
-
-def _without_own_user(access: Access) -> list[str]:
-    """The principals of teams that may use a Unix user which can reach another team's files or processes."""
-    uses = [(name, user) for name in sorted(access.restricted) for user in access.grant(name).users]
-    teams = Counter(user for _, user in {(access.team_of(name), user) for name, user in uses})
-    return [*dict.fromkeys(name for name, user in uses if user in ("root", "0", AGENT_USER) or teams[user] > 1)]
-
-
-def _some(names: list[str], command: str) -> str:
-    more = f" and {len(names) - MAX_NAMES} more (see `{command}`)" if len(names) > MAX_NAMES else ""
-    return ", ".join(names[:MAX_NAMES]) + more
-
-
 def _suggest_quotas(cluster: Connection, rules: Iterable[AccessRule]) -> None:
     """Name the top-level roles of these rules that have no quota."""
     roles = {role.partition("/")[0] for rule in rules for role in rule.roles} - {DEFAULT_ROLE}
@@ -117,70 +67,6 @@ def _suggest_quotas(cluster: Connection, rules: Iterable[AccessRule]) -> None:
             f"the role {role} has no quota, so it may fill the cluster, and nothing is kept free for it; set one: "
             f"mesos-actor quota set {role} --guarantee cpus:N,mem:SIZE --limit cpus:N,mem:SIZE"
         )
-
-
-def find_losses(cluster: Connection, before: AccessTable, after: AccessTable) -> list[str]:
-    """Describe each member whom the change drops, and each job that could then start no task."""
-    kept = {rule.name: rule for rule in after.rules}
-    losses: list[str] = []
-    for rule in before.rules:
-        staying = kept[rule.name].members if rule.name in kept else ()
-        team = rule.name.removeprefix(GROUP_PREFIX)
-        losses += (f"{member} leaves the team {team}" for member in rule.members if member not in staying)
-        if not is_group(rule) and rule.name not in kept:
-            losses.append(f"{rule.name} loses the rule of that name")
-    if before.enforced and not after.enforced:
-        losses.append(OFF)
-    return losses + find_orphans(cluster, Access(before), Access(after))
-
-
-def find_orphans(cluster: Connection, before: Access, after: Access) -> list[str]:
-    """Describe each job whose owner loses the job's role or Unix user."""
-    orphans = []
-    for row in cluster.query("frameworks"):
-        if row["state"] == "removed":
-            continue
-        info = FrameworkInfo(row["name"], roles=tuple(map(Role, row["roles"])), user=row["user"] or AGENT_USER)
-        problem = after.framework_error(row["principal"], info)
-        problem = problem or _lost_task_user(cluster, row, before, after)
-        if problem and not before.framework_error(row["principal"], info):
-            cause = problem.partition(";")[0]
-            orphans.append(f"{row['name']} (job {row['number']}) keeps its tasks but can start no more: {cause}")
-    return orphans
-
-
-def _lost_task_user(cluster: Connection, job: JobRow, before: Access, after: Access) -> str | None:
-    """Why the owner may no longer use a Unix user that the job's definition names, or None."""
-    owner = job["principal"]
-    if not after.enforced or after.has(owner, "all"):
-        return None
-    was_restricted = before.enforced and not before.has(owner, "all")
-    if was_restricted and all(after.may_run_as(owner, user) for user in before.grant(owner).users):
-        return None
-
-    text = read_definition(cluster, job)
-    definition = tomllib.loads(text)
-    if text and not definition:
-        note(f"warning: the Unix users of job {job['number']} are not checked: {text.removeprefix('# ')}")
-    errors = (after.user_error(owner, user) for user in _users_in(definition) if before.may_run_as(owner, user))
-    return next(filter(None, errors), None)
-
-
-def _users_in(table: dict[str, Any]) -> Iterator[str]:
-    if table.get("user"):
-        yield table["user"]
-    for key in ("task", "service", "sidecar", "init"):
-        parts = table.get(key, [])
-        for part in parts if isinstance(parts, list) else [parts]:
-            yield from _users_in(part)
-
-
-def require_consent(losses: Sequence[str], *, is_given: bool, other_way: str = "") -> None:
-    """Print the losses. If there are any, exit unless the operator has accepted them."""
-    for loss in losses:
-        note(f"warning: {loss}")
-    if losses and not is_given:
-        fail(f"nothing was changed. If you want the above, add --force. {other_way}")
 
 
 def set_rule(

@@ -12,18 +12,17 @@ from typing import TYPE_CHECKING, Annotated, cast
 from typer import Argument, Option
 
 from ....protocol.durations import exact_text
-from ....protocol.messages.hosts import ApplyPool, Pool, RemovePool
+from ....protocol.messages.hosts import RemovePool
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import Quantity, duration
 from ...terminal.listing import listing
 from ..options import CLUSTER, AsJson, Group
-from ..output import Column, fail, note, print_object, print_rows, printable
+from ..output import Column, fail, note, print_applied, print_object, print_rows, printable
 from ..views.columns import resource_columns
 
 if TYPE_CHECKING:
     from ....protocol.rows.hosts import PoolHostRow, PoolRow
     from ....protocol.rows.queue import DemandRow
-    from ..submission.job_file import JobFile
 
 Name = Annotated[str, Argument(metavar="NAME", help="The pool's name.")]
 
@@ -71,14 +70,6 @@ def demand(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     print_rows(cast("list[DemandRow]", cluster.query("demand")), DEMAND, as_json, "no task waits for a host")
 
 
-def read_pool_file(source: JobFile) -> Pool:
-    """Return the pool in a file. Raises InvalidInput, with the line."""
-    from ....features.pools.spec import read_pool
-
-    with source.located():
-        return read_pool(source.written)
-
-
 def apply(
     file: Annotated[Path, Argument(help="The pool, as TOML or JSON; - reads standard input.")],
     cluster: Connection = CLUSTER,
@@ -89,18 +80,10 @@ def apply(
 
     Example: mesos-actor pool apply spot.toml
     """
-    from ..submission.job_file import JobFile
+    from ....features.job_client.shell.applying import apply_pool
+    from ....features.job_client.shell.job_file import JobFile
 
-    apply_pool(cluster, JobFile(file))
-
-
-def apply_pool(cluster: Connection, source: JobFile) -> None:
-    """Define or change the pool of a file, and print its size."""
-    defined = read_pool_file(source)
-    change = cluster.order(ApplyPool(new_id(), defined)).data.decode() or "applied"
-    what = f"the pool {defined.name}"
-    done = f"{what} is unchanged" if change == "unchanged" else f"{change} {what}"
-    print(f"{done}: {defined.min_hosts} to {defined.max_hosts} hosts of {defined.resources.with_units()}")
+    print_applied(apply_pool(cluster, JobFile(file)))
 
 
 def _read_pools(cluster: Connection) -> list[PoolRow]:

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
 from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
-from ....protocol.errors import InvalidInput
+from ....features.job_client.shell.policy_text import format_amounts, parse_amounts, parse_weight
 from ....protocol.ids import Role, role_error
 from ....protocol.messages.clients import SetRoleWeight
 from ....protocol.messages.quotas import Quota, UpdateQuotas
-from ....protocol.resources.bundle import Resources
-from ....protocol.resources.text import SIZED_NAMES, amount_text, milli_of
 from ....protocol.validation.quotas import amounts_text
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
@@ -26,11 +24,6 @@ if TYPE_CHECKING:
 
 
 RoleName = Annotated[str, Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]
-
-
-def format_amounts(numbers: Mapping[str, float]) -> str:
-    """Return amounts as `quota set` reads them."""
-    return ";".join(f"{name}:{amount_text(name, round(value * 1_000))}" for name, value in numbers.items()) or "-"
 
 
 QUOTAS: Sequence[Column[QuotaRow]] = [
@@ -108,31 +101,6 @@ def remove(role: RoleName, cluster: Connection = CLUSTER) -> None:
 def to_milli(numbers: dict[str, float]) -> dict[str, int]:
     """Return the amounts of a row in thousandths."""
     return {name: round(amount * 1_000) for name, amount in numbers.items()}
-
-
-def parse_amounts(option: str, text: str) -> dict[str, int]:
-    """Thousandths by name, from `cpus:8,mem:16GiB` or `none`. Unlike resources, an amount may be 0."""
-    amounts: dict[str, int] = {}
-    for part in () if text == "none" else text.replace(",", ";").split(";"):
-        name, colon, value = map(str.strip, part.partition(":"))
-        if not colon or name in amounts:
-            raise BadParameter(f"{option}: {part!r}: write NAME:AMOUNT once for each resource, as in cpus:8,mem:1GiB")
-        try:
-            amounts[name] = milli_of(f"{option}: {name}", value, sized=name in SIZED_NAMES)
-        except InvalidInput as error:
-            raise BadParameter(str(error)) from None
-    return amounts
-
-
-def parse_weight(text: str) -> int:
-    """Return a role's weight in thousandths. Raises BadParameter."""
-    try:
-        weight_milli = Resources.parse(f"weight:{text}").scalar("weight")
-    except InvalidInput:
-        weight_milli = 0
-    if weight_milli <= 0:
-        raise BadParameter(f"{text} is no weight; give a number above 0 with at most three decimals")
-    return weight_milli
 
 
 def weight(

@@ -61,8 +61,8 @@ def remove(
 
 def _users_of(cluster: Connection, name: str, role: str) -> list[str]:
     """The jobs whose tasks get this secret: those of its role, and of roles below that have none of its name."""
+    from ....features.job_client.shell import jobs
     from ....features.jobs.specs.definition import secrets_of
-    from ..submission import jobs
 
     holders = [row["role"] for row in cluster.query("secrets") if row["name"] == name]
     users = []

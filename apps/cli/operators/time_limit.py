@@ -7,7 +7,8 @@ from typing import Annotated
 from msgspec.structs import replace
 from typer import BadParameter, Option
 
-from ....protocol.durations import duration_ms, exact_text
+from ....features.job_client.shell.policy_text import parse_limit_ms
+from ....protocol.durations import exact_text
 from ....protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit, UpdateTimeLimit
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import Quantity
@@ -26,11 +27,6 @@ OfPartition = Annotated[
 
 def _format_limit(limit_ms: int) -> str:
     return Quantity(exact_text(limit_ms), limit_ms) if limit_ms else Quantity("none", float("inf"))
-
-
-def parse_limit_ms(option: str, text: str) -> int:
-    """Read a duration or `none`. A bare number is refused: to Slurm it means minutes, and elsewhere here seconds."""
-    return 0 if text == "none" else duration_ms(text, option, bare_ms=None)
 
 
 TIME_LIMITS = (

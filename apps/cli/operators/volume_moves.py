@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 
 from ....actors.constraints import Operator, Site, parse_constraint
+from ....features.job_client.shell import jobs
 from ....features.jobs.specs.services import ServiceSpec
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.operations import MoveVolume
@@ -16,7 +17,6 @@ from ....runtime.connection import Connection, new_id
 from ....runtime.progress import Activity, activity
 from ..events import poll
 from ..output import Row, fail, note, printable
-from ..submission import jobs
 
 
 def move_volume(cluster: Connection, volume: Row, target: HostRow) -> None:

@@ -14,6 +14,9 @@ from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
 from ....features.history.shell.export import Columns, exporting
+from ....features.job_client.shell.applying import read_pool_file
+from ....features.job_client.shell.job_file import JobFile
+from ....features.job_client.shell.policy_text import parse_amounts, parse_limit_ms, parse_weight
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role, role_error
@@ -37,11 +40,8 @@ from ..events import Since, Until, period_us
 from ..history import read_history
 from ..options import SLOWEST_CLUSTER, AsJson, number_option
 from ..output import fail, print_object
-from ..submission.job_file import JobFile
 from ..views.what_if_view import headline, report_lines
-from .pool import read_pool_file
-from .quota import parse_amounts, parse_weight, quota_of_row
-from .time_limit import parse_limit_ms
+from .quota import quota_of_row
 
 Repeated = list[str] | None
 EXPORTED_COLUMNS: Columns = {

@@ -1,1 +1,1 @@
-"""The client side of `run` and `submit`: specs, submission, input and output. Start at `task_options`."""
+"""The commands `run`, `submit` and `apply`: their options, input and output. Start at `task_options`."""

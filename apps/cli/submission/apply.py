@@ -1,51 +1,21 @@
-"""`mesos-actor apply`, which hands a file to the code of its kind: that of `service apply`, `submit` and so on."""
+"""`mesos-actor apply`, for a file of any kind."""
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
-from typing import Annotated, NamedTuple
+from typing import Annotated
 
-from typer import Argument, Context, Option
+from typer import Argument, Option
 
-from ....protocol.errors import InvalidInput
+from ....features.job_client.shell.applying import apply_file, read_source
 from ....runtime.connection import Connection
-from ..options import SLOWEST_CLUSTER, FileRole, is_typed
-from . import advice
-from .file_kinds import FileKind, kind_of_file
-from .job_file import JobFile
-from .local_files import read_file
-
-
-class Misfit(NamedTuple):
-    """An option that means nothing for one kind of file."""
-
-    kind: FileKind
-    parameter: str
-    next_step: str
-
-
-MISFITS = (
-    Misfit(FileKind.BATCH, "wait", "leave it out, and then use: mesos-actor wait JOB"),
-    Misfit(FileKind.CRON_JOB, "wait", "leave it out, and see its runs with: mesos-actor cron history NAME"),
-    Misfit(FileKind.CRON_JOB, "dry_run", "leave it out: a file with a mistake changes nothing"),
-    Misfit(FileKind.POOL, "wait", "leave it out, and see its hosts with: mesos-actor pool show NAME"),
-    Misfit(FileKind.POOL, "dry_run", "to try the pool on past jobs, use: mesos-actor what-if --history --pool FILE"),
-    Misfit(FileKind.POOL, "role", "leave it out: a pool belongs to no role"),
-    Misfit(FileKind.TEAMS, "wait", "leave it out: the teams change at once"),
-    Misfit(FileKind.TEAMS, "role", "leave it out: the file names its roles"),
-    *(Misfit(kind, "force", "leave it out: it is only for teams") for kind in FileKind if kind is not FileKind.TEAMS),
-)
-
-
-def _refuse_misfits(line: Context, source: JobFile, kind: FileKind) -> None:
-    for misfit in MISFITS:
-        if misfit.kind is kind and is_typed(line, misfit.parameter):
-            option = "--" + misfit.parameter.replace("_", "-")
-            raise InvalidInput(f"{option} is not for a {kind.value}, which {source.name} describes; {misfit.next_step}")
+from ..exit_status import Exit
+from ..options import SLOWEST_CLUSTER, AsJson, FileRole
+from ..output import print_applied
 
 
 def apply(
-    line: Context,
     file: Annotated[
         Path, Argument(help="A service, a batch, a cron job, a pool or teams, as TOML or JSON; - reads standard input.")
     ],
@@ -60,6 +30,7 @@ def apply(
         bool, Option("--force", help="For teams: go on although members are dropped, or jobs or quotas do not fit.")
     ] = False,
     role: FileRole = "*",
+    as_json: AsJson = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start or change what a file describes; in a pipe, print only the job's number.
@@ -80,32 +51,15 @@ def apply(
         shell = "exec python3 -m http.server $PORT0"
         ports = 1
     """
-    raw = read_file(file)
-    advice.refuse_directives("standard input" if str(file) == "-" else str(file), raw)
-    source = JobFile(file, raw)
-    with source.located():
-        kind = kind_of_file(source.written)
-    _refuse_misfits(line, source, kind)
+    done = []
+    try:
+        for applied in apply_file(cluster, read_source(file), role, wait=wait, dry_run=dry_run, force=force):
+            done.append(applied)
+            if not as_json:
+                print_applied(applied)
+    finally:
+        if as_json and done:  # a script must learn of the jobs that exist, also if a later step has failed
+            print(json.dumps(done, indent=2, sort_keys=True))
 
-    # A short command's time is that of its imports, so only the code for this kind is loaded.
-    match kind:
-        case FileKind.SERVICE:
-            from ..services import apply_services
-
-            apply_services(cluster, source, role, wait=wait, dry_run=dry_run)
-        case FileKind.BATCH:
-            from .submit import apply_batch
-
-            apply_batch(cluster, source, role, dry_run=dry_run)
-        case FileKind.CRON_JOB:
-            from ..cron import apply_cron_job
-
-            apply_cron_job(cluster, source, role)
-        case FileKind.POOL:
-            from ..operators.pool import apply_pool
-
-            apply_pool(cluster, source)
-        case FileKind.TEAMS:
-            from ..operators.team import apply_teams
-
-            apply_teams(cluster, source, dry_run=dry_run, force=force)
+    if not all(applied.get("can_start", True) for applied in done):
+        raise SystemExit(Exit.FAILED)

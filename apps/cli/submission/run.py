@@ -22,6 +22,9 @@ from ....features.commands.instances import INTERRUPT, FailedInstance, InstanceS
 from ....features.commands.reads import STREAMS
 from ....features.commands.results import CommandLocation, CommandState
 from ....features.commands.runs import Attempt, Chunk
+from ....features.job_client.shell import advice, own_variables
+from ....features.job_client.shell.copying import dropped_text, truncated_text
+from ....features.job_client.shell.local_files import checked_batch, with_local_files
 from ....features.jobs.batch.attempts import InstanceRecord
 from ....features.jobs.batch.output_names import DISCARD, file_name
 from ....features.jobs.batch.records import Instance
@@ -41,21 +44,20 @@ from ....runtime.session import run
 from ...terminal.cells import duration
 from ..exit_status import Exit, exit_of_task, signal_name
 from ..options import SLOWEST_CLUSTER, FailoverTimeout
-from ..output import dropped_text, note, truncated_text
-from . import advice, own_variables
-from .local_files import checked_batch, with_local_files
+from ..output import note
 from .task_options import (
     TaskOptions,
+    passed_names,
     with_task_options,
     without_spec_location,
 )
 from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput
 
 if TYPE_CHECKING:
+    from ....features.job_client.shell.output_files import AttemptOutput
     from ....protocol.messages.questions import QueryResult
     from ....protocol.rows.queue import QueueRow
     from ....protocol.rows.tasks import LocatedTask
-    from .output_files import AttemptOutput
     from .task_terminal import TaskTerminal
 
 SAME_SIGTERM_S = 1.0
@@ -266,7 +268,7 @@ class Foreground(InstanceScheduler):
             self.output_lost = True
             _tell(f"{location.task_id} has finished, but its sandbox is not known; see: mesos-actor logs")
         elif self.task_spec.output_files:
-            from .output_files import declared_parts
+            from ....features.job_client.shell.output_files import declared_parts
 
             status = attempt.status
             task: LocatedTask = {
@@ -303,9 +305,9 @@ class Foreground(InstanceScheduler):
         if chunk.skipped_bytes:
             if not self.task_spec.output:
                 self.output_lost = True
-            note(dropped_text(task_id, stream, chunk.skipped_bytes))
+            _tell(dropped_text(task_id, stream, chunk.skipped_bytes))
         if chunk.was_truncated:
-            note(truncated_text(task_id, stream))
+            _tell(truncated_text(task_id, stream))
 
     def _show(self, index: int, task_id: TaskId, stream: str, data: bytes) -> None:
         shown = self._shown_tasks.setdefault(index, [])
@@ -541,7 +543,7 @@ def _check_answered(batch: Foreground) -> None:
 def _fetch_declared_files(batch: Foreground, cluster: Connection) -> None:
     if not batch.declared or batch.left:
         return
-    from .output_files import fetch_declared
+    from ....features.job_client.shell.output_files import fetch_declared
 
     if batch.interrupted:  # the hint on how to run the rest leaves these instances out
         _tell("fetching the files of the finished instances; Ctrl-C leaves at once")
@@ -603,10 +605,10 @@ def run_command(
     advice.refuse_slurm_scripts(spec.task)
     advice.warn_of_missing_mpi(spec.task)
     advice.check_can_notify(cluster, spec.notify)
-    own_variables.read(own_variables.names_given(given))
+    own_variables.read(passed_names(given))
 
     if any(workdirs_in(batch)):
-        from .workdirs import with_sent_workdirs
+        from ....features.job_client.shell.workdirs import with_sent_workdirs
 
         batch = with_sent_workdirs(cluster, spec.role, batch)
     has_own_mem = "mem" in batch["task"][0]
@@ -615,10 +617,10 @@ def run_command(
 
     # One task cannot differ from another, so it starts from the host's cache without a question to the registry.
     if any(group.has_image() and (group.instances > 1 or group.retries) for group in spec.task):
-        from .image_pins import ImagePins
+        from ....features.job_client.shell.image_pins import ImagePins
 
         batch = ImagePins(cluster, spec.role).pin_groups(batch, spec.task)
 
-    batch, labels = own_variables.store(cluster, batch, own_variables.names_given(given))
+    batch, labels = own_variables.store(cluster, batch, passed_names(given))
     spec = batch_spec(batch)
     raise SystemExit(run_in_foreground(spec, cluster, failover_timeout_s, is_typed, labels, default_mem_mib))

@@ -152,6 +152,16 @@ def changed_fields(line: Context, given: TaskOptions) -> dict[str, Any]:
     return {CHANGEABLE[name]: group[CHANGEABLE[name]] for name in typed}
 
 
+def passed_names(given: TaskOptions) -> list[str]:
+    """Return the names of the user's variables that the options pass on."""
+    names = [text for text in given.keywords["env"] or () if "=" not in text]
+    if given.keywords["env_all"]:
+        from ....features.job_client.shell.own_variables import ALL
+
+        names.append(ALL)
+    return names
+
+
 def _typed(line: Context, given: TaskOptions) -> list[str]:
     """The options that were given, except --notify and those that pass on variables: they suit any batch."""
     passing = {"env_all", "notify"}
@@ -542,7 +552,7 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     InvalidInput if there is nothing to run."""
     command, items = split_items(words)
     if items is None:
-        from .local_files import read_file
+        from ....features.job_client.shell.local_files import read_file
 
         raw = read_file(Path(FROM_INPUT))
         items = item_lines(raw) if command else command_lines(raw)

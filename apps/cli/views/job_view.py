@@ -151,8 +151,8 @@ async def describe(client: Client, target: JobTarget) -> Description:
     import asyncio
 
     from ....features.dns.shell.endpoints import read_endpoints
+    from ....features.job_client.shell.kept_files import describe_files
     from ....protocol.messages.jobs import OUTPUT_LABEL
-    from ..kept_files import describe_files
     from .top_view import read_usage
 
     (job,) = await with_history(client, [target.job])
@@ -185,7 +185,7 @@ async def describe(client: Client, target: JobTarget) -> Description:
 
     may_have_lost_files = job["state"] == "removed" or not all(task["agent_address"] for task in tasks)
     if not target.part and OUTPUT_LABEL in job["labels"] and may_have_lost_files:
-        from ..submission.output_files import lost_instances
+        from ....features.job_client.shell.output_files import lost_instances
 
         with contextlib.suppress(InvalidInput):  # not everybody who sees a job may read its files
             description["lost_results"] = len(await lost_instances(client, job))
@@ -197,8 +197,8 @@ def _with_defaults(cluster: Connection, job: JobRow, data: dict[str, Any]) -> di
     if has_ended(job) or CRON_LABEL not in job["labels"]:
         return data
 
+    from ....features.job_client.shell.advice import apply_time_limits
     from ....features.jobs.specs.jobs import batch_spec
-    from ..submission.advice import apply_time_limits
 
     try:
         return apply_time_limits(cluster, batch_spec(data), data)
@@ -208,9 +208,9 @@ def _with_defaults(cluster: Connection, job: JobRow, data: dict[str, Any]) -> di
 
 def read_definition(cluster: Connection, job: JobRow) -> str:
     """Return the job's definition as TOML, a comment that says why there is none, or "" if it never had one."""
+    from ....features.job_client.shell import jobs
     from ....features.jobs.batch.scheduler import with_changes
     from ....features.jobs.specs.definition import definition_text
-    from ..submission import jobs
 
     if (kind := job.get("job", {}).get("kind")) not in ("batch", "service", "cron"):
         return ""

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from ....isolation.pipeline.paths import TEMPORARY
 from ....protocol.errors import InvalidInput
+from ....protocol.resources.text import size_text
 from ....protocol.validation.workdirs import MAX_WORKDIR_BYTES, WorkdirName
 from ....runtime.progress import activity
 
@@ -100,9 +101,9 @@ class Folder:
         if not self.sizes_bytes:
             raise InvalidInput(f"{self._where}: has no files that git does not ignore; see: git status --ignored")
         if len(self.sizes_bytes) > MAX_FILES or sum(self.sizes_bytes.values()) > MAX_WORKDIR_BYTES:
-            texts = {name: _size_text(size_bytes) for name, size_bytes in self.sizes_bytes.items()}
+            texts = {name: size_text(size_bytes) for name, size_bytes in self.sizes_bytes.items()}
             raise InvalidInput(
-                f"{self._where}: has {self._total_text()}, and at most {_size_text(MAX_WORKDIR_BYTES)} in "
+                f"{self._where}: has {self._total_text()}, and at most {size_text(MAX_WORKDIR_BYTES)} in "
                 f"{MAX_FILES:,} files can be sent. The largest are {_name_largest(self.sizes_bytes, texts)}; {_ADVICE}"
             )
 
@@ -115,7 +116,7 @@ class Folder:
 
     def _total_text(self) -> str:
         noun = "file" if len(self.sizes_bytes) == 1 else "files"
-        return f"{_size_text(sum(self.sizes_bytes.values()))} in {len(self.sizes_bytes):,} {noun}"
+        return f"{size_text(sum(self.sizes_bytes.values()))} in {len(self.sizes_bytes):,} {noun}"
 
     def describe(self) -> str:
         """Return a line with the size, and the largest things that are left out."""
@@ -126,7 +127,7 @@ class Folder:
         outermost.sort(key=lambda name: name.count("/"))
         for name in outermost[:MAX_MEASURED_PATHS]:
             sizes_bytes[name], is_exact = _measure(self._top / name)
-            texts[name] = ("" if is_exact else "over ") + _size_text(sizes_bytes[name])
+            texts[name] = ("" if is_exact else "over ") + size_text(sizes_bytes[name])
 
         line = f"{self._where}: {self._total_text()}"
         if outermost:
@@ -189,10 +190,3 @@ def _measure(path: Path) -> tuple[int, bool]:
 def _name_largest(sizes_bytes: Mapping[str, int], texts: Mapping[str, str]) -> str:
     largest = sorted(sizes_bytes, key=sizes_bytes.__getitem__, reverse=True)[:MAX_NAMED]
     return ", ".join(f"{name!r} ({texts[name]})" for name in largest)
-
-
-def _size_text(size_bytes: int) -> str:
-    for unit, unit_bytes in (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
-        if size_bytes >= unit_bytes:
-            return f"{size_bytes / unit_bytes:.1f} {unit}"
-    return f"{size_bytes} B"

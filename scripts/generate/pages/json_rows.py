@@ -14,6 +14,8 @@ from scripts.generate.pages.source import NOTE, fields_of, table, tree
 PRINTED: dict[str, Any] = {
     "status": cluster.StatusRow,
     "jobs": list[jobs.ListedJob],
+    "submit FILE": jobs.Applied,
+    "apply FILE": list[jobs.Applied],
     "show JOB": explanations.Description,
     "tasks": list[tasks.TaskRow],
     "hosts": list[hosts.HostRow],

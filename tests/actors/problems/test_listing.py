@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.problems.problem import command
-from mesos_actor.apps.cli.services import why_blocked
 from mesos_actor.apps.cli.views.status_view import problem_lines
+from mesos_actor.features.job_client.shell.rollouts import why_blocked
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess

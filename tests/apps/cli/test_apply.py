@@ -9,10 +9,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli import app, cron, services
-from mesos_actor.apps.cli.operators import pool, team
-from mesos_actor.apps.cli.submission import jobs, submit
-from mesos_actor.apps.cli.submission.file_kinds import FileKind, kind_of_file
+from mesos_actor.apps.cli import app
+from mesos_actor.features.job_client.shell import applying, batches, cron_jobs, jobs, services, teams
+from mesos_actor.features.job_client.shell.file_kinds import FileKind, kind_of_file
 
 BATCH = 'name = "b"\n[[task]]\nname = "t"\nshell = "true"\n'
 FILES = {
@@ -37,13 +36,17 @@ def applied(monkeypatch: pytest.MonkeyPatch) -> list[tuple[FileKind, list[Any]]]
     calls: list[tuple[FileKind, list[Any]]] = []
 
     def recorder(kind: FileKind) -> Any:
-        return lambda _cluster, _source, *values, **flags: calls.append((kind, [*values, *flags.values()]))
+        def record(_cluster: object, _source: object, *values: object, **flags: object) -> object:
+            calls.append((kind, [*values, *flags.values()]))
+            return [] if kind in (FileKind.SERVICE, FileKind.TEAMS) else {"lines": []}
+
+        return record
 
     monkeypatch.setattr(services, "apply_services", recorder(FileKind.SERVICE))
-    monkeypatch.setattr(submit, "apply_batch", recorder(FileKind.BATCH))
-    monkeypatch.setattr(cron, "apply_cron_job", recorder(FileKind.CRON_JOB))
-    monkeypatch.setattr(pool, "apply_pool", recorder(FileKind.POOL))
-    monkeypatch.setattr(team, "apply_teams", recorder(FileKind.TEAMS))
+    monkeypatch.setattr(batches, "apply_batch", recorder(FileKind.BATCH))
+    monkeypatch.setattr(cron_jobs, "apply_cron_job", recorder(FileKind.CRON_JOB))
+    monkeypatch.setattr(applying, "apply_pool", recorder(FileKind.POOL))
+    monkeypatch.setattr(teams, "apply_teams", recorder(FileKind.TEAMS))
     return calls
 
 
@@ -124,10 +127,10 @@ def test_a_batch_starts_anew_and_names_the_one_that_still_runs(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], running_kind: str, is_told: bool
 ) -> None:
     running = {"name": "b", "framework_id": "c-0007", "labels": {"mesos-actor/kind": running_kind}}
-    started: list[str] = []
     monkeypatch.setattr(jobs, "named", lambda *_: [running | {"job": {"kind": running_kind}}])
-    monkeypatch.setattr(submit, "_start_batch", lambda _cluster, draft, **_: started.append(draft.data["name"]))
+    monkeypatch.setattr(batches, "start_batch", lambda _cluster, draft, **_: {"lines": [draft.data["name"]]})
 
     assert _apply(monkeypatch, BATCH) == 0
-    assert started == ["b"]
-    assert ("mesos-actor cancel 7" in capsys.readouterr().err) == is_told
+    said = capsys.readouterr()
+    assert said.out == "b\n"
+    assert ("mesos-actor cancel 7" in said.err) == is_told

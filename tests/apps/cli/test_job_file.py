@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app
-from mesos_actor.apps.cli.submission import local_files as spec_files
-from mesos_actor.apps.cli.submission.job_file import JobFile
+from mesos_actor.features.job_client.shell import local_files as spec_files
+from mesos_actor.features.job_client.shell.job_file import JobFile
 from mesos_actor.features.jobs.specs.conversion import noun
 from mesos_actor.protocol.errors import InvalidInput
 from scripts.generate.pages.job_files import Key

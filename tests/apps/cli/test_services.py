@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -16,11 +15,14 @@ import pytest
 from mesos_actor.apps.cli import app, services
 from mesos_actor.apps.cli.operators import access
 from mesos_actor.apps.cli.output import print_rows
-from mesos_actor.apps.cli.services import SERVICES, why_blocked
-from mesos_actor.apps.cli.submission import advice, jobs
+from mesos_actor.apps.cli.services import SERVICES
+from mesos_actor.features.job_client.shell import advice, jobs
+from mesos_actor.features.job_client.shell import services as service_files
+from mesos_actor.features.job_client.shell.access_warnings import SHARED_USER
+from mesos_actor.features.job_client.shell.rollouts import why_blocked
 from mesos_actor.features.jobs.shell import orders
 from mesos_actor.features.jobs.specs.services import service_spec
-from mesos_actor.protocol.errors import Unanswered, Unavailable
+from mesos_actor.protocol.errors import MesosActorError, Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.runtime.connection import Connection
@@ -188,13 +190,13 @@ def test_a_restarting_scheduler_is_waited_for(monkeypatch: pytest.MonkeyPatch) -
 
 @pytest.mark.parametrize("instances", [0, 1])
 def test_restart_of_a_service_without_copies_says_how_to_start_them(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], instances: int
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, instances: int
 ) -> None:
-    monkeypatch.setattr(services, "_the_service", lambda *_: row())
-    monkeypatch.setattr(services, "_instruct", lambda *_: row(version=1, instances=instances))
+    monkeypatch.setattr(services, "the_service", lambda *_: row())
+    monkeypatch.setattr(services, "instruct_service", lambda *_: row(version=1, instances=instances))
     services.restart("web")
 
-    assert ("service scale web N" in capsys.readouterr().err) == (instances == 0)
+    assert ("service scale web N" in caplog.text) == (instances == 0)
 
 
 @pytest.mark.parametrize(("roles", "suggested"), [("web/a pool/b", ["web"]), ("pool *", [])])
@@ -211,14 +213,14 @@ def test_access_set_suggests_a_quota_for_a_role_without_one(
 
 @pytest.mark.parametrize(("segment", "named"), [(None, "ann, bob"), ("open", "ann"), ("2", "ann")])
 def test_access_warns_of_principals_without_a_segment(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], segment: str | None, named: str
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, segment: str | None, named: str
 ) -> None:
     table = {"enforced": True, "only_of": "", "rules": [{"name": "ann", "roles": ["ads"], "network": "bridge"}]}
     monkeypatch.setattr(Connection, "query", lambda *given: [table] if "access" in given else [])
 
     access.set_rule("bob", roles="lab", network="bridge", segment=segment, dry_run=True)
 
-    assert f"warning: {named}: all teams reach" in capsys.readouterr().err
+    assert f"warning: {named}: all teams reach" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -226,31 +228,30 @@ def test_access_warns_of_principals_without_a_segment(
     [("lab", "lab", ""), ("ads/b lab", "ads", ""), ("lab", "lab ads", "ann, bob"), ("lab", ":agent", "bob")],
 )
 def test_access_warns_of_teams_without_a_unix_user_of_their_own(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], roles: str, users: str, named: str
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, roles: str, users: str, named: str
 ) -> None:
     table = {"enforced": True, "only_of": "", "rules": [{"name": "ann", "roles": ["ads"], "users": ["ads"]}]}
     monkeypatch.setattr(Connection, "query", lambda *given: [table] if "access" in given else [])
 
     access.set_rule("bob", roles=roles, users=users, dry_run=True)
 
-    lines = [line for line in capsys.readouterr().err.splitlines() if access.SHARED_USER in line]
-    assert lines == [f"warning: {named}: {access.SHARED_USER}"] * bool(named)
+    lines = [line for line in caplog.messages if SHARED_USER in line]
+    assert lines == [f"warning: {named}: {SHARED_USER}"] * bool(named)
 
 
-def test_apply_says_why_no_copy_will_start(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_apply_says_why_no_copy_will_start(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
     spec = service_spec({"name": "web", "shell": "run"})
     cluster: Any = None
     job = row(number=7, labels={})
-    monkeypatch.setattr(services, "_running", lambda *_: [job])
+    monkeypatch.setattr(service_files, "_running", lambda *_: [job])
     monkeypatch.setattr(
         jobs, "instruct", lambda *_: updating(behind=0) | {"instances": 0, "spec": {}, "removing": False}
     )
     monkeypatch.setattr(jobs, "take_over", lambda *_: None)
 
-    services._apply(cluster, spec, {})
-    assert "web is scaled to 0" in capsys.readouterr().err
+    service_files._apply(cluster, spec, {})
+    assert "web is scaled to 0" in caplog.text
 
     job["state"] = "disconnected"
-    monkeypatch.setattr(services, "fail", sys.exit)
-    with pytest.raises(SystemExit, match="restored backup, run `mesos-actor cancel 7`"):
-        services._apply(cluster, spec, {})
+    with pytest.raises(MesosActorError, match="restored backup, run `mesos-actor cancel 7`"):
+        service_files._apply(cluster, spec, {})

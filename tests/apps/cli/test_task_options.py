@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app
-from mesos_actor.apps.cli.submission import advice, jobs
 from mesos_actor.apps.cli.submission.task_options import (
     batch_from_options,
     command_lines,
@@ -19,6 +18,7 @@ from mesos_actor.apps.cli.submission.task_options import (
     item_lines,
     split_items,
 )
+from mesos_actor.features.job_client.shell import advice, jobs
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput

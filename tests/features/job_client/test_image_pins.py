@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli.submission import image_pins
+from mesos_actor.features.job_client.shell import image_pins
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Role
@@ -80,21 +80,21 @@ def test_a_tag_is_refused_if_the_registry_denies_it_and_no_host_finds_it(bench: 
         bench.pin(WEB)
 
 
-def test_a_moved_tag_is_told_and_an_outage_changes_nothing(bench: Bench, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_moved_tag_is_told_and_an_outage_changes_nothing(bench: Bench, caplog: pytest.LogCaptureFixture) -> None:
     bench.digests = [OLD, "", "", "", NEW]
     first = bench.pin(WEB)
 
     assert bench.pin(WEB, first) == first
-    assert "stays at sha256:aaaa" in capsys.readouterr().err
+    assert "stays at sha256:aaaa" in caplog.text
     assert bench.pin(WEB, first)["container"] == {"image": f"app:1@{NEW}"}
-    assert "has moved" in capsys.readouterr().err
+    assert "has moved" in caplog.text
 
 
 @pytest.mark.parametrize(
     "change", [{"role": "other"}, {"constraints": ["rack==none"]}, {"container": {"image": "app", "type": "docker"}}]
 )
 def test_no_host_is_asked_where_the_task_could_not_run(
-    bench: Bench, change: dict[str, Any], capsys: pytest.CaptureFixture[str]
+    bench: Bench, change: dict[str, Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     table = (AccessRule("ann", roles=(Role("ads"),)),)
     bench.sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, table, enforced=True))
@@ -102,7 +102,7 @@ def test_no_host_is_asked_where_the_task_could_not_run(
     bench.digests = [OLD]
 
     assert bench.pin(WEB | change) == WEB | change
-    assert "may differ between hosts" in capsys.readouterr().err
+    assert "may differ between hosts" in caplog.text
     assert bench.pin(WEB) != WEB
 
 
@@ -131,7 +131,7 @@ def test_a_tag_is_pinned_although_a_message_is_lost(bench: Bench, monkeypatch: p
 
 @pytest.mark.parametrize(("path", "is_named"), [("/var/lib/database", True), ("/var/lib/db", False), ("/var", False)])
 def test_a_path_of_data_without_a_volume_is_named(
-    bench: Any, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], path: str, is_named: bool
+    bench: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, path: str, is_named: bool
 ) -> None:
     def answer(port: Any, message: FindDigest) -> None:
         port._ends.send(ImageLookedUp(message.launch.container_id, OLD, data_paths=("/var/lib/db",)))
@@ -143,4 +143,4 @@ def test_a_path_of_data_without_a_volume_is_named(
 
     assert pins.pin(data, service_spec(data))["container"] == {"image": f"app:1@{OLD}"}
     pins.warn_of_missing_volumes(service_spec(data))
-    assert ("/var/lib/db;" in capsys.readouterr().err) is is_named
+    assert ("/var/lib/db;" in caplog.text) is is_named

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app
-from mesos_actor.apps.cli.submission.local_files import checked_batch, with_local_files
+from mesos_actor.features.job_client.shell.local_files import checked_batch, with_local_files
 from mesos_actor.protocol.errors import InvalidInput
 
 Capture = pytest.CaptureFixture[str]

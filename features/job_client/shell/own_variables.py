@@ -15,8 +15,7 @@ from ....protocol.ids import Role
 from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, SecretValue
 from ....runtime.client import new_id
 from ....runtime.connection import Connection
-from ..output import note
-from .task_options import TaskOptions
+from ....runtime.progress import tell
 
 ALL = ""
 """Stands for `--env-all` among the names."""
@@ -30,12 +29,6 @@ _OF_THE_TASK = re.compile(
     re.VERBOSE,
 ).fullmatch
 _NOT_UTF8 = re.compile("[\ud800-\udfff]").search
-
-
-def names_given(given: TaskOptions) -> list[str]:
-    """Return the names that the options pass on."""
-    names = [text for text in given.keywords["env"] or () if "=" not in text]
-    return [*names, ALL] if given.keywords["env_all"] else names
 
 
 def check_repeated(cluster: Connection, framework_id: str, names: Sequence[str]) -> None:
@@ -52,7 +45,7 @@ def read(names: Sequence[str]) -> bytes:
     chosen = {}
     for name, value in os.environ.items() if ALL in names else ():
         if _NOT_UTF8(name + value):
-            note(f"--env-all leaves out {name!a}, which is not UTF-8 text")
+            tell(f"--env-all leaves out {name!a}, which is not UTF-8 text")
         elif name and "=" not in name and not _OF_THE_TASK(name):
             chosen[name] = value
     for name in filter(None, names):

@@ -10,14 +10,14 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from ....features.jobs.shell.time_limits import with_default_time_limits
-from ....features.jobs.specs.jobs import BatchSpec, TaskSpec
-from ....features.jobs.specs.sidecars import GroupShape
 from ....protocol.environment import MPI, find_pmi_obstacle
 from ....protocol.errors import InvalidInput
 from ....runtime.client import Client
 from ....runtime.connection import Connection
-from ..output import note, printable
+from ....runtime.progress import tell
+from ...jobs.shell.time_limits import with_default_time_limits
+from ...jobs.specs.jobs import BatchSpec, TaskSpec
+from ...jobs.specs.sidecars import GroupShape
 
 MAX_ASKED = 20
 """Groups of a batch that are compared with the hosts."""
@@ -68,7 +68,7 @@ def with_memory_share(cluster: Connection, spec: BatchSpec, data: dict[str, Any]
 def check_can_notify(cluster: Connection, notify: str) -> None:
     """Raise InvalidInput if a job has addresses in `notify`, and the cluster could not tell them."""
     if notify:
-        from ....features.jobs.shell.notify import require_mail_program
+        from ...jobs.shell.notify import require_mail_program
 
         require_mail_program(cluster)
 
@@ -98,8 +98,8 @@ def warn_of_missing_mpi(shapes: Iterable[GroupShape]) -> None:
 
         cause = find_pmi_obstacle(shape.to_command(), shape.task_limits(shape.name))
         if cause:
-            note(
-                f"mesos-actor: the gang {shape.name} forms no MPI world, because {cause}; each rank of an MPI program "
+            tell(
+                f"the gang {shape.name} forms no MPI world, because {cause}; each rank of an MPI program "
                 f"would run alone (docs/work/mpi.md). If it needs no MPI, set {MPI}=none in its env"
             )
             return
@@ -130,24 +130,25 @@ def refuse_slurm_scripts(shapes: Iterable[GroupShape]) -> None:
 
 
 def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape], by_options: bool = False) -> None:
-    """Print what is known against a job that is about to be submitted. Raises Unavailable."""
+    """Tell the user what is known against a job that is about to be submitted. Raises Unavailable."""
     shapes = list(shapes)
     warn_of_missing_mpi(shapes)
     if text := obstacle(cluster, role, shapes):
-        note(f"mesos-actor: {name} cannot start yet: {text}")
+        tell(f"{name} cannot start yet: {text}")
     if text := next(filter(None, (unsent_file(shape, by_options) for shape in shapes)), ""):
-        note(f"mesos-actor: {text}")
+        tell(f"{text}")
 
 
 def _has_pools(cluster: Connection) -> bool:
     return bool(cluster.query("pools/list"))
 
 
-def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> bool:
-    """Print each group's first commands, and whether the hosts could run it if they were idle. Returns whether they
-    could run all. Raises Unavailable."""
+def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> tuple[list[str], bool]:
+    """Return lines with each group's first commands, and whether the hosts could run all groups if they were idle.
+    Raises Unavailable."""
     warn_of_missing_mpi(spec.task)
 
+    lines = []
     fits = True
     no_hosts = (
         "" if cluster.query("agents") or _has_pools(cluster) else "the cluster has no hosts; see: mesos-actor status"
@@ -158,12 +159,12 @@ def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> bool:
         fits &= not text
         verdict = f"cannot start: {text}" if text else "the hosts can run the tasks"
         noun = "instance" if len(indexes) == 1 else "instances"
-        print(printable(f"{group.name}: {len(indexes)} {noun}; {verdict}"))
+        lines.append(f"{group.name}: {len(indexes)} {noun}; {verdict}")
         for index in indexes[:MAX_SHOWN]:
             line = group.shell or shlex.join(group.with_item(group.to_command(), index).argv)
-            print(printable(f"  {index}{group.which(index)}: {line}"))
+            lines.append(f"  {index}{group.which(index)}: {line}")
         if len(indexes) > MAX_SHOWN:
-            print(f"  and {len(indexes) - MAX_SHOWN} more, up to {indexes[-1]}")
+            lines.append(f"  and {len(indexes) - MAX_SHOWN} more, up to {indexes[-1]}")
         if text := unsent_file(group, by_options):
-            note(f"mesos-actor: {text}")
-    return fits
+            tell(f"{text}")
+    return lines, fits

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli.file_transfer import copy_out
+from mesos_actor.features.job_client.shell.copying import copy_out
 from mesos_actor.isolation import sandbox as sandbox_listing
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox

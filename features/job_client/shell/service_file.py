@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ....features.jobs.hosting.submission import check_record_size
-from ....features.jobs.specs.fields import nearest
-from ....features.jobs.specs.services import ServiceSpec, service_spec
 from ....protocol.errors import InvalidInput
+from ...jobs.hosting.submission import check_record_size
+from ...jobs.specs.fields import nearest
+from ...jobs.specs.services import ServiceSpec, service_spec
 from .job_file import JobFile
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli.submission.local_files import with_local_files
+from mesos_actor.features.job_client.shell.local_files import with_local_files
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.isolation.pipeline.fetch import fetch

@@ -16,10 +16,10 @@ from pathlib import Path
 from string import Template
 from typing import Any, NamedTuple
 
-from ....features.jobs.specs.dependencies import Dependency
-from ....features.jobs.specs.jobs import BatchSpec, TaskSpec
-from ....features.jobs.specs.placeholders import PLACEHOLDER, fill, values_of
 from ....protocol.errors import InvalidInput
+from ...jobs.specs.dependencies import Dependency
+from ...jobs.specs.jobs import BatchSpec, TaskSpec
+from ...jobs.specs.placeholders import PLACEHOLDER, fill, values_of
 
 _STDIN = "/dev/stdin"
 _SHELL_WORD = re.compile(r"""(>\s*)?((?:'[^']*'|"[^"]*"|[^\s'"<>|&;()`])+)""")

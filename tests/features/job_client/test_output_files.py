@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import pytest
 
-from mesos_actor.apps.cli.submission import output_files
+from mesos_actor.features.job_client.shell import output_files
 from mesos_actor.features.jobs.summary import AGAIN_LABEL
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
@@ -92,32 +92,32 @@ def test_only_last_attempts_without_a_receipt_are_fetched_and_only_once(cluster:
     assert not cluster.marker.exists()
 
 
-def test_what_is_missing_is_told_and_fetched_next_time(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_what_is_missing_is_told_and_fetched_next_time(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     cluster.tasks, cluster.answers = [task("t.0"), task("t.1")], False
     assert not cluster.fetch(count=2)
     assert cluster.copied == ["t.0"], "a silent agent is waited for once"
-    assert "/0: the agent did not answer (and 1 more)" in capsys.readouterr().err
+    assert "/0: the agent did not answer (and 1 more)" in caplog.text
 
     cluster.answers = True
     assert not cluster.fetch(count=3)
-    assert "remembers no task of 1 instances" in capsys.readouterr().err
+    assert "remembers no task of 1 instances" in caplog.text
     assert cluster.files() == {"0": "t.0", "1": "t.1"}
 
 
-def test_a_batch_with_another_ones_label_writes_nothing(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_batch_with_another_ones_label_writes_nothing(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     assert not cluster.fetch(framework_id="c-0007")
     assert (cluster.files(), cluster.marker.exists()) == ({}, True)
-    assert "wait --output-dir DIR 7" in capsys.readouterr().err
+    assert "wait --output-dir DIR 7" in caplog.text
 
 
-def test_files_that_were_moved_are_not_fetched_twice(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_files_that_were_moved_are_not_fetched_twice(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     assert cluster.fetch()
     for name in cluster.files():
         (cluster.marker.parent / name).unlink()
 
     assert not cluster.fetch()
     assert cluster.files() == {}
-    assert "only once" in capsys.readouterr().err
+    assert "only once" in caplog.text
 
 
 def test_an_older_file_of_the_same_name_does_not_pass_for_the_result(cluster: Cluster) -> None:
@@ -151,12 +151,12 @@ def test_a_directory_that_the_user_names_keeps_its_files(cluster: Cluster, tmp_p
     assert [(tmp_path / name).read_text() for name in "01"] == ["mine", "t.1"]
 
 
-def test_a_file_without_its_beginning_is_kept_and_told(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_file_without_its_beginning_is_kept_and_told(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     cluster.lost_bytes = 5
 
     assert not cluster.fetch() and not cluster.fetch()
     assert cluster.files() == {"0": "t.0"}
-    assert capsys.readouterr().err.count("5 of its bytes") == 2
+    assert caplog.text.count("5 of its bytes") == 2
 
 
 def test_an_older_file_is_replaced_with_its_mode_and_a_newer_one_stays(cluster: Cluster) -> None:

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ....features.jobs.specs.fields import check_text
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_TEXT_CHARS
 from ....protocol.variables import ADVICE, VARIABLE
+from ...jobs.specs.fields import check_text
 
 _UNKNOWN = re.compile(r"\{\{ *(?:(?:port|host|service|copy)\b[^{}]{0,300}|[A-Za-z_][\w.-]*+ *)\}\}")
 _OF_A_SHELL = re.compile(r"\$[{(]?(?:PORT(\d+)|PORT_([A-Z0-9_]+)|(PORT|HOST|MESOS_ACTOR_INDEX))\b[})]?")

@@ -12,9 +12,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import msgspec
-from typer import BadParameter
 
-from ....features.jobs.specs.conversion import convert
 from ....protocol.access import GROUP_PREFIX, is_group
 from ....protocol.durations import exact_text
 from ....protocol.errors import InvalidInput
@@ -26,8 +24,8 @@ from ....protocol.resources.bundle import MILLI
 from ....protocol.validation.access import check_rule, make_teams, teams_error, weight_error
 from ....protocol.validation.quotas import INVALID, lineage, quota_error, update_error
 from ....protocol.validation.time_limits import time_limits_error
-from .quota import format_amounts, parse_amounts, parse_weight
-from .time_limit import parse_limit_ms
+from ...jobs.specs.conversion import convert
+from .policy_text import format_amounts, parse_amounts, parse_limit_ms, parse_weight
 
 QUOTA_KEYS = {"guarantee": "guarantees", "limit": "limits", "each_user": "user_limits"}
 TIME_KEYS = {"default_time": "default_ms", "max_time": "max_ms", "idle_limit": "idle_ms"}
@@ -125,7 +123,7 @@ def _errors_at(place: str) -> Iterator[None]:
     """Put the place before an error's text, which may begin with a key of that table."""
     try:
         yield
-    except (InvalidInput, BadParameter) as error:
+    except InvalidInput as error:
         has_key = str(error).partition(":")[0] in TeamTable.__struct_fields__
         raise InvalidInput(f"{place}{'.' if has_key else ': '}{error}") from None
 

@@ -7,19 +7,19 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from ...features.commands.runs import may_have_written
-from ...protocol.ids import AgentId, ContainerId
-from ...protocol.messages.base import Message
-from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.containers import FindRemovals, Removal, RemovalsFound, ResultsFetched
-from ...protocol.task_state import TERMINAL
-from ...runtime.client import Client, new_id
-from ...runtime.removal_text import removal_cause
-from .output import note
+from ....protocol.ids import AgentId, ContainerId
+from ....protocol.messages.base import Message
+from ....protocol.messages.bounds import MAX_FEW
+from ....protocol.messages.containers import FindRemovals, Removal, RemovalsFound, ResultsFetched
+from ....protocol.task_state import TERMINAL
+from ....runtime.client import Client, new_id
+from ....runtime.progress import tell
+from ....runtime.removal_text import removal_cause
+from ...commands.runs import may_have_written
 
 if TYPE_CHECKING:
-    from ...protocol.rows.explanations import KeptFiles
-    from ...protocol.rows.tasks import LocatedTask, TaskRow
+    from ....protocol.rows.explanations import KeptFiles
+    from ....protocol.rows.tasks import LocatedTask, TaskRow
 
 PATIENCE_S = 3.0
 """How long a command waits for a host whose answer it can do without."""
@@ -58,13 +58,13 @@ def _removals_in(answers: Iterable[Message]) -> dict[ContainerId, Removal]:
 
 
 async def find_removals(client: Client, tasks: Iterable[LocatedTask]) -> dict[ContainerId, Removal]:
-    """Return the sandboxes that the tasks' hosts no longer have. Prints a note about hosts that do not say."""
+    """Return the sandboxes that the tasks' hosts no longer have. Tells the user of hosts that do not say."""
     on_hosts = [task for task in tasks if task["agent_address"] and task["container_id"]]
     answers = await _ask_hosts(client, on_hosts, FindRemovals, client.timeout_s)
     silent = {task["hostname"] for task in on_hosts if not isinstance(answers.get(task["container_id"]), RemovalsFound)}
     if silent:
         others = f" and {len(silent) - 1} more" if len(silent) > 1 else ""
-        note(f"mesos-actor: no answer from the host {min(silent)}{others}, whose files do not count as lost yet")
+        tell(f"no answer from the host {min(silent)}{others}, whose files do not count as lost yet")
     return _removals_in(answers.values())
 
 

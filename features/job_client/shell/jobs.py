@@ -1,32 +1,31 @@
-"""The client side of jobs: submits a job to the cluster, reads its state, and sends instructions to its scheduler."""
+"""Submits a job to the cluster, reads its state, and sends instructions to its scheduler."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 
-from ....features.jobs.shell import orders
-from ....features.jobs.shell.lookup import read_log
-from ....features.jobs.summary import away_text, state_of
 from ....protocol.environment import FRAMEWORK_ID
 from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.ids import FrameworkId, id_number, qualified_name
 from ....protocol.messages.jobs import STARTED_BY_LABEL, SubmitJob
 from ....runtime import client
 from ....runtime.connection import Connection
-from ....runtime.progress import activity
-from ..output import note
+from ....runtime.progress import activity, tell
+from ...jobs.shell import orders
+from ...jobs.summary import away_text, state_of
 
 if TYPE_CHECKING:
     from ....actors.framework import Framework
-    from ....features.jobs.hosting.submission import Submission
     from ....protocol.rows import JsonObject
-    from ....protocol.rows.jobs import JobRow
+    from ....protocol.rows.jobs import Applied, JobRow
+    from ...jobs.hosting.submission import Submission
 
+_NOUNS = {"batch": "batch", "service": "service", "cron": "cron job"}
 ASK_INTERVAL_S = 0.001
 """The pause between the questions of a list, so that thousands do not fill the queues on their way."""
 
@@ -43,10 +42,15 @@ def named(cluster: Connection, name: str) -> list[JobRow]:
     return rows or live(name)
 
 
+def cron_jobs(cluster: Connection, name: str = "") -> list[JobRow]:
+    """Like `named`, for cron jobs."""
+    return [row for row in named(cluster, name) if row.get("job", {}).get("kind") == "cron"]
+
+
 def with_role(cluster: Connection, data: dict[str, Any], role: str, volume_owner: str = "") -> dict[str, Any]:
     """Return a job's keys with its own role, or else `role`, or else the default. Raises InvalidInput if the first two
     differ."""
-    from ....features.jobs.shell.roles import ask_role
+    from ...jobs.shell.roles import ask_role
 
     written = data.get("role", role)
     if role not in ("*", written):
@@ -73,7 +77,7 @@ def check_namesakes(cluster: Connection, kind: str, name: str, role: str, *, is_
             f"role: {name} exists in the role {other!r}; to change that job, {same}, and for a second job, write role "
             f'= "{role}"'
         )
-    note(f"mesos-actor: {name} is new in the role {role!r}; the job in {other!r} stays as it is")
+    tell(f"{name} is new in the role {role!r}; the job in {other!r} stays as it is")
 
 
 def take_over(cluster: Connection, job: JobRow) -> None:
@@ -83,7 +87,7 @@ def take_over(cluster: Connection, job: JobRow) -> None:
 
     if job.get("can_take_over"):
         cluster.order(TakeOverJob(client.new_id(), FrameworkId(job["framework_id"])))
-        note(f"mesos-actor: you have taken {job['name']} over from {job['principal']}, who has left the team")
+        tell(f"you have taken {job['name']} over from {job['principal']}, who has left the team")
 
 
 def submit(
@@ -93,8 +97,8 @@ def submit(
     spec to that job instead. Giving the submission's `scheduler` saves loading all kinds. Raises InvalidInput,
     Unavailable."""
     if scheduler is None:
-        from ....features.jobs.hosting.runner import make_scheduler
-        from ....features.jobs.shell.cron_schedule import CronSchedule
+        from ...jobs.hosting.runner import make_scheduler
+        from ...jobs.shell.cron_schedule import CronSchedule
 
         scheduler = make_scheduler(CronSchedule, submission)
     if FRAMEWORK_ID in os.environ:
@@ -114,14 +118,36 @@ async def _submit(opened: client.Client, message: SubmitJob) -> tuple[str, bool]
     # The job is stored, so the user needs its id in any case.
     with contextlib.suppress(Unavailable), activity("waiting for the cluster to start the scheduler"):
         if (row := await opened.wait_for(job, "started", orders.START_TIMEOUT_S)) and (text := away_text(row)):
-            note(f"mesos-actor: {text}")
+            tell(f"{text}")
     return job, result.reason == "exists"
 
 
-def describe_change(what: str, before: JsonObject, after: JsonObject) -> str:
-    """Say what `apply` has done to `what`, such as `the service web (3)`, given its specs before and after."""
+def created(kind: Literal["batch", "service", "cron"], name: str, framework_id: str) -> Applied:
+    """Return the record of a new job."""
+    number = id_number(framework_id)
+    line = f"created the {_NOUNS[kind]} {name} ({number})"
+    return {
+        "kind": kind,
+        "name": name,
+        "change": "created",
+        "lines": [line],
+        "number": number,
+        "framework_id": framework_id,
+    }
+
+
+def changed(kind: Literal["service", "cron"], job: JobRow, before: JsonObject, after: JsonObject) -> Applied:
+    """Return the record of what `apply` has done to a job, given its specs before and after."""
     keys = [key for key in before | after if before.get(key) != after.get(key)]
-    return f"changed {what}: {', '.join(keys)}" if keys else f"{what} is unchanged"
+    what = f"the {_NOUNS[kind]} {job['name']} ({job['number']})"
+    return {
+        "kind": kind,
+        "name": job["name"],
+        "change": "changed" if keys else "unchanged",
+        "lines": [f"changed {what}: {', '.join(keys)}" if keys else f"{what} is unchanged"],
+        "number": job["number"],
+        "framework_id": job["framework_id"],
+    }
 
 
 def is_starting(framework: JobRow) -> bool:
@@ -178,4 +204,6 @@ async def _describe(opened: client.Client, framework: JobRow) -> JsonObject:
 
 def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
     """Return the submission and the scheduler's records of an ended job. Raises InvalidInput, Unavailable."""
+    from ...jobs.shell.lookup import read_log
+
     return cluster.ask(lambda opened: read_log(opened, framework_id))

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli.submission.advice import unsent_file, warn_of_missing_mpi
-from mesos_actor.apps.cli.submission.local_files import with_local_files
+from mesos_actor.features.job_client.shell.advice import unsent_file, warn_of_missing_mpi
+from mesos_actor.features.job_client.shell.local_files import with_local_files
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 
@@ -51,11 +51,11 @@ def test_only_a_file_that_the_task_lacks_gets_the_hint(
     ],
 )
 def test_a_gang_is_told_why_it_forms_no_mpi_world(
-    fields: dict[str, object], cause: str, capsys: pytest.CaptureFixture[str]
+    fields: dict[str, object], cause: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     group = {"name": "ranks", "command": ["solver"], "gang": True, "instances": 2, **fields}
 
     warn_of_missing_mpi(batch_spec({"name": "job", "task": [group]}).task)
 
-    _, _, explanation = capsys.readouterr().err.partition("because ")
+    _, _, explanation = caplog.text.partition("because ")
     assert explanation.partition(";")[0] == cause

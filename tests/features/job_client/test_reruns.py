@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli.submission import jobs
-from mesos_actor.apps.cli.submission import submit as again
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.job_client.shell import reruns as again
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.specs.jobs import batch_spec

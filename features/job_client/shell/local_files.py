@@ -19,11 +19,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ....features.jobs.specs.fields import check_text
-from ....features.jobs.specs.jobs import BatchSpec, batch_spec
-from ....features.jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_CARRIED_BYTES
+from ...jobs.specs.fields import check_text
+from ...jobs.specs.jobs import BatchSpec, batch_spec
+from ...jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
 from .configuration import with_configuration
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def checked_batch(data: Any, written: Any, job_file: str = "") -> BatchSpec:
     spec = batch_spec(data)
     spec.check_names()
     if spec.service:
-        from ....features.jobs.specs.workers import worker_specs
+        from ...jobs.specs.workers import worker_specs
 
         worker_specs(spec)
     if spec.saves_output:
@@ -157,8 +157,8 @@ def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
 
 def _carried_packages(packages: list[str], files: list[Any]) -> dict[str, Any]:
     """Return the keys that hold `packages` as one file, if they name local files."""
-    from ....features.calls.shell.caches import PYLOCK
-    from ....features.calls.shell.environments import names_file, requirements_of
+    from ...calls.shell.caches import PYLOCK
+    from ...calls.shell.environments import names_file, requirements_of
 
     sent = [file.get("name") for file in files if isinstance(file, dict)]
     if "same" in packages or not any(

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ....features.jobs.specs.fields import TABLES_WITH_WORKDIRS, workdirs_in
 from ....protocol.errors import InvalidInput
 from ....protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WorkdirName
 from ....runtime.connection import Connection
-from ..output import note
+from ....runtime.progress import tell
+from ...jobs.specs.fields import TABLES_WITH_WORKDIRS, workdirs_in
 
 MAX_FOLDERS = MAX_WORKDIRS_PER_JOB // 2
 """A service that is being updated needs those of two versions."""
@@ -27,13 +27,13 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
             f"workdir: a job has at most {MAX_FOLDERS} different folders; send their parent, and set cwd"
         )
 
-    from ....features.results.shell.packing import Folder
-    from ....features.results.shell.sending import claim_workdir, send_folder
+    from ...results.shell.packing import Folder
+    from ...results.shell.sending import claim_workdir, send_folder
 
     folders = {path: Folder(path) for path in paths if not WorkdirName.parse(path)}
     names = {path: claim_workdir(cluster, role, path) for path in paths if path not in folders}
     for path, folder in folders.items():
-        note(f"mesos-actor: {folder.describe()}")
+        tell(f"{folder.describe()}")
         names[path] = send_folder(cluster, role, folder, dry_run=dry_run)
     return _with_names(job, names)
 

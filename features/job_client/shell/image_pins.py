@@ -13,10 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from ....features.jobs.shell.roles import ask_role
-from ....features.jobs.specs.mounts import parse_mounts
-from ....features.jobs.specs.sections import ContainerTable
-from ....features.jobs.specs.sidecars import GroupShape
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role
 from ....protocol.messages.clients import ResolveImage
@@ -26,11 +22,14 @@ from ....protocol.validation.image_reference import is_movable, parse_image_refe
 from ....protocol.validation.mounts import NO_VOLUME_REMEDY, describe_unmounted, unmounted_paths
 from ....runtime.client import new_id
 from ....runtime.connection import Connection
-from ....runtime.progress import activity
-from ..output import note, printable
+from ....runtime.progress import activity, tell
+from ...jobs.shell.roles import ask_role
+from ...jobs.specs.mounts import parse_mounts
+from ...jobs.specs.sections import ContainerTable
+from ...jobs.specs.sidecars import GroupShape
 
 if TYPE_CHECKING:
-    from ....features.jobs.specs.services import ServiceSpec
+    from ...jobs.specs.services import ServiceSpec
 
 POLL_S = 0.05
 SHORT_DIGEST_CHARS = len("sha256:") + 12
@@ -81,15 +80,15 @@ class ImagePins:
         try:
             answer = self._resolve(replace(container, image=image), spec)
         except InvalidInput as error:
-            note(f"mesos-actor: cannot find out whether {container.image} needs a volume: {error}")
+            tell(f"cannot find out whether {container.image} needs a volume: {error}")
             return
 
         _, *declared = answer.data.decode().split("\0")
         mounts = (*spec.own_mounts(0), *parse_mounts(spec.mounts, spec.role, "service"))
         paths = unmounted_paths(declared, replace(spec.to_command(), mounts=mounts))
         if paths:
-            cause = printable(describe_unmounted(paths))
-            note(f"mesos-actor: {spec.name} loses data at each restart: {cause}; {NO_VOLUME_REMEDY}")
+            cause = describe_unmounted(paths)
+            tell(f"{spec.name} loses data at each restart: {cause}; {NO_VOLUME_REMEDY}")
 
     def _pin_container(self, table: Table, container: ContainerTable | None, shape: GroupShape) -> Table:
         if container is None or not container.image:
@@ -114,7 +113,7 @@ class ImagePins:
         except InvalidInput as error:
             # Hosts may have the image, so a registry's outage must neither stop a job nor replace its copies.
             result = f"stays at {current[:SHORT_DIGEST_CHARS]}" if current else "may differ between hosts"
-            note(f"mesos-actor: {image} {result}, because its tag cannot be looked up: {error}")
+            tell(f"{image} {result}, because its tag cannot be looked up: {error}")
             self._has_failed = True
             return current
 
@@ -125,7 +124,7 @@ class ImagePins:
                 'image that only the hosts have, set container.pull = "never"'
             )
         if current and digest != current:
-            note(f"mesos-actor: {image} has moved from {current[:SHORT_DIGEST_CHARS]} to {digest[:SHORT_DIGEST_CHARS]}")
+            tell(f"{image} has moved from {current[:SHORT_DIGEST_CHARS]} to {digest[:SHORT_DIGEST_CHARS]}")
         return digest
 
     def _resolve(self, container: ContainerTable, shape: GroupShape) -> OperationResult:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.cli.operators.team_file import format_difference, format_teams, read_teams
-from mesos_actor.apps.cli.submission.job_file import JobFile
+from mesos_actor.features.job_client.shell.job_file import JobFile
+from mesos_actor.features.job_client.shell.team_file import format_difference, format_teams, read_teams
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.access import Teams

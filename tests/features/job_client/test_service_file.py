@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.cli.submission.job_file import JobFile
-from mesos_actor.apps.cli.submission.service_file import read_services
+from mesos_actor.features.job_client.shell.job_file import JobFile
+from mesos_actor.features.job_client.shell.service_file import read_services
 from mesos_actor.protocol.errors import InvalidInput
 
 SHOP = Path(__file__).parents[3] / "examples" / "shop"

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli.submission.local_files import with_local_files
+from mesos_actor.features.job_client.shell.local_files import with_local_files
 from mesos_actor.features.jobs.specs.definition import secrets_of
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec

@@ -20,8 +20,16 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 import msgspec
 
-from ....features.commands.runs import may_have_written
-from ....features.jobs.batch.output_names import (
+from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from ....protocol.ids import Address, id_number
+from ....protocol.messages.jobs import OUTPUT_LABEL
+from ....protocol.task_state import TERMINAL, TaskState
+from ....runtime.agent_client import ResultLost, SandboxClient
+from ....runtime.client import Client, new_id
+from ....runtime.connection import Connection
+from ....runtime.progress import tell
+from ...commands.runs import may_have_written
+from ...jobs.batch.output_names import (
     DISCARD,
     file_name,
     locate,
@@ -30,25 +38,17 @@ from ....features.jobs.batch.output_names import (
     pattern_error,
     split_pattern,
 )
-from ....features.jobs.batch.scheduler import Batch, with_changes
-from ....features.jobs.batch.state import BatchState
-from ....features.jobs.hosting.submission import Submission
-from ....features.jobs.shell.lookup import read_log
-from ....features.jobs.shell.tasks import JobTarget, tasks_of
-from ....features.jobs.specs.jobs import BatchSpec, batch_spec
-from ....features.jobs.specs.placeholders import PLACEHOLDER
-from ....features.jobs.summary import AGAIN_LABEL, instance_of, is_over
-from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from ....protocol.ids import Address, id_number
-from ....protocol.messages.jobs import OUTPUT_LABEL
-from ....protocol.task_state import TERMINAL, TaskState
-from ....runtime.agent_client import ResultLost, SandboxClient
-from ....runtime.client import Client, new_id
-from ....runtime.connection import Connection
-from ..file_transfer import copy_files, copy_out
-from ..kept_files import find_removals, report_fetched
-from ..output import note
+from ...jobs.batch.scheduler import Batch, with_changes
+from ...jobs.batch.state import BatchState
+from ...jobs.hosting.submission import Submission
+from ...jobs.shell.lookup import read_log
+from ...jobs.shell.tasks import JobTarget, tasks_of
+from ...jobs.specs.jobs import BatchSpec, batch_spec
+from ...jobs.specs.placeholders import PLACEHOLDER
+from ...jobs.summary import AGAIN_LABEL, instance_of, is_over
 from . import jobs
+from .copying import copy_files, copy_out
+from .kept_files import find_removals, report_fetched
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
@@ -122,7 +122,7 @@ async def fetch_declared(client: Client, parts: list[AttemptOutput]) -> bool:
         try:
             await _fetch_file(client, part, Path(part.directory, part.name), Path(part.directory), silent)
         except MesosActorError as error:
-            note(f"mesos-actor: {part.name} is missing: {error}")
+            tell(f"{part.name} is missing: {error}")
             is_whole = False
 
     if is_whole:
@@ -179,10 +179,7 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
             file.write(framework_id.encode() + items_line)
 
     shared = f"tasks write to {markers[0].parent} where their host shares that directory; the other"
-    note(
-        f"mesos-actor: {'output' if plan.fetched else shared} files are fetched by: "
-        f"mesos-actor wait {id_number(framework_id)}"
-    )
+    tell(f"{'output' if plan.fetched else shared} files are fetched by: mesos-actor wait {id_number(framework_id)}")
     return framework_id
 
 
@@ -232,7 +229,7 @@ class _Fetcher:
                 self.has_undelivered_files = True
                 elsewhere = f"mesos-actor wait --output-dir DIR {id_number(self._framework_id)}"
                 cause = "`wait` puts them there only once, and only for the user and machine that submitted the job"
-                note(f"mesos-actor: output files are not in {directory}: {cause}; for a copy: {elsewhere}")
+                tell(f"output files are not in {directory}: {cause}; for a copy: {elsewhere}")
             return
 
         self._own_markers.append(marker)
@@ -285,8 +282,8 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None, i
     items = _items_of(plan, framework_id)
     if items is None:
         if has_ended:
-            note(
-                f"mesos-actor: the files of job {id_number(framework_id)} are fetched only once, "
+            tell(
+                f"the files of job {id_number(framework_id)} are fetched only once, "
                 "by `wait` where it was submitted, so this `wait` cannot tell whether they are in place"
             )
         # An earlier run has lost its marker, which held the names of its files, when all of them were delivered.
@@ -321,7 +318,7 @@ async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None, i
         advice = "if that cause can be mended, repeat `wait` afterwards"
         if fetcher.has_lost_results:
             advice = f"to run those instances: mesos-actor submit --again {id_number(framework_id)}"
-        note(f"mesos-actor: output of job {id_number(framework_id)} is missing: {problems[0]}{more}; {advice}")
+        tell(f"output of job {id_number(framework_id)} is missing: {problems[0]}{more}; {advice}")
         return False
     if has_ended:
         fetcher.remove_markers()
@@ -559,7 +556,7 @@ async def _fetch_attempts(
                 except MesosActorError as error:
                     if part is parts[-1]:
                         raise
-                    note(f"mesos-actor: {path} lacks output of the earlier attempt {part.task['task_id']}: {error}")
+                    tell(f"{path} lacks output of the earlier attempt {part.task['task_id']}: {error}")
                 with piece.open("rb") as source, joined.open("ab") as target:
                     shutil.copyfileobj(source, target)
             ended_s = _ended_s(parts[-1].task)

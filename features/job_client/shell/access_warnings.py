@@ -1,0 +1,149 @@
+"""Warns an operator of what an access table does not protect, and of what a change to the table takes away."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from ....protocol.access import AGENT_USER, GROUP_PREFIX, Access, is_group
+from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
+from ....protocol.ids import Role
+from ....protocol.messages.access import AccessTable
+from ....protocol.messages.values import FrameworkInfo
+from ....protocol.rows.jobs import JobRow
+from ....runtime.connection import Connection
+from ....runtime.progress import tell
+from . import jobs
+
+OFF = "the access table is not enforced: every client may use any role and Unix user, and see every task"
+UNENFORCED = {
+    "root": "not run by root, so all teams have one Unix user",
+    "cgroups": "no cgroups, so a task can take all memory and processors; see `start --check` there",
+    "project-quotas": "no project quotas, so a task can fill the disk; start the agent with --disk-image SIZE",
+    "xfs-allocsize": "XFS allocates ahead, so a task within its `disk` can be terminated; mount it with allocsize=64k",
+    "source-ports": (
+        "the offered ports overlap the source ports, 32768 to 60999, so a team can take another's port or datagrams; "
+        "offer other ports"
+    ),
+    "docker": "tasks in Docker Engine have no limit on disk or ports, and share its images",
+}
+"""Name in AgentInfo.unenforced -> the consequence, and the fix."""
+ON_HOST_NETWORK = "tasks share the host's network, with its loopback and its ports; set --network bridge"
+WITHOUT_SEGMENT = "all teams reach the tasks' published ports; set --segment NUMBER, or --segment open if they should"
+SHARED_USER = "tasks may run as root, as the agent or as another team's user; give each team its own with --users"
+MAX_NAMES = 10
+"""Hosts or principals that one warning names; the others are counted."""
+
+
+def warn_of_agents(cluster: Connection, table: AccessTable) -> None:
+    """If the table restricts anybody, name the principals and hosts that lack a limit between teams."""
+
+    access = Access(table)
+    if not table.enforced or not access.restricted:
+        return
+    if on_host := sorted(name for name in access.restricted if not access.is_kept_off_host_network(name)):
+        tell(f"warning: {_some(on_host, 'access show')}: {ON_HOST_NETWORK}")
+    decided = {name for rule in table.rules if rule.segment for name in (rule.name, *rule.members)}
+    if undecided := sorted(access.restricted - decided - set(on_host)):
+        tell(f"warning: {_some(undecided, 'access show')}: {WITHOUT_SEGMENT}")
+    if sharing := _without_own_user(access):
+        tell(f"warning: {_some(sharing, 'access show')}: {SHARED_USER}")
+    hosts: dict[str, list[str]] = {}
+    for row in cluster.query("agents"):
+        for name in row.get("unenforced", ()) if row["state"] != "gone" else ():
+            hosts.setdefault(UNENFORCED.get(name) or name, []).append(row["hostname"])
+    for text, names in hosts.items():
+        tell(f"warning: {_some(sorted(names), 'agents --json')}: {text}")
+
+
+def _without_own_user(access: Access) -> list[str]:
+    """The principals of teams that may use a Unix user which can reach another team's files or processes."""
+    uses = [(name, user) for name in sorted(access.restricted) for user in access.grant(name).users]
+    teams = Counter(user for _, user in {(access.team_of(name), user) for name, user in uses})
+    return [*dict.fromkeys(name for name, user in uses if user in ("root", "0", AGENT_USER) or teams[user] > 1)]
+
+
+def _some(names: list[str], command: str) -> str:
+    more = f" and {len(names) - MAX_NAMES} more (see `{command}`)" if len(names) > MAX_NAMES else ""
+    return ", ".join(names[:MAX_NAMES]) + more
+
+
+def find_losses(cluster: Connection, before: AccessTable, after: AccessTable) -> list[str]:
+    """Describe each member whom the change drops, and each job that could then start no task."""
+    kept = {rule.name: rule for rule in after.rules}
+    losses: list[str] = []
+    for rule in before.rules:
+        staying = kept[rule.name].members if rule.name in kept else ()
+        team = rule.name.removeprefix(GROUP_PREFIX)
+        losses += (f"{member} leaves the team {team}" for member in rule.members if member not in staying)
+        if not is_group(rule) and rule.name not in kept:
+            losses.append(f"{rule.name} loses the rule of that name")
+    if before.enforced and not after.enforced:
+        losses.append(OFF)
+    return losses + find_orphans(cluster, Access(before), Access(after))
+
+
+def find_orphans(cluster: Connection, before: Access, after: Access) -> list[str]:
+    """Describe each job whose owner loses the job's role or Unix user."""
+    orphans = []
+    for row in cluster.query("frameworks"):
+        if row["state"] == "removed":
+            continue
+        info = FrameworkInfo(row["name"], roles=tuple(map(Role, row["roles"])), user=row["user"] or AGENT_USER)
+        problem = after.framework_error(row["principal"], info)
+        problem = problem or _lost_task_user(cluster, row, before, after)
+        if problem and not before.framework_error(row["principal"], info):
+            cause = problem.partition(";")[0]
+            orphans.append(f"{row['name']} (job {row['number']}) keeps its tasks but can start no more: {cause}")
+    return orphans
+
+
+def _lost_task_user(cluster: Connection, job: JobRow, before: Access, after: Access) -> str | None:
+    """Why the owner may no longer use a Unix user that the job's definition names, or None."""
+    owner = job["principal"]
+    if not after.enforced or after.has(owner, "all"):
+        return None
+    was_restricted = before.enforced and not before.has(owner, "all")
+    if was_restricted and all(after.may_run_as(owner, user) for user in before.grant(owner).users):
+        return None
+
+    try:
+        definition = _read_spec(cluster, job)
+    except (InvalidInput, Unavailable) as error:
+        tell(f"warning: the Unix users of job {job['number']} are not checked: {error}")
+        return None
+    errors = (after.user_error(owner, user) for user in _users_in(definition) if before.may_run_as(owner, user))
+    return next(filter(None, errors), None)
+
+
+def _read_spec(cluster: Connection, job: JobRow) -> object:
+    kind = job.get("job", {}).get("kind")
+    if kind == "batch":
+        submission, _ = jobs.read(cluster, job["framework_id"])
+        return submission.spec
+    if kind not in ("service", "cron"):
+        return {}
+
+    (shown,) = jobs.describe(cluster, [job])
+    if "spec" not in shown:
+        raise Unavailable(shown.get("away"))
+    return shown["spec"]
+
+
+def _users_in(table: object) -> Iterator[str]:
+    if not isinstance(table, dict):
+        return
+    if table.get("user"):
+        yield str(table["user"])
+    for key in ("task", "service", "sidecar", "init"):
+        parts = table.get(key, [])
+        for part in parts if isinstance(parts, list) else [parts]:
+            yield from _users_in(part)
+
+
+def require_consent(losses: Sequence[str], *, is_given: bool, other_way: str = "") -> None:
+    """Name the losses. If there are any, raise MesosActorError unless the operator has accepted them."""
+    for loss in losses:
+        tell(f"warning: {loss}")
+    if losses and not is_given:
+        raise MesosActorError(f"nothing was changed. If you want the above, add --force. {other_way}")

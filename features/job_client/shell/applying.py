@@ -1,0 +1,106 @@
+"""Applies a file of any kind, by handing it to the code of that kind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.hosts import ApplyPool, Pool
+from ....runtime.connection import Connection, new_id
+from . import advice
+from .file_kinds import FileKind, kind_of_file
+from .job_file import JobFile
+from .local_files import read_file
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import Applied
+
+
+class Misfit(NamedTuple):
+    """An option that means nothing for one kind of file."""
+
+    kind: FileKind
+    parameter: str
+    next_step: str
+
+
+MISFITS = (
+    Misfit(FileKind.BATCH, "wait", "leave it out, and then use: mesos-actor wait JOB"),
+    Misfit(FileKind.CRON_JOB, "wait", "leave it out, and see its runs with: mesos-actor cron history NAME"),
+    Misfit(FileKind.CRON_JOB, "dry_run", "leave it out: a file with a mistake changes nothing"),
+    Misfit(FileKind.POOL, "wait", "leave it out, and see its hosts with: mesos-actor pool show NAME"),
+    Misfit(FileKind.POOL, "dry_run", "to try the pool on past jobs, use: mesos-actor what-if --history --pool FILE"),
+    Misfit(FileKind.POOL, "role", "leave it out: a pool belongs to no role"),
+    Misfit(FileKind.TEAMS, "wait", "leave it out: the teams change at once"),
+    Misfit(FileKind.TEAMS, "role", "leave it out: the file names its roles"),
+    *(Misfit(kind, "force", "leave it out: it is only for teams") for kind in FileKind if kind is not FileKind.TEAMS),
+)
+
+
+def read_source(path: Path) -> JobFile:
+    """Read a file of any kind; `-` is standard input. Raises InvalidInput."""
+    raw = read_file(path)
+    advice.refuse_directives("standard input" if str(path) == "-" else str(path), raw)
+    return JobFile(path, raw)
+
+
+def apply_file(
+    cluster: Connection, source: JobFile, role: str, *, wait: bool, dry_run: bool, force: bool
+) -> Iterator[Applied]:
+    """Apply each definition of the file, and yield what was done with it. Raises InvalidInput, Unavailable, and
+    MesosActorError if a service does not come up or the teams need `force`."""
+    with source.located():
+        kind = kind_of_file(source.written)
+
+    given = {"role": role != "*", "wait": wait, "dry_run": dry_run, "force": force}
+    for misfit in MISFITS:
+        if misfit.kind is kind and given[misfit.parameter]:
+            option = "--" + misfit.parameter.replace("_", "-")
+            raise InvalidInput(f"{option} is not for a {kind.value}, which {source.name} describes; {misfit.next_step}")
+
+    # A short command's time is that of its imports, so only the code for this kind is loaded.
+    match kind:
+        case FileKind.SERVICE:
+            from .services import apply_services
+
+            yield from apply_services(cluster, source, role, wait=wait, dry_run=dry_run)
+        case FileKind.BATCH:
+            from .batches import apply_batch
+
+            yield apply_batch(cluster, source, role, dry_run=dry_run)
+        case FileKind.CRON_JOB:
+            from .cron_jobs import apply_cron_job
+
+            yield apply_cron_job(cluster, source, role)
+        case FileKind.POOL:
+            yield apply_pool(cluster, source)
+        case FileKind.TEAMS:
+            from .teams import apply_teams
+
+            yield from apply_teams(cluster, source, dry_run=dry_run, force=force)
+
+
+def read_pool_file(source: JobFile) -> Pool:
+    """Return the pool in a file. Raises InvalidInput, with the line."""
+    from ...pools.spec import read_pool
+
+    with source.located():
+        return read_pool(source.written)
+
+
+def apply_pool(cluster: Connection, source: JobFile) -> Applied:
+    """Define or change the pool of a file. Raises InvalidInput, Unavailable."""
+    pool = read_pool_file(source)
+    answer = cluster.order(ApplyPool(new_id(), pool)).data.decode()
+    what = f"the pool {pool.name}"
+    done = f"{what} is unchanged" if answer == "unchanged" else f"{answer or 'applied'} {what}"
+    line = f"{done}: {pool.min_hosts} to {pool.max_hosts} hosts of {pool.resources.with_units()}"
+
+    applied: Applied = {"kind": "pool", "name": pool.name, "change": "changed", "lines": [line]}
+    if answer == "created":
+        applied["change"] = "created"
+    elif answer == "unchanged":
+        applied["change"] = "unchanged"
+    return applied

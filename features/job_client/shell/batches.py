@@ -1,0 +1,214 @@
+"""Submits a batch: checks its draft, adds the cluster's defaults, and sends its folders and variables.
+
+A short command's time is that of its imports, so what only some batches need is imported where it is used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import id_error, id_number
+from ....runtime.connection import Connection
+from ....runtime.progress import tell
+from ...jobs.batch.scheduler import Batch
+from ...jobs.hosting.submission import Submission
+from ...jobs.specs.dependencies import SAME_INDEX, parse_dependency
+from ...jobs.specs.fields import workdirs_in
+from ...jobs.specs.jobs import BatchSpec, batch_spec
+from ...jobs.summary import AGAIN_LABEL, kind_of
+from . import advice, jobs
+from .local_files import checked_batch
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import Applied
+    from .job_file import JobFile
+
+
+class Draft(NamedTuple):
+    """A batch that is not submitted yet."""
+
+    data: dict[str, Any]
+    written: dict[str, Any]
+    """What the user has written, without the contents of local files."""
+    by_options: bool = False
+    spec: BatchSpec | None = None
+    """Set if `data` was checked already."""
+    predecessor: str = ""
+    """The batch that it runs again."""
+
+
+class Conditions(NamedTuple):
+    """What a user may add to any draft: when it starts, who owns it, and who is told of its end."""
+
+    after: Sequence[str] = ()
+    """Jobs' names or numbers, each with an optional `:failed` or `:ended`."""
+    hold: bool = False
+    start_at: str = ""
+    nice: int | None = None
+    parent: str = ""
+    notify: str = ""
+
+
+def with_conditions(cluster: Connection, draft: Draft, conditions: Conditions) -> Draft:
+    """Return the draft with the keys that `conditions` set. Raises InvalidInput, Unavailable."""
+    keys: dict[str, Any] = {}
+    if conditions.after:
+        inherited = [] if draft.predecessor else draft.data.get("after", [])
+        keys["after"] = [*inherited, *(_with_id(cluster, text) for text in conditions.after)]
+    if conditions.hold:
+        keys["hold"] = True
+    if conditions.start_at:
+        from ....runtime.moments import unix_time_s
+
+        keys["start_at"] = unix_time_s(conditions.start_at, "--start-at")
+    if conditions.nice is not None:
+        keys["nice"] = conditions.nice
+    if conditions.parent:
+        keys["parent"] = _newest_id(cluster, conditions.parent)
+    if conditions.notify:
+        keys["notify"] = conditions.notify
+
+    if not keys:  # checking a large graph again would take seconds
+        return draft
+    return draft._replace(data=draft.data | keys, spec=None)
+
+
+def _with_id(cluster: Connection, after: str) -> str:
+    name, condition = parse_dependency(after, "--after")
+    if condition == SAME_INDEX or id_error(name):
+        return after  # refused with the rest of the spec, without a question to the cluster
+    return f"{_newest_id(cluster, name)}:{condition}"
+
+
+def _newest_id(cluster: Connection, word: str) -> str:
+    """Return the id of a job's newest attempt, whose outcome is that of the whole job."""
+    from ...jobs.shell.lookup import attempts_of
+    from ...jobs.shell.names import find_job
+
+    job = cluster.ask(partial(find_job, word=word, exact=True))
+    return cluster.ask(partial(attempts_of, job=job))[-1]["framework_id"]
+
+
+def draft_of_source(cluster: Connection, source: JobFile, role: str) -> Draft:
+    """Return the checked batch of a file. Raises InvalidInput, with the line."""
+    # The file is checked before options are added to it, so that its errors have their lines.
+    with source.located():
+        spec = checked_batch(source.data, source.written, str(source.path))
+        ids = _ids_for_numbers(cluster, spec)
+        data = source.data | ids
+        if ids:
+            spec = batch_spec(data)
+        _check_others(cluster, spec)
+
+    if role != "*":
+        return Draft(jobs.with_role(cluster, data, role), source.written)
+    return Draft(data, source.written, spec=spec)
+
+
+def _ids_for_numbers(cluster: Connection, spec: BatchSpec) -> dict[str, Any]:
+    """Return those keys of the batch that name jobs by their numbers, with the jobs' ids instead."""
+    keys: dict[str, Any] = {}
+    if any(name.isdecimal() for name, _ in spec.others()):
+        keys["after"] = [_with_id(cluster, text) if text.partition(":")[0].isdecimal() else text for text in spec.after]
+    if spec.parent.isdecimal():
+        keys["parent"] = _newest_id(cluster, spec.parent)
+    return keys
+
+
+def _check_others(cluster: Connection, spec: BatchSpec) -> None:
+    for other, _ in spec.others():
+        if not cluster.query("frameworks", {"framework_id": other}):
+            raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
+
+
+def apply_batch(cluster: Connection, source: JobFile, role: str, *, dry_run: bool) -> Applied:
+    """Start the batch of a file as a new job, as `submit FILE` does. Raises like `start_batch`."""
+    draft = draft_of_source(cluster, source, role)
+
+    # For every other kind of file, a second `apply` changes the job, so a user may expect that of a batch too.
+    name = draft.data["name"]
+    earlier = [job for job in jobs.named(cluster, name) if job["name"] == name and kind_of(job) == "batch"]
+    if earlier:
+        number = id_number(earlier[-1]["framework_id"])
+        tell(
+            f"the batch {name} has not ended as job {number}. apply never changes a batch, but starts "
+            f"another; to end the earlier batch, use: mesos-actor cancel {number}"
+        )
+
+    return start_batch(cluster, draft, dry_run=dry_run)
+
+
+def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *, dry_run: bool = False) -> Applied:
+    """Check and submit a batch. `passed` names the user's variables that its tasks get. Raises InvalidInput,
+    Unavailable."""
+    spec = draft.spec or checked_batch(draft.data, draft.written)
+    _check_others(cluster, spec)
+    advice.refuse_slurm_scripts(spec.task)
+
+    if passed:
+        from .own_variables import read
+
+        read(passed)
+    advice.check_can_notify(cluster, spec.notify)
+    data = draft.data
+    if draft.by_options:
+        data = advice.with_memory_share(cluster, spec, data)
+        spec = batch_spec(data)
+    data = advice.apply_time_limits(cluster, spec, data)
+
+    if any(workdirs_in(data)):
+        from .workdirs import with_sent_workdirs
+
+        data = with_sent_workdirs(cluster, spec.role, data, dry_run=dry_run)
+        spec = batch_spec(data)
+
+    if dry_run:
+        Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large
+        lines, can_start = advice.preview(cluster, spec, draft.by_options)
+        return {"kind": "batch", "name": spec.name, "change": "planned", "lines": lines, "can_start": can_start}
+
+    advice.warn(cluster, spec.name, spec.role, spec.task, draft.by_options)
+    if any(group.has_image() for group in spec.task):
+        from .image_pins import ImagePins
+
+        data = ImagePins(cluster, spec.role).pin_groups(data, spec.task)
+
+    if spec.service:
+        data = _with_pinned_workers(cluster, spec, data)
+
+    labels: dict[str, str] = {}
+    if passed:
+        from .own_variables import store
+
+        data, labels = store(cluster, data, passed)
+
+    operation_id = ""
+    if draft.predecessor:
+        labels[AGAIN_LABEL] = draft.predecessor
+        # The cluster creates only one job for an operation id, so a batch gets only one successor.
+        operation_id = f"again-{draft.predecessor}"
+
+    submitted = _submit(cluster, spec, Submission("batch", data, labels), operation_id)
+    applied = jobs.created("batch", spec.name, submitted)
+    applied["lines"][0] += f"; follow it with: mesos-actor logs -f {id_number(submitted)}"
+    return applied
+
+
+def _with_pinned_workers(cluster: Connection, spec: BatchSpec, data: dict[str, Any]) -> dict[str, Any]:
+    from ...jobs.specs.workers import worker_specs
+    from .image_pins import ImagePins
+
+    services = worker_specs(spec)
+    advice.warn(cluster, spec.name, spec.role, services)
+    return data | {"service": list(map(ImagePins(cluster, spec.role).pin, spec.service, services))}
+
+
+def _submit(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
+    if not spec.saves_output:
+        return jobs.submit(cluster, submission, operation_id, Batch(spec))
+    from .output_files import submit_batch
+
+    return submit_batch(cluster, spec, submission, operation_id)

@@ -1,0 +1,188 @@
+"""Finds and instructs a service, waits for its update, and says why an update does not go on."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ....protocol.durations import duration_ms
+from ....protocol.errors import MesosActorError
+from ....protocol.ids import id_number
+from ....runtime.connection import Connection
+from ....runtime.progress import activity, tell
+from ...jobs.shell.names import find_live_job
+from . import jobs
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import JobRow
+
+LOOK_AGAIN_S = 0.5
+"""Polling interval while waiting for an update."""
+PATIENCE_S = 3.0
+"""Shorter delays of an update are not reported, because every copy has to wait for an offer."""
+
+
+class WantedVersion(NamedTuple):
+    """A service, and the version that it is to run."""
+
+    framework_id: str
+    version: int
+
+
+def live_services(cluster: Connection, name: str) -> list[JobRow]:
+    """Return the services that have not ended, optionally filtered by name."""
+    rows = jobs.named(cluster, name)
+    return [row for row in rows if row["labels"].get("mesos-actor/kind") == "service"]
+
+
+def the_service(cluster: Connection, name: str) -> JobRow:
+    """Return the live service with this name or number. Raises NotFound."""
+    return cluster.ask(lambda client: find_live_job(client, name, "service"))
+
+
+def instruct_service(cluster: Connection, framework: JobRow, wanted: dict[str, Any]) -> dict[str, Any]:
+    """Send an instruction to a service and return its resulting state."""
+    if framework["state"] != "active" and "job" not in framework:
+        raise MesosActorError(
+            f"the scheduler of service {framework['name']} is {framework['state']}, and the cluster has no definition "
+            f"of it. If the service is newer than a restored backup, run `mesos-actor cancel {framework['number']}` "
+            "and apply it again; its volumes stay. If a program of yours runs the service, start that program"
+        )
+    return jobs.instruct(cluster, framework["framework_id"], wanted)
+
+
+def rollback_text(row: Mapping[str, Any]) -> str:
+    """Say why the service has gone back to an earlier version; empty if it has not."""
+    update = row.get("update") or {}
+    if not update.get("failure"):
+        return ""
+    return (
+        f"{row['name']}: version {update['failed_version']} failed: {update['failure']}. The service "
+        f"{'is rolling' if update['behind'] else 'has rolled'} back to version {row['version']}; correct its file and "
+        "apply it"
+    )
+
+
+def _awaited_order(row: Mapping[str, Any]) -> str:
+    """What an operator must do for the update to go on; empty if nothing."""
+    update = row.get("update") or {}
+    name = row["name"]
+    if 0 < update.get("canaries", 0) <= update.get("healthy_updated", 0):
+        return f"{name}: its canaries are healthy; go on with: mesos-actor service promote {name}"
+    return (
+        f"{name}: the update is paused; go on with: mesos-actor service resume {name}" if update.get("paused") else ""
+    )
+
+
+def why_blocked(row: Mapping[str, Any]) -> str:
+    """Explain why a service has not reached its desired state and what to do, or return an empty string."""
+    if away := row.get("away"):
+        return str(away)
+    update = row.get("update") or {}
+    version = f"{row['name']}: version {row.get('version')}"
+    if update.get("stopped"):
+        back = f", or go back with: mesos-actor service rollback {row['name']}" if update["can_go_back"] else ""
+        return (
+            f"{version} did not come up, and the update has stopped: {update['stopped']}. {row['running']} copies run; "
+            f"correct the service's file and apply it{back}"
+        )
+    if order := _awaited_order(row):
+        return order
+    if row.get("volume_problem"):
+        return f"{row['name']}: {row['volume_problem']}"
+    if update.get("held_back"):
+        return f"{version} stops no copy yet: {update['held_back']}"
+    if update.get("waiting"):
+        return (
+            f"{version} waits for a host that can take one more copy; "
+            f"see: mesos-actor why {id_number(row['framework_id'])}. "
+            "Where there is no room beside the running copies, set update.order to 'stop-first'"
+        )
+    if bound := next((copy for copy in row["copies"] if copy.get("waits_for")), None):
+        return f"{row['name']}: copy {bound['index']} waits: {bound['waits_for']}; see: mesos-actor volume list"
+    if missing := update.get("missing"):
+        why = f"mesos-actor why {id_number(row['framework_id'])}"
+        return f"{row['name']}: {missing} of {row['instances']} copies wait for a host that can take them; see: {why}"
+    if unready := next((copy for copy in row["copies"] if copy.get("unready")), None):
+        return f"{row['name']}: {unready['task_id']} is not ready: {unready['unready']}"
+    waiting = [copy for copy in row["copies"] if copy["failures"] and not copy["task_id"]]
+    return _failing(row, max(waiting, key=lambda copy: copy["failures"])) if waiting else ""
+
+
+def _failing(row: Mapping[str, Any], copy: Mapping[str, Any]) -> str:
+    name = row["name"]
+    if refusal := row.get("refusal"):
+        return f"{name}: copy {copy['index']} cannot start: {refusal}. Then: mesos-actor service retry {name}"
+    see = f"mesos-actor logs {copy['last_task_id']}" if copy.get("last_task_id") else "mesos-actor tasks"
+    return (
+        f"{name}: copy {copy['index']} has ended {copy['failures']} times in a row; see: {see}. The next attempt comes "
+        f"after a while, or at once with: mesos-actor service retry {name}"
+    )
+
+
+def tell_if_scaled_to_zero(name: str, shown: Mapping[str, Any]) -> None:
+    """Tell the user if the service will start no copy until somebody scales it."""
+    spec = shown.get("spec", {})
+    if shown.get("instances") == 0 and not spec.get("every_host") and "scale" not in spec:
+        tell(f"{name} is scaled to 0, so no copy starts; use: mesos-actor service scale {name} N")
+
+
+def _fail_if_given_up(name: str, row: Mapping[str, Any], problem: str) -> None:
+    update = row["update"]
+    if update["stopped"] or row.get("lost_volumes"):
+        raise MesosActorError(problem)
+    if update["overdue"]:
+        raise MesosActorError(f"{problem or name}; gave up: {update['overdue']}")
+    most = row["spec"]["update"]["max_failures"]
+    for copy in row["copies"]:
+        if copy["failures"] >= most and not update["behind"]:
+            raise MesosActorError(_failing(row, copy))
+
+
+def _is_up_to_date(row: Mapping[str, Any]) -> bool:
+    """A service that scales by itself may always want more copies than find room."""
+    update = row["update"]
+    healthy = update["healthy"]
+    table = row["spec"].get("scale")
+    if table and update["missing"] and not update["behind"] and healthy >= max(1, table["min"]):
+        return bool(healthy + update["missing"] == row["instances"])
+    return bool(healthy == row["instances"] and update["done"])
+
+
+def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) -> None:
+    """Return when every copy runs the version and is healthy, or its canaries wait for promotion. Raises
+    MesosActorError when the update has failed, or a new service does not come up."""
+    framework_id, version = wanted
+    told = ""
+    last = ""
+    since_s = time.monotonic()
+    with activity(f"waiting for {name}") as shown:
+        while True:
+            row = instruct_service(cluster, the_service(cluster, framework_id), {"do": "show", "brief": True})
+            update = row["update"]
+            if row["version"] != version:
+                other = f"{name}: version {row['version']} was asked for meanwhile, in place of {version}"
+                raise MesosActorError(rollback_text(row) if update["failed_version"] == version else other)
+            if _is_up_to_date(row):
+                return
+            if update["canaries"] and not update["paused"] and (order := _awaited_order(row)):
+                tell(order)
+                return
+            current = max(0, min(update["healthy"], row["instances"] - update["behind"]))
+            shown.text = f"{name}: {current} of {row['instances']} copies are healthy on version {row['version']}"
+            shown.fraction = current / max(1, row["instances"])
+            problem = why_blocked(row)
+            _fail_if_given_up(name, row, problem)
+
+            if problem != last:
+                last = problem
+                since_s = time.monotonic()
+            limit = row["spec"]["update"]["start_within"]
+            is_unready = not update["behind"] and any(copy.get("unready") for copy in row["copies"])
+            if is_unready and time.monotonic() - since_s > duration_ms(limit, "start_within") / 1_000:
+                raise MesosActorError(f"{problem}; gave up after {limit} (update.start_within)")
+            if problem and problem != told and time.monotonic() - since_s > PATIENCE_S:
+                tell(problem)
+                told = problem
+            time.sleep(LOOK_AGAIN_S)

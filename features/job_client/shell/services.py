@@ -1,0 +1,153 @@
+"""Creates or changes the services of a file."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from ....actors.problems.problem import counted, named
+from ....protocol.errors import InvalidInput, Unavailable
+from ....runtime.connection import Connection
+from ....runtime.progress import tell
+from ...jobs.hosting.submission import Submission
+from ...jobs.shell.names import job_id, the_only
+from ...jobs.specs.services import ServiceSpec, service_spec
+from . import advice, jobs
+from .image_pins import ImagePins
+from .rollouts import (
+    WantedVersion,
+    instruct_service,
+    live_services,
+    tell_if_scaled_to_zero,
+    wait_until_updated,
+)
+from .service_file import Definition, located, read_services
+from .workdirs import with_sent_workdirs
+
+if TYPE_CHECKING:
+    from ....protocol.rows import JsonObject
+    from ....protocol.rows.jobs import Applied, JobRow
+    from .job_file import JobFile
+
+
+def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: bool, dry_run: bool) -> Iterator[Applied]:
+    """Create or change each service of a file, and yield what was done before any wait for that service."""
+    if wait and dry_run:
+        raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
+    services = [_with_role(cluster, _with_parent_id(cluster, service), role) for service in read_services(source)]
+    for service in services:
+        if not _running(cluster, service.spec):
+            with located(source, service.number):
+                service.spec.check_names()
+        advice.check_can_notify(cluster, service.spec.notify)
+
+    # All folders are read now, so that one that is too large stops the file before any service has changed.
+    services = [
+        service._replace(data=with_sent_workdirs(cluster, service.spec.role, service.data, dry_run=dry_run))
+        for service in services
+    ]
+    # The same holds for a tag that its registry denies.
+    services = [service._replace(data=_with_pinned_images(cluster, service.spec, service.data)) for service in services]
+
+    awaited: dict[str, WantedVersion] = {}
+    for data, spec, _ in services:
+        advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances or spec.scale else [])
+        if dry_run:
+            yield {
+                "kind": "service",
+                "name": spec.name,
+                "change": "planned",
+                "lines": list(_plan_lines(cluster, spec, data)),
+            }
+            continue
+        for name in filter(awaited.__contains__, spec.after):
+            tell(f"{spec.name} is applied once {name} is ready")
+            wait_until_updated(cluster, name, awaited.pop(name))
+        applied, awaited[spec.name] = _apply(cluster, spec, data)
+        yield applied
+    for name, wanted in awaited.items() if wait else ():
+        wait_until_updated(cluster, name, wanted)
+
+
+def _with_pinned_images(cluster: Connection, spec: ServiceSpec, data: dict[str, Any]) -> dict[str, Any]:
+    def read_current() -> object:
+        return [shown.get("spec") for shown in jobs.describe(cluster, _running(cluster, spec))]
+
+    pins = ImagePins(cluster, spec.role, read_current)
+    pinned = pins.pin(data, spec)
+    pins.warn_of_missing_volumes(spec)
+    return pinned
+
+
+def _with_role(cluster: Connection, service: Definition, role: str) -> Definition:
+    volume_owner = service.spec.name if service.spec.volume else ""
+    data = jobs.with_role(cluster, service.data, role, volume_owner)
+    is_role_chosen = "role" in service.data or role != "*" or data["role"] != service.spec.role
+    jobs.check_namesakes(cluster, "service", service.spec.name, data["role"], is_role_chosen=is_role_chosen)
+    return service._replace(data=data, spec=service_spec(data))
+
+
+def _with_parent_id(cluster: Connection, service: Definition) -> Definition:
+    if not service.spec.parent.isdecimal():
+        return service
+    return service._replace(data=service.data | {"parent": job_id(cluster, service.spec.parent)})
+
+
+def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:
+    """Any framework can take a service's name and labels. One of another role must not be sent the spec."""
+    found = [row for row in live_services(cluster, spec.name) if jobs.is_in_team(row, spec.role)]
+    return [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
+
+
+def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> tuple[Applied, WantedVersion]:
+    """Create or change a service."""
+    if running := _running(cluster, spec):
+        try:
+            job = the_only(spec.name, running)
+            before = instruct_service(cluster, job, {"do": "show", "brief": True})
+            shown = instruct_service(cluster, job, {"do": "apply", "spec": data})
+            jobs.take_over(cluster, job)
+            tell_if_scaled_to_zero(spec.name, shown)
+            applied = jobs.changed("service", job, before["spec"], shown["spec"])
+            applied["lines"][0] += _describe_effect(before, shown)
+            return applied, WantedVersion(job["framework_id"], int(shown["version"]))
+        except Unavailable:
+            if _running(cluster, spec):
+                raise
+            # It was being removed, and has ended just now.
+    framework_id = jobs.submit(cluster, Submission("service", data))
+    return jobs.created("service", spec.name, framework_id), WantedVersion(framework_id, 0)
+
+
+def _describe_effect(before: JsonObject, after: JsonObject) -> str:
+    """Return what to add to the sentence about an applied file. Even an unchanged file retries what has failed."""
+    if after["version"] != before["version"]:
+        return f"; its copies move to version {after['version']}"
+    if before["removing"]:
+        return "; it is no longer being removed"
+
+    has_failed_copies = any(not copy["task_id"] and (copy["failures"] or copy["given_up"]) for copy in before["copies"])
+    if has_failed_copies or before["update"]["stopped"]:
+        return "; its failed copies are tried again now"
+    return ""
+
+
+def _plan_lines(cluster: Connection, spec: ServiceSpec, data: Any) -> Iterator[str]:
+    running = _running(cluster, spec)
+    if not running:
+        copies = "a copy on every host" if spec.every_host else counted(spec.instances, "copy", "copies")
+        yield f"{spec.name}: would be created, with {copies}"
+        return
+
+    plan = instruct_service(cluster, the_only(spec.name, running), {"do": "plan", "spec": data})
+    yield f"{spec.name}: would run version {plan['version']}" + ("" if plan["changes"] else "; the file is unchanged")
+    for key, *values in plan["changes"]:
+        yield f"  {key}: " + " -> ".join("(not set)" if value is None else json.dumps(value) for value in values)
+    for verb, tasks in (("replace", plan["replaces"]), ("stop", plan["stops"])):
+        if tasks:
+            yield f"would {verb} {counted(len(tasks), 'copy', 'copies')}: {named(tasks)}"
+    if plan["starts"]:
+        yield f"would start {counted(plan['starts'], 'copy', 'copies')}"
+    if not plan["replaces"]:
+        yield "no copy would restart"

@@ -23,6 +23,7 @@ from ...protocol.task_state import CANCELLED, HELD_BY_RESTORE
 from .batch.scheduler import Batch
 from .hosting.submission import Submission
 from .specs.cron import CronSpec, MakeSchedule, cron_spec
+from .specs.former_defaults import with_former_defaults
 from .specs.jobs import batch_spec
 from .summary import CRON_LABEL, is_over
 
@@ -38,6 +39,8 @@ POLL_INTERVAL_S = 2.0
 MAX_SLEEP_S = 3_600.0
 FAILOVER_TIMEOUT_S = 365 * 86_400.0
 _SPEC = "spec"
+_NEW_DEFAULTS = "new-defaults"
+"""Without this record, 0.4.0 has written the record _SPEC."""
 _CURSOR = "cursor"
 _RUN = "run/"
 
@@ -97,7 +100,10 @@ class Cron(Framework):
     def on_start(self) -> None:
         self.suppress()
         if _SPEC in self.kept:
-            self._set_spec(cron_spec(json.loads(self.kept[_SPEC])))
+            data = json.loads(self.kept[_SPEC])
+            if _NEW_DEFAULTS not in self.kept:
+                data = with_former_defaults(data)
+            self._set_spec(cron_spec(data))
 
         runs = [msgspec.json.decode(data, type=Run) for key, data in self.kept.items() if key.startswith(_RUN)]
         self.runs = {run.number: run for run in sorted(runs, key=lambda run: run.number)}
@@ -336,6 +342,7 @@ class Cron(Framework):
         labels_before = self.labels
         self._set_spec(spec)
         self.persist(_SPEC, msgspec.json.encode(spec))
+        self.persist(_NEW_DEFAULTS, b"true")
         if self.labels != labels_before:
             self.update_info()
         if spec.batch({}) != before.batch({}):

@@ -82,8 +82,9 @@ class SlurmState(BatchState):
         for group in self.groups.values():
             self._release_nodes(group)
 
-    def give_up(self, failed: Group) -> None:
-        """The other tasks of an array go on."""
+    def has_too_many_failures(self, group: Group) -> bool:
+        """As in Slurm, the other tasks of an array go on, however many have failed."""
+        return False
 
     def tolerated_failures(self, group: Group, record: InstanceRecord) -> int:
         return MAX_QUEUED_INDEXES

@@ -222,7 +222,18 @@ def _group(dice: Dice, name: str) -> File:
     elif dice.has("indexes", 0.6):
         del group["instances"]
         group |= dice.one_of({"array": "10-16:3"}, {"each": ["x", "y"]}, {"instances": 5, "indexes": [0, "3-4"]})
+    elif status and dice.aside.random() < 0.6:
+        group |= _sweep(dice.aside)
     return group
+
+
+def _sweep(rng: random.Random) -> File:
+    """The keys of a group of which only the first few instances fail."""
+    failing = rng.choice((1, 9, 10))
+    keys: File = {"instances": 14, "command": [*command(3, status=1), f"succeeds-from={failing}"]}
+    if rng.random() < 0.2:
+        keys["max_failures"] = 0
+    return keys
 
 
 def _later_group(dice: Dice, first: File) -> File:

@@ -62,6 +62,11 @@ def succeeded(facts: Facts, job: Job, group: Group, time_s: float) -> set[int]:
 def may_have_failed(facts: Facts, job: Job, time_s: float, besides: Process | None = None) -> bool:
     """Whether an instance may have used up its retries, or have been lost too often. The end of `besides` does not
     count, so that a kill cannot be its own cause."""
+    return any(possible_failures(facts, job, time_s, besides)) or facts.has_spoilt_launches(job.submitted_s, time_s)
+
+
+def possible_failures(facts: Facts, job: Job, time_s: float, besides: Process | None = None) -> Iterator[Instance]:
+    """Yield the instances in the ledger for which `may_have_failed` holds, in any order."""
     for instance in {facts.instance_of[process] for process in facts.of_job[job] if not process.has_succeeded}:
         (group, *_) = facts.groups(job, instance.group, 0, 0)
         peers = facts.of_group(job, group) if group.gang else facts.attempts[instance]
@@ -73,8 +78,7 @@ def may_have_failed(facts: Facts, job: Job, time_s: float, besides: Process | No
         unannounced = (attempt for attempt in attempts if not _is_stopped_in_order(facts, attempt))
         losses = sum(facts.may_be_given_up(attempt, min(time_s, attempt.end_s + 1)) for attempt in unannounced)
         if failures > group.retries or 0 < group.max_agent_losses <= losses:
-            return True
-    return facts.has_spoilt_launches(job.submitted_s, time_s)
+            yield instance
 
 
 def _is_stopped_in_order(facts: Facts, process: Process) -> bool:

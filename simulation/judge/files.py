@@ -153,7 +153,7 @@ class Group(Shape, kw_only=True, dict=True, eq=False):
     retries: int = 0
     requeues: int = 0
     max_running: int = 0
-    max_failures: int = 0
+    max_failures: int | None = None
     time_limit: Quantity = 0
     idle_limit: Quantity = 0
     warn_before: Quantity = 0

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from .demand import may_have_failed, possible_requests
+from .demand import possible_requests
 from .facts import CLOCK_TOLERANCE, IN_FLIGHT_S, MAX_SHUTDOWN_DELAY_S, MIN_FAILOVER_S, PATIENCE_S, Facts, is_within
 from .files import BatchFile, Group, ServiceFile, seconds
 from .promises import Breach, Exemption, Promise
 from .record import NEVER, EndedBy, Job, Process, TroubleKind
 from .room import LEAVING_S, Request, Room
+from .sweeps import excuse_of_stop
 from .waiting import may_be_planned_on
 
 GPU_PATIENCE_S = 60
@@ -176,7 +177,7 @@ def _cause_in_batch(facts: Facts, job: Job, group: Group, process: Process) -> E
         return Exemption.REVOKED
     if group.gang and _has_lost_a_rank(facts, job, group, process):
         return Exemption.GANGS_FATE
-    return Exemption.BATCH_HAS_FAILED if may_have_failed(facts, job, time_s, besides=process) else None
+    return excuse_of_stop(facts, job, group, time_s, besides=process)
 
 
 def _has_lost_a_rank(facts: Facts, job: Job, group: Group, process: Process) -> bool:

@@ -15,11 +15,13 @@ from .results import check_results
 from .services import check_services
 from .sickness import check_sick_hosts
 from .stops import check_stops
+from .sweeps import check_sweeps
 from .turns import check_turns
 from .waiting import check_status, check_waiting
 
 CHECKS = (
     check_batches,
+    check_sweeps,
     check_results,
     check_services,
     check_kills,

@@ -15,6 +15,7 @@ import msgspec
 from ...isolation.disk.fullness import Space
 from ...isolation.launcher.wire import LATE_PROBES, PROBE_US, SILENT_PROBES
 from ...isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter, recovered_of
+from ...protocol.environment import INDEX
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
@@ -131,8 +132,8 @@ class Fate(Enum):
 
 def run_of(launch: LaunchContainer) -> Run:
     """What a command does by default: `true`, `false`, `sleep SECONDS`, `echo WORDS`, `exit STATUS`, `no-such-program`,
-    and `sim-task SECONDS STATUS`, which writes the file `result` and may be followed by `ignores-term` and `idles`.
-    Anything else succeeds at once. An executor runs until it is killed.
+    and `sim-task SECONDS STATUS`, which writes the file `result` and may be followed by `ignores-term`, `idles` and
+    `succeeds-from=INDEX`. Anything else succeeds at once. An executor runs until it is killed.
 
     Example:
         def runs(launch):
@@ -154,7 +155,8 @@ def run_of(launch: LaunchContainer) -> Run:
         return Run(duration_us=int(float(words[1]) * 1_000_000))
     if program == "sim-task":
         duration_us = int(float(words[1]) * 1_000_000)
-        run = Run(duration_us=duration_us, exit_status=int(words[2]), ignores_term="ignores-term" in words)
+        status = 0 if _is_spared(launch, words[-1]) else int(words[2])
+        run = Run(duration_us=duration_us, exit_status=status, ignores_term="ignores-term" in words)
         run = msgspec.structs.replace(run, result=launch.container_id.encode())
         return msgspec.structs.replace(run, cpus_milli=0) if "idles" in words else run
     if program == "exit":
@@ -166,6 +168,12 @@ def run_of(launch: LaunchContainer) -> Run:
     if program == "no-such-program":
         return Run(fails="spawn", text="no such program: 'no-such-program'")
     return Run()
+
+
+def _is_spared(launch: LaunchContainer, last_word: str) -> bool:
+    """Whether a `sim-task` ends with `succeeds-from=INDEX`, and its own index is at least that."""
+    key, _, first_index = last_word.partition("=")
+    return key == "succeeds-from" and int(launch.command.env.get(INDEX, 0)) >= int(first_index)
 
 
 class FakeContainer(msgspec.Struct, kw_only=True):

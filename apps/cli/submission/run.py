@@ -380,6 +380,9 @@ class Foreground(InstanceScheduler):
 
         result = self.first_failure.result
         self._tell_of_failure(self.first_failure)
+        if self.follows:  # otherwise the whole outcome is printed
+            for reason in self.state.stop_reasons.values():
+                _tell(reason)
         if result.reason in (Reason.MAX_COMPLETION_TIME_REACHED, Reason.IDLE_LIMIT_REACHED):
             return Exit.OUT_OF_TIME
         return exit_of_task(result.exit_status, result.signal)
@@ -581,7 +584,7 @@ def run_command(
       mesos-actor run -it --cpus 4 --mem 8GiB -- bash
       echo x | mesos-actor run -- cat
       mesos-actor run --cpus 0.5 --instances 10 --shell -- 'echo I am $MESOS_ACTOR_INDEX'
-      mesos-actor run --uri part.sh --instances 100 --max-running 10 --max-failures 5 -- ./part.sh
+      mesos-actor run --uri part.sh --instances 100 --max-running 10 -- ./part.sh
       mesos-actor run --cwd "$PWD" --each -- gzip ::: "${files[@]}"
       mesos-actor run --image python:3.12 --volume /srv/data:/data:ro --network none -- python3 /data/count.py
       mesos-actor run --image nginx --network bridge --ports 1 --publish PORT0:80

@@ -282,8 +282,13 @@ def batch_from_options(
     instances: Annotated[int, number_option("How many tasks to run; each has its number in MESOS_ACTOR_INDEX.", 1)] = 1,
     max_running: Annotated[int, number_option("Run at most this many instances at once; 0: as many as fit.", 0)] = 0,
     max_failures: Annotated[
-        int, number_option("Tolerate this many failed instances; a further failure ends the job.", 0)
-    ] = 0,
+        int | None,
+        number_option(
+            "Tolerate this many failed instances; a further failure ends the job. By default the others go on, unless "
+            "the first ten all fail.",
+            0,
+        ),
+    ] = None,
     retries: Annotated[int, number_option("Retry a failed instance up to this many times.", 0, 1_000)] = 0,
     role: Annotated[
         str, Option(metavar="ROLE", help="The role whose share and quota the job uses. *: your default.")
@@ -462,7 +467,6 @@ def batch_from_options(
         **({} if array is None else {"array": _ranges(array)}),
         "instances": instances,
         "max_running": max_running,
-        "max_failures": max_failures,
         "retries": retries,
         "constraints": constraint or [],
         "time_limit": time_limit,
@@ -499,6 +503,8 @@ def batch_from_options(
     group |= _without_empty(optional)
     if mem is not None:
         group["mem"] = mem
+    if max_failures is not None:
+        group["max_failures"] = max_failures
     if no_reuse:
         group["reuse_container"] = False
     if workdir is not None:

@@ -28,6 +28,8 @@ RESTART_COUNT = "MESOS_ACTOR_RESTART_COUNT"
 """How often the instance has run before; absent in its first run."""
 WHOLE_HOST = ("cpus", "mem", "gpus")
 """What an exclusive task gets all of."""
+TRIAL_INSTANCES = 10
+"""A group without `max_failures` is given up if so many of its first instances all fail."""
 
 
 class Group:
@@ -50,7 +52,7 @@ class Group:
         self.retries_go_first = False
         #: Whether it may run. Only then are there indexes in `ready`.
         self.opened = False
-        #: Whether the batch has failed: running tasks are killed, and none are launched.
+        #: Whether failures have stopped it: running tasks are killed, and none are launched.
         self.given_up = False
         #: Numbers of instances that have not ended, that failed, that were skipped, and that were cancelled.
         self.remaining = spec.instances
@@ -70,6 +72,16 @@ class Group:
     def ready(self) -> deque[int]:
         """Indexes that may be launched now, subject to `max_running`."""
         return deque()
+
+    @cached_property
+    def chosen(self) -> Sequence[int]:
+        """The indexes that are to run, ascending."""
+        return self.spec.chosen()
+
+    @property
+    def has_success(self) -> bool:
+        """Whether an instance has finished. Those that `indexes` leaves out do not count."""
+        return self.remaining + self.failed + self.skipped + self.cancelled < len(self.chosen)
 
     @cached_property
     def command(self) -> Command:
@@ -156,7 +168,7 @@ class Group:
     def indexes_sharing_fate(self, index: int) -> Sequence[int]:
         """The index itself; in a gang, those of all ranks."""
         if self.spec.gang:
-            return self.spec.chosen()
+            return self.chosen
         return (index,)
 
     def withdraw(self, index: int) -> None:

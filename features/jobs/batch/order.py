@@ -1,8 +1,15 @@
 """Dependency order within a batch: which groups start, which are skipped, and the batch's outcome.
 
 All state is derived from the instance records and the spec, so a restarted scheduler makes the same decisions.
-Exceeding a group's `max_failures` aborts the batch: running tasks are killed, and only groups that wait for a failure
-or for any end can still start.
+
+A failed instance makes the batch end as failed. What else it stops depends on its group:
+
+- Without `max_failures`, the other instances go on. The group alone is given up if its first ten instances have all
+  failed while none has succeeded. "First" goes by index, because quick failures end before slow successes.
+- A gang fails as a whole, so it is given up at its first failure.
+- Exceeding `max_failures` aborts the batch: all groups are given up but those that wait for a failure or for any end.
+
+The running tasks of a group that is given up are killed.
 """
 
 from __future__ import annotations
@@ -20,7 +27,7 @@ from ....protocol.task_state import CANCELLED, state_of_outcome
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec
 from .attempts import AttemptEnd, InstanceRecord, after_end
-from .group import Group
+from .group import TRIAL_INSTANCES, Group
 from .observer import Observer
 from .pending import PendingQueues
 from .records import END, Instance, Records
@@ -30,6 +37,9 @@ OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 
 FAILURE = "failure"
 """Record key of the first failure, which becomes the batch's outcome."""
+STOPPED = "stopped"
+"""Key prefix of the records that say why a group was given up with instances left. The instances' records cannot tell
+that, since a task may succeed while it is being killed."""
 
 
 class BatchOrder:
@@ -70,6 +80,8 @@ class BatchOrder:
         self.outcome = ""
         #: The failure that the batch reports once all tasks have ended; empty while nothing has failed.
         self.failure = ""
+        #: The name of a group that its failures have cut short -> the words for that in the outcome.
+        self.stop_reasons: dict[str, str] = {}
         #: How many instances there are, and how many have ended in each of the states OVER.
         self.size = sum(group.instances for group in spec.task)
         self.ended = Counter[str]()
@@ -90,7 +102,7 @@ class BatchOrder:
 
     def add_group(self, group: Group) -> None:
         """Queue a group in an open batch. It has no dependencies, and its `max_failures` lets all instances fail."""
-        assert self.is_open and not group.dependencies and group.spec.max_failures >= group.spec.instances
+        assert self.is_open and not group.dependencies and group.spec.max_failures == group.spec.instances
         group.rank = self.opened
         self._ranked[group.rank] = group
         self.groups[group.spec.name] = group
@@ -136,13 +148,19 @@ class BatchOrder:
             self._close(group, _result_of(group))
 
     def _final_outcome(self) -> str:
-        if self.ended["failed"] > 1:
-            return f"{self.failure}; {self.ended['failed']} instances failed"
         if self.failure:
-            return self.failure
+            return self._describe_failure()
         if self.ended["cancelled"]:
             return f"{CANCELLED}: {self.ended['cancelled']} of its instances"
         return FINISHED
+
+    def _describe_failure(self) -> str:
+        parts = [self.failure]
+        if self.ended["failed"] > 1:
+            parts.append(f"{self.ended['failed']} instances failed")
+        if self.stop_reasons:
+            parts.append(min(self.stop_reasons.values()))  # the same one after a restart
+        return "; ".join(parts)
 
     def _open(self, group: Group) -> None:
         """Mark the instances ready that await a retry, and the unlaunched ones; with `same-index`, only those that wait
@@ -187,10 +205,31 @@ class BatchOrder:
                 for index in indexes:
                     self._notify_followers(group, index)
 
+    def has_too_many_failures(self, group: Group) -> bool:
+        """Whether the group must be given up, by the rules at the top of this module."""
+        if group.spec.max_failures is not None:
+            return group.failed > group.spec.max_failures
+        if group.spec.gang:
+            return group.failed > 0
+        if group.failed < TRIAL_INSTANCES or group.has_success:
+            return False
+
+        first = (self.instances.get((group.spec.name, index)) for index in group.chosen[:TRIAL_INSTANCES])
+        return all(record is not None and record.state == "failed" for record in first)
+
+    def _record_stop(self, group: Group) -> None:
+        name = group.spec.name
+        if group.spec.max_failures is None:
+            reason = f"{name} was stopped because its first {TRIAL_INSTANCES} all failed (to go on, set --max-failures)"
+        else:
+            reason = f"the rest was stopped by --max-failures {group.spec.max_failures}"
+        self.stop_reasons[name] = reason
+        self.changed[f"{STOPPED}/{name}"] = reason.encode()
+
     def give_up(self, failed: Group) -> None:
-        """Abort this group, which has too many failures, and with the first such the batch."""
+        """Stop this group, which has too many failures. The first that exceeds a `max_failures` aborts the batch."""
         stopped = {failed.spec.name: failed}
-        if not self._is_aborted:
+        if failed.spec.max_failures is not None and not self._is_aborted:
             self._is_aborted = True
             stopped |= self._groups_stopped_by_abort()
 
@@ -343,7 +382,7 @@ class BatchOrder:
             self.unwanted.append(task_id)
 
     def _end_instance(self, instance: Instance, record: InstanceRecord, why: str = "") -> None:
-        """Store an instance's final record. Too many failures abort the batch."""
+        """Store an instance's final record, and give its group up if that has too many failures."""
         name, index = instance
         group = self.groups[name]
         self.instances.put(instance, record)
@@ -352,7 +391,9 @@ class BatchOrder:
         if record.state == "failed" and not self.failure:
             self.failure = f"failed: {why}"
             self.changed[FAILURE] = self.failure.encode()
-        if group.failed > group.spec.max_failures and not group.given_up:
+        if record.state == "failed" and not group.given_up and self.has_too_many_failures(group):
+            if group.remaining and not group.spec.gang:
+                self._record_stop(group)
             self.give_up(group)
         if group.followers:
             self._notify_followers(group, index)

@@ -1,9 +1,8 @@
 """The state of one batch: its waiting, running and completed instances. Pure, so a test can step through it.
 
 An instance goes `waiting -> ready -> launched -> done`, back to `ready` if its task was lost or may be retried, or to
-`failed`. Exceeding `max_failures` aborts the batch: running tasks are killed, and only groups that wait for a failure
-or for any end can still start. An instance's record is persisted before its launch is sent. All other state is derived
-from these records and the spec.
+`failed`. order.py says what a failure stops. An instance's record is persisted before its launch is sent. All other
+state is derived from these records and the spec.
 
 In a chain of short tasks, an instance goes from `waiting` to `launched`: it is queued behind its dependency, and its
 agent starts it only after that has finished. If it is dropped, it is `waiting` again.
@@ -38,8 +37,8 @@ from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
 from ..summary import instance_of
 from .attempts import AttemptEnd, InstanceRecord, after_end, counts_as_loss, end_of, end_of_gang, failure_text
-from .group import Group
-from .order import FAILURE, OVER, BatchOrder
+from .group import TRIAL_INSTANCES, Group
+from .order import FAILURE, OVER, STOPPED, BatchOrder
 from .output_names import output_files, result_pattern
 from .pending import PendingQueue
 from .records import END, Instance
@@ -145,9 +144,11 @@ class BatchState(BatchOrder):
 
     def _restore(self, kept: Mapping[str, bytes]) -> None:
         for key, data in kept.items():
-            kind, _, framework_id = key.partition("/")
+            kind, _, name = key.partition("/")
             if kind == END:
-                self.ends[framework_id] = data.decode()
+                self.ends[name] = data.decode()
+            elif kind == STOPPED:
+                self.stop_reasons[name] = data.decode()
 
         for name, group in self.groups.items():
             for indexes, record in self.instances.ranges(name):
@@ -157,7 +158,7 @@ class BatchState(BatchOrder):
         if FAILURE in kept:
             self.failure = kept[FAILURE].decode()
         for group in self.groups.values():
-            if group.failed > group.spec.max_failures:
+            if group.spec.name in self.stop_reasons or self.has_too_many_failures(group):
                 self.give_up(group)
 
     def _restore_range(self, group: Group, indexes: Sequence[int], record: InstanceRecord) -> None:
@@ -427,10 +428,12 @@ class BatchState(BatchOrder):
         return replace(task, command=replace(task.command, output_files=files, results=tuple(results)))
 
     def tolerated_failures(self, group: Group, record: InstanceRecord) -> int:
-        """`Task.tolerated_failures` of an attempt: a queue stops once its own failures would abort the batch."""
+        """`Task.tolerated_failures` of an attempt: a queue stops once its own failures could stop the group."""
         if record.failures < group.spec.retries:
             return MAX_QUEUED_INDEXES
-        return min(MAX_QUEUED_INDEXES, group.spec.max_failures - group.failed)
+        if group.spec.max_failures is not None:
+            return min(MAX_QUEUED_INDEXES, group.spec.max_failures - group.failed)
+        return MAX_QUEUED_INDEXES if group.has_success else TRIAL_INSTANCES - 1
 
     # -- updates ---------------------------------------------------------------------------------------------------
 

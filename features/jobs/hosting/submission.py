@@ -14,6 +14,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import OperationId
 from ....protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_SUBMITTED_CHUNKS, JobKind, SubmitJob
 from ....protocol.messages.values import FrameworkInfo
+from ..specs.former_defaults import with_former_defaults
 from .log import chunks_of
 
 SUBMISSION = "submission"
@@ -33,6 +34,8 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
     """The name of another feature's scheduler, in place of the built-in one for `kind`."""
     lacks_files: bool = False
     """Set in the history's copy, if the contents of carried files were left out: their `data` is then empty."""
+    has_new_defaults: bool = False
+    """Set by `message`. A stored submission without it is of 0.4.0, and `read_state` writes its defaults out."""
 
     def info(self, own: FrameworkInfo) -> FrameworkInfo:
         """Return the job's FrameworkInfo, given the scheduler's own."""
@@ -41,7 +44,8 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def message(self, operation_id: str, scheduler: Framework, numbers: int = 0) -> SubmitJob:
         """Return the request that creates the job. Raises InvalidInput if the job is too large."""
-        chunks = chunks_of({SUBMISSION: msgspec.json.encode(self)})
+        stored = msgspec.structs.replace(self, has_new_defaults=True)
+        chunks = chunks_of({SUBMISSION: msgspec.json.encode(stored)})
         if len(chunks) > MAX_SUBMITTED_CHUNKS:
             raise InvalidInput(
                 f"{self.kind} {scheduler.name}: has {sum(map(len, chunks))} bytes with its files, and at most "
@@ -68,4 +72,7 @@ def read_state(state: Mapping[str, bytes]) -> tuple[Submission, dict[str, bytes]
         submission = msgspec.json.decode(state.get(SUBMISSION, b""), type=Submission)
     except msgspec.DecodeError as error:
         raise InvalidInput(f"the job has no valid submission ({error}); submit the job again") from None
+
+    if not submission.has_new_defaults and not submission.scheduler:
+        submission = msgspec.structs.replace(submission, spec=with_former_defaults(submission.spec))
     return submission, {key.removeprefix(USER_KEY): data for key, data in state.items() if key.startswith(USER_KEY)}

@@ -84,9 +84,10 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """How often one instance is run again after a failure. A lost host does not count: see `max_agent_losses`."""
     max_running: int = 0
     """Limit on instances that run at once; 0: no limit."""
-    max_failures: int = 0
-    """How many instances may fail, each after its retries, before the rest of the batch is aborted. A batch that
-    continues after failures still ends as failed."""
+    max_failures: int | None = None
+    """How many instances may fail, each after its retries, before the rest of the batch is stopped. By default the
+    others [go on](../work/batches.md#failures-and-retries), unless the first ten all fail. A batch that goes on after
+    failures still ends as failed."""
     time_limit: Duration = 0
     """An instance that runs longer fails; 0: no limit, or [the default](../operate/quotas.md#time-limits)."""
     idle_limit: Duration = 0
@@ -136,8 +137,9 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         self.chosen(where)
         self._check_each(where)
         check_range(self.retries, 0, 1_000, f"{where}.retries")
-        for field in ("max_running", "max_failures"):
-            check_range(getattr(self, field), 0, MAX_INSTANCES, f"{where}.{field}")
+        check_range(self.max_running, 0, MAX_INSTANCES, f"{where}.max_running")
+        if self.max_failures is not None:
+            check_range(self.max_failures, 0, MAX_INSTANCES, f"{where}.max_failures")
 
         check_range(self.requeues, 0, 100_000, f"{where}.requeues")
         self.warning(where)

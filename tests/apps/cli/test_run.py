@@ -231,7 +231,9 @@ def test_max_running_holds_and_one_failure_too_many_ends_the_rest() -> None:
     bench = Bench(lambda _: Run(duration_us=1_000_000, exit_status=4), instances=9, max_running=1, max_failures=2)
 
     assert (bench.status(), bench.launches()) == (4, 3)
-    assert bench.run.outcome == "failed: t.0: Command exited with status 4; 3 instances failed"
+    assert bench.run.outcome == (
+        "failed: t.0: Command exited with status 4; 3 instances failed; the rest was stopped by --max-failures 2"
+    )
 
 
 @pytest.mark.slow

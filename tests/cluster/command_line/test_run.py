@@ -62,10 +62,12 @@ def test_instances_are_told_apart_by_their_index(shared: Cluster) -> None:
 def test_several_instances_end_with_the_status_of_the_one_that_failed_first(shared: Cluster) -> None:
     """The other one is killed by `run` itself, and ends by SIGTERM."""
     line = "test $MESOS_ACTOR_INDEX = 0 && exit 3; exec sleep 86406"
-    ended = shared.cli("run", "--cpus", "0.1", "--instances", "2", "--name", "pair", "--shell", "--", line)
+    options = ("--cpus", "0.1", "--instances", "2", "--max-failures", "0", "--name", "pair")
+    ended = shared.cli("run", *options, "--shell", "--", line)
 
     assert ended.status == 3, ended
-    assert ended.err.splitlines()[-1].endswith(".0 failed: Command exited with status 3")
+    assert ended.err.splitlines()[-2].endswith(".0 failed: Command exited with status 3")
+    assert ended.err.endswith("the rest was stopped by --max-failures 0\n")
 
 
 def test_a_lost_output_changes_no_exit_status(shared: Cluster) -> None:
@@ -95,7 +97,7 @@ def test_a_time_limit_ends_the_task(shared: Cluster) -> None:
 
 
 def test_what_has_not_finished_is_named_and_runs_alone(shared: Cluster) -> None:
-    words = ("run", "--cpus", "0.1", "--max-failures", "3", "--each", "--", "test", "b", "!=", ":::", "a", "b", "c")
+    words = ("run", "--cpus", "0.1", "--each", "--", "test", "b", "!=", ":::", "a", "b", "c")
     ended = shared.cli(*words)
     again = shared.cli(*words[:3], "--indexes", "1", *words[3:])
 

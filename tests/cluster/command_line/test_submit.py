@@ -49,7 +49,7 @@ def test_a_batch_whose_task_fails_as_often_as_it_may_fails_wait(shared: Cluster,
 def test_what_failed_is_run_again_and_nothing_else(shared: Cluster, tmp_path: Path) -> None:
     line = f"echo $MESOS_ACTOR_ITEM >> {tmp_path}/ran; [ $MESOS_ACTOR_ITEM != b ] || [ -e {tmp_path}/mended ]"
     small = ("--cpus", "0.1", "--mem", "16")
-    items = ("--each", "--max-failures", "3", "--shell", "--", line, ":::", "a", "b", "c")
+    items = ("--each", "--shell", "--", line, ":::", "a", "b", "c")
     framework_id = shared.submit(*small, *items)
     cleaned = shared.ok("submit", *small, "--after", f"{framework_id}:failed", "--", "touch", str(tmp_path / "cleaned"))
     assert shared.cli("wait", framework_id).status == 1

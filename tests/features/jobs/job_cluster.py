@@ -80,9 +80,15 @@ def data_of(answer: OperationResult | Refused) -> str:
 
 def submission(sim: SimCluster, kind: JobKind, spec: Any, padding: dict[str, bytes] | None = None) -> SubmitJob:
     """`padding`: further keys of the job's log, which take room as a spec's files do."""
-    job = Submission(kind, spec)
+    job = Submission(kind, spec, has_new_defaults=True)
     message = job.message(f"submit-{len(sim.world.hosts)}", make_scheduler(CronSchedule, job))
     return replace(message, chunks=chunks_of({SUBMISSION: msgspec.json.encode(job), **(padding or {})}))
+
+
+def submit_as_0_4(sim: SimCluster, kind: JobKind, spec: Any, records: dict[str, bytes] | None = None) -> FrameworkId:
+    """Create a job with the log that 0.4.0 wrote."""
+    stored = json.dumps({"kind": kind, "spec": spec}).encode()
+    return submit(sim, kind, spec, padding={SUBMISSION: stored, **(records or {})})
 
 
 def submit(sim: SimCluster, kind: JobKind, spec: Any, principal: str = "ann", **more: Any) -> FrameworkId:

@@ -66,6 +66,15 @@ def full_day() -> Record:
 
 
 @cache
+def sweep_day() -> Record:
+    """Nine instances of twelve fail."""
+    sim = hosts("cpus:2")
+    sim.play([batch(0, "sweep", 3, instances=12, command=["sim-task", "3", "1", "succeeds-from=9"])])
+    sim.run(END_S)
+    return sim.read_record()
+
+
+@cache
 def rented_day() -> Record:
     sim = hosts()
     sim.play([workload.ApplyPool(0, POOL), batch(1, "guest", 10)])
@@ -211,6 +220,8 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.OUTCOMES_ARE_TRUE, lambda: unended(good_day(), "steps")),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(good_day(), "db", 0, **KILLED)),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(good_day(), "db", 0, **KILLED | {"ended_by": EndedBy.PREEMPTION})),
+    (Promise.SWEEPS_GO_ON, lambda: edited(sweep_day(), of(sweep_day(), "sweep")[-1:])),
+    (Promise.KILLS_HAVE_CAUSES, lambda: changed(sweep_day(), "sweep", -1, signalled_s=17, ended_by=EndedBy.SCHEDULER)),
     (Promise.STOPS_ARE_ORDERLY, cut_off_in_an_orderly_stop),
     (Promise.PREEMPTION_PAYS, lambda: never_started(full_day(), "urgent")),
     (Promise.SERVICES_STAY_UP, lambda: changed(good_day(), "db", 0, end_s=100, ended_by=EndedBy.CRASH)),
@@ -234,7 +245,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
 ]
 
 
-@pytest.mark.parametrize("day", [good_day, full_day, rented_day])
+@pytest.mark.parametrize("day", [good_day, full_day, sweep_day, rented_day])
 def test_a_true_record_keeps_every_promise(day: Callable[[], Record]) -> None:
     assert day().processes
     assert judge(day()) == []

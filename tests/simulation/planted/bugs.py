@@ -518,4 +518,16 @@ OF_RESULTS = (
 )
 """These show that `results-are-kept` can break. They were written with that promise, so they are no measure."""
 
-PLANTABLE = BUGS | {bug.name: bug for bug in OF_RESULTS}
+OF_SWEEPS = (
+    Bug(
+        "sweep-fails-like-a-gang",
+        "jobs",
+        "One failed instance ends a sweep.",
+        "features.jobs.batch.order",
+        old="        if group.spec.gang:\n            return group.failed > 0\n",
+        new="        if group.spec.instances > 1:\n            return group.failed > 0\n",
+    ),
+)
+"""The same for `sweeps-go-on`."""
+
+PLANTABLE = BUGS | {bug.name: bug for bug in (*OF_RESULTS, *OF_SWEEPS)}

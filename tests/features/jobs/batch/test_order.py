@@ -149,7 +149,7 @@ def test_exceeding_max_failures_aborts_the_batch() -> None:
     assert (batch.outcome, batch.unwanted) == ("", ids(tasks[2:]))
     for task in tasks[2:]:
         batch.apply_status(status(task, TaskState.KILLED))
-    assert batch.outcome == "failed: t.0: status 1; 2 instances failed"
+    assert batch.outcome == "failed: t.0: status 1; 2 instances failed; the rest was stopped by --max-failures 1"
 
 
 @pytest.mark.parametrize(
@@ -173,7 +173,7 @@ def test_a_group_runs_after_the_end_it_waits_for(condition: str, end: TaskState,
 
 
 def test_what_waits_for_a_failure_begins_when_all_else_has_ended() -> None:
-    groups = ({"name": "a", "instances": 2}, {"name": "b"}, {"name": "c", "after": ["a:failed"]})
+    groups = ({"name": "a", "instances": 2, "max_failures": 0}, {"name": "b"}, {"name": "c", "after": ["a:failed"]})
     batch = state(*groups)
     tasks = place(batch)
     batch.apply_status(status(tasks[0], FAILED))
@@ -187,7 +187,7 @@ def test_what_waits_for_a_failure_begins_when_all_else_has_ended() -> None:
     batch.apply_status(status(clean_up, FINISHED))
 
     assert clean_up.task_id == "c.0"
-    assert batch.outcome == "failed: a.0: "
+    assert batch.outcome == "failed: a.0: ; the rest was stopped by --max-failures 0"
 
 
 def test_each_instance_waits_for_the_one_of_its_index() -> None:

@@ -119,7 +119,7 @@ def test_a_task_killed_by_another_principal_is_retried_for_free() -> None:
 
 
 def test_tasks_killed_by_an_ended_batch_are_not_retried() -> None:
-    batch = state({"name": "t", "instances": 2})
+    batch = state({"name": "t", "instances": 2, "max_failures": 0})
     first, second = batch.place(offer())
     batch.apply_status(status(first, TaskState.FAILED))
 
@@ -129,7 +129,7 @@ def test_tasks_killed_by_an_ended_batch_are_not_retried() -> None:
 
 
 def test_a_batch_names_the_update_that_failed_it_not_the_first_nor_the_last() -> None:
-    batch = state({"name": "t", "instances": 3, "retries": 1})
+    batch = state({"name": "t", "instances": 3, "retries": 1, "max_failures": 0})
     first, second, third = batch.place(offer())
     batch.apply_status(status(first, TaskState.FAILED, "tried again"))
     (again,) = batch.place(offer())
@@ -138,7 +138,7 @@ def test_a_batch_names_the_update_that_failed_it_not_the_first_nor_the_last() ->
     batch.apply_status(status(second, TaskState.FAILED))
     batch.apply_status(status(third, TaskState.KILLED))
 
-    assert batch.outcome == "failed: t.0: once too often"
+    assert batch.outcome == "failed: t.0: once too often; the rest was stopped by --max-failures 0"
 
 
 def test_a_former_attempt_that_comes_back_is_not_wanted() -> None:
@@ -264,7 +264,7 @@ def test_no_more_is_launched_at_once_than_one_message_holds(monkeypatch: pytest.
 
 def test_a_task_that_no_message_holds_fails_the_batch_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batch_state, "MAX_TASKS_BYTES", 10_000)
-    batch = state({"name": "s"}, {"name": "t", "command": ["x", "y" * 10_001]})
+    batch = state({"name": "s"}, {"name": "t", "command": ["x", "y" * 10_001], "max_failures": 0})
 
     (task,) = batch.place(offer())
     assert batch.unwanted == ["s.0"] and batch.cut_short

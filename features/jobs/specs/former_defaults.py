@@ -1,0 +1,20 @@
+"""Keeps the meaning of the batches and cron jobs that 0.4.0 has stored, although defaults have changed since."""
+
+from __future__ import annotations
+
+from typing import Any
+
+FORMER_DEFAULTS = {"max_failures": 0}
+"""What 0.4.0 took for these keys of a `[[task]]`."""
+
+
+def with_former_defaults(spec: Any) -> Any:
+    """Return a batch or a cron job, as parsed JSON, with the defaults of 0.4.0 written out in each group.
+
+    A malformed spec is returned as it is, for its validation to refuse.
+    """
+    match spec:
+        case {"task": [*groups]} if all(isinstance(group, dict) for group in groups):
+            return {**spec, "task": [FORMER_DEFAULTS | group for group in groups]}
+        case _:
+            return spec

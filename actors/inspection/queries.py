@@ -378,6 +378,8 @@ def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
     progress = framework.progress
     if progress is not None:
         row["progress"] = progress.counts()
+        if progress.restarts:
+            row["restarts"] = progress.restarts
         if progress.scaling is not None:
             row["scale"] = _scale_state(progress.scaling, progress.faults)
         if progress.paused:

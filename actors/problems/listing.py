@@ -602,6 +602,13 @@ def _of_fault(
             text = " ".join(filter(None, (f"{ready}.", _last_end(framework, fault.task_id), sentence(fault.text))))
             remedy = "Read the output of the last attempt. The cluster tries again automatically."
             line = logs
+        case "crashing":
+            severity = "warning"  # its copies come back
+            title = f"{name} keeps crashing"
+            restarts = f"Its copies were restarted {counted(progress.restarts, 'time')} in the last day."
+            text = f"{restarts} {_last_end(framework, fault.task_id)}".strip()
+            remedy = "Read the output of the copy that crashed last, and apply a corrected version."
+            line = logs
         case "unready":
             cause = _failed_check(framework, fault.task_id) or fault.text
             title = ready

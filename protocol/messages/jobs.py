@@ -280,6 +280,7 @@ FaultKind = Literal[
     "not-scaling",
     "volume-lost",
     "mount-missing",
+    "crashing",
 ]
 
 
@@ -354,6 +355,8 @@ class Progress(Value, frozen=True):
     """The copy that a service with `every_host` wants on each host."""
     only_adds: bool = False
     """Whether a service's pending copies are all added ones, or successors of copies that still run."""
+    restarts: int = 0
+    """How often a service's copies have crashed in the last day."""
 
     def counts(self) -> ProgressCounts:
         """Return the numbers that a job's row has."""

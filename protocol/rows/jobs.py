@@ -125,6 +125,8 @@ class JobRow(JobStanding):
     """Until its end: what its tasks hold."""
     ends_in_ms: NotRequired[int | None]
     """With `progress`: an estimate of a batch's remaining time, once an instance has ended."""
+    restarts: NotRequired[int]
+    """Of a service whose copies have crashed in the last day: how often."""
     scale: NotRequired[ScaleState]
     """Of a service with a table `scale`."""
     paused: NotRequired[str]

@@ -84,6 +84,7 @@ JOBS: Sequence[Column[ListedJob]] = [
     Column("REASON", lambda job: job["queue"]["reason"] if "queue" in job else "", optional=1),
     Column("STARTS IN", lambda job: starts_in(job.get("queue")), right=True, optional=1),
     Column("PROGRESS", _progress, optional=1),
+    Column("RESTARTS", lambda job: job.get("restarts", ""), right=True, optional=1),
     Column("AGE", _age, right=True, optional=2),
     Column("TOOK", _took, right=True, optional=3),
     Column("ENDS IN", ends_in, right=True, optional=3),

@@ -139,6 +139,7 @@ def _service_progress(service: Service, now_us: int) -> Progress:
         faults=() if state.removing else tuple(faults),
         scaling=service.autoscaler.report(),
         per_host=per_host,
+        restarts=state.crashes.count_last_day(now_us),
     )
 
 
@@ -158,6 +159,8 @@ def _copy_faults(state: ServiceState, now_us: int) -> Iterator[Fault]:
                 "service"
             )
         yield Fault("failing", len(failing), state.last_task_id(failing[0]), text)
+    elif state.members and state.crashes.is_frequent(state.version, now_us):
+        yield Fault("crashing", task_id=state.crashes.latest[-1].task_id)
 
     unready = [copy.task_id for copy in down if copy.task_id in state.unready]
     if unready:
@@ -238,6 +241,8 @@ REPORT_DELAY_US = SECOND_US
 """Events within this time share one report of the job's progress."""
 REPORT_AGAIN_US = 10 * SECOND_US
 """Interval of reports while a job other than a batch has faults, some of which end by time alone."""
+RECOUNT_US = 600 * SECOND_US
+"""Interval of reports while a service has restarts, which leave the count after a day."""
 IDLE_PER_GROUP_US = 1_000
 IDLE_PER_INSTANCE_US = 10
 """A batch becomes dormant after REPORT_DELAY_US without work, and a large one later, since its restart costs more."""
@@ -440,6 +445,8 @@ class HostedScheduler(Actor):
             self._report_wait(ctx)
         elif progress.faults:
             ctx.set_timer(_REPORT, REPORT_AGAIN_US)
+        elif progress.restarts:
+            ctx.set_timer(_REPORT, RECOUNT_US)
 
     def _report_wait(self, ctx: Context) -> None:
         """If the batch has had nothing to do for a while, tell the master what for, until that stops this scheduler."""

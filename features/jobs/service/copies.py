@@ -26,6 +26,7 @@ from ..batch.attempts import agents_lost
 from ..batch.state import remember
 from ..scoring import Sites
 from ..specs.services import STOP_FIRST, ServiceSpec
+from .crashes import Crash, CrashLog
 from .version import MAIN, Version
 
 T = TypeVar("T")
@@ -44,6 +45,10 @@ MAX_FAILING_US = 10 * 60 * 1_000_000
 def is_own_fault(status: Status) -> bool:
     """Whether the task has ended by itself, or was killed by its health check."""
     return status.state in OWN_FAULT or status.is_killed_as_unhealthy
+
+
+def _has_run(end: Status) -> bool:
+    return end.state not in (TaskState.DROPPED, TaskState.ERROR) and end.reason not in NEVER_RAN
 
 
 def is_refused(status: Status) -> bool:
@@ -233,6 +238,7 @@ class ServiceCopies:
         self.newest = max(desired.newest, desired.version)
         self.kept_instances = desired.kept_instances
         self.trial = _load(kept, "trial", Trial) or Trial()
+        self.crashes = _load(kept, "crashes", CrashLog) or CrashLog()
 
         #: The rollback target: the last version whose rollout ended well.
         self.former: Version | None = None
@@ -539,7 +545,7 @@ class ServiceCopies:
 
     def _keep_room(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
         """Give the slot the room of its task that has ended."""
-        has_run = status.state not in (TaskState.DROPPED, TaskState.ERROR) and status.reason not in NEVER_RAN
+        has_run = _has_run(status)
         if copy.room is None and not has_run:
             return
 
@@ -570,6 +576,9 @@ class ServiceCopies:
         if is_own_fault(status) and not copy.ending:
             copy.not_before_us = now_us + self.backoff(earlier_failures)
             copy.failures = earlier_failures + 1
+            if _has_run(status):
+                self.crashes.add(Crash(now_us, copy.task_id, copy.version))
+                self.changed["crashes"] = _encoder.encode(self.crashes)
         elif is_refused(status) or (status.state is TaskState.DROPPED and self.spec.volumes):
             copy.not_before_us = now_us + self.backoff_us  # with a volume, it has only the agent that has dropped it
 

@@ -160,7 +160,7 @@ def test_work_that_fails_everywhere_sets_no_host_aside(rate: float) -> None:
 def test_a_host_that_ends_batch_after_batch_at_their_first_failure_is_reported() -> None:
     hosts = Hosts("work")
     for _ in range(3):
-        assert outcome(hosts.sim, hosts.batch("work", "ann", retries=0)).startswith("failed")
+        assert outcome(hosts.sim, hosts.batch("work", "ann", retries=0, max_failures=0)).startswith("failed")
 
     assert titles(hosts.sim) == [("warning", "agent-failing", "host2 fails every task quickly")]
 

@@ -21,7 +21,7 @@ function ofService({ id, name, progress: p }) {
       words: ({ instances }) => ["service", "scale", name, `${instances}`],
     }),
     one("restart", "Restart", `Restart ${name}?`, "Every copy is replaced by a new one of the same version, as in an update."),
-    p.faults.some((fault) => fault.kind !== "unplaced") && one("retry", "Retry now", `Retry ${name} now?`, "Copies that wait after failures, or were given up, start at once. A stopped update continues."),
+    p.faults.some((fault) => !["unplaced", "crashing"].includes(fault.kind)) && one("retry", "Retry now", `Retry ${name} now?`, "Copies that wait after failures, or were given up, start at once. A stopped update continues."),
     p.can_roll_back && one("rollback", "Roll back", `Roll back ${name}?`, `Version ${p.version} is replaced, copy by copy, by the last earlier version that ran well.`, {
       body: { do: "rollback", id, version: p.version },
     }),

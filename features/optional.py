@@ -1,4 +1,4 @@
-"""The features that can be deleted, and the schedulers that they add.
+"""The features that can be deleted, and what they add to jobs.
 
 Apart from `extensions`, because a scheduler process must not load the master, nor a master the schedulers.
 """
@@ -11,6 +11,9 @@ from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
     from ..actors.framework import Framework
+    from ..protocol.rows.jobs import JobRow
+    from .jobs.report.origin import Origin
+    from .jobs.specs.jobs import BatchSpec
 
 OptionalFeature = Literal["slurm", "user_actors"]
 """The features whose folder can be deleted without any other change."""
@@ -34,3 +37,15 @@ def load_schedulers() -> dict[str, Callable[[Any], Framework]]:
 
         schedulers["slurm"] = SlurmJob
     return schedulers
+
+
+def load_origin(job: JobRow, spec: BatchSpec | None) -> Origin:
+    """Return what tells the job's report how the job was submitted."""
+    from .jobs.report.origin import Origin
+
+    if has_feature("slurm"):
+        from .slurm.report import slurm_origin
+
+        if origin := slurm_origin(job, spec):
+            return origin
+    return Origin(job, spec)

@@ -69,6 +69,15 @@ def exact_text(milliseconds: int) -> str:
     return text or "0s"
 
 
+def brief_text(seconds: float, decimals: int = 0) -> str:
+    """Return a duration in its two largest units: `3d4h`, `12s`. Below a minute it has `decimals`."""
+    whole = max(0, int(seconds))
+    for length, unit, smaller, smaller_unit in ((86_400, "d", 3_600, "h"), (3_600, "h", 60, "m"), (60, "m", 1, "s")):
+        if whole >= length:
+            return f"{whole // length}{unit}{whole % length // smaller}{smaller_unit}"
+    return f"{seconds:.{decimals}f}s" if decimals else f"{whole}s"
+
+
 def rounded_up(seconds: float) -> str:
     """Return a duration for a sentence, such as `45 s` or `11 min`."""
     return f"{math.ceil(seconds)} s" if seconds < 120 else f"{math.ceil(seconds / 60)} min"

@@ -28,7 +28,7 @@ SECTIONS = {
         "submit": CommandEntry("submission.submit.submit", "Start a batch in the background, and print its number."),
         "apply": CommandEntry("submission.apply.apply", "Apply the file of a service, batch, cron job, pool or teams."),
         "jobs": CommandEntry("show.jobs", "List the jobs, with their states and progress."),
-        "show": CommandEntry("show.show", "Show a job's or a task's definition, addresses and use."),
+        "show": CommandEntry("show.show", "Show a job's or a task's failures, addresses and use."),
         "why": CommandEntry("show.why", "Explain the state of a task, a job or a host."),
         "wait": CommandEntry("work.wait", "Wait until jobs have ended."),
         "cancel": CommandEntry("work.cancel", "End jobs, with their tasks."),

@@ -11,8 +11,7 @@ from typer import Argument, Option
 
 from ...features.job_client.shell.copying import copy_out
 from ...features.jobs.shell.names import resolve
-from ...features.jobs.shell.tasks import chosen_tasks
-from ...features.jobs.summary import instance_of
+from ...features.jobs.shell.results import find_result_tasks
 from ...protocol.errors import MesosActorError
 from ...protocol.ids import id_error
 from ...runtime.agent_client import SandboxClient, check_path
@@ -90,16 +89,17 @@ def cp(
 ) -> None:
     """Copy a file or a directory from a task's sandbox to this host.
 
-    If the job has several tasks, the files of each instance go to TARGET/INSTANCE/. Existing files are replaced. To
-    send files to a task, use --uri of run and submit.
+    If the job has several instances, the files of each one's newest attempt go to TARGET/INSTANCE/, and the command
+    fails if any are missing. Existing files are replaced. To send files to a task, use --uri of run and submit.
     """
 
     async def copy(client: Client) -> None:
-        tasks = await chosen_tasks(client, await resolve(client, name, job))
-        if len(tasks) == 1:
-            return await copy_out(SandboxClient(client, tasks[0]), path, target)
+        tasks, is_single, gap = await find_result_tasks(client, await resolve(client, name, job))
         missing = 0
-        for instance, task in {instance_of(task["task_id"]): task for task in tasks}.items():
+        for instance, task in tasks.items():
+            if is_single:
+                await copy_out(SandboxClient(client, task), path, target)
+                continue
             try:
                 if problem := id_error(instance):  # the name comes from a peer, and becomes a path here
                     raise MesosActorError(problem)
@@ -110,6 +110,10 @@ def cp(
             except MesosActorError as error:
                 note(f"mesos-actor: {error}")
                 missing += 1
+        if gap and not missing:
+            fail(f"the copy in {target!r} is not known to be whole: {gap}")
+        if gap:
+            note(f"mesos-actor: {gap}")
         if missing:
             fail(f"{path!r} of {missing} of the {len(tasks)} tasks could not be copied; the others are in {target!r}")
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 from typer import BadParameter, Option
 
 from ...features.job_client.shell.copying import read_pieces
-from ...features.jobs.shell.lookup import label, latest_run
+from ...features.jobs.shell.lookup import attempts_of, label, latest_run
 from ...features.jobs.shell.names import find_job, resolve
-from ...features.jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, tasks_of
+from ...features.jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, newest_tasks, tasks_of
 from ...features.jobs.summary import has_ended, instance_of, kind_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import MesosActorError, Unavailable
@@ -71,7 +71,8 @@ def logs(
 
     async def show(client: Client) -> bool:
         target = await resolve(client, name, job)
-        target = JobTarget(await latest_run(client, target.job), target.part)
+        attempts = await attempts_of(client, await latest_run(client, target.job))
+        target = JobTarget(attempts[-1], target.part)
         client.failover_timeout_s = failover_timeout_s if follow else 0
         async with output_filter(client, target.job["framework_id"], (1, 2), raw) as shown:
             printer = _Printer(client, target, descriptors, shown, failed)
@@ -82,6 +83,11 @@ def logs(
         return printer.is_complete
 
     raise SystemExit(0 if cluster.call(show) else 1)
+
+
+def _key_of(task: TaskRow) -> tuple[str, str]:
+    """A rerun uses the ids of the tasks before it again."""
+    return task["framework_id"], task["task_id"]
 
 
 class _Printer:
@@ -109,7 +115,7 @@ class _Printer:
 
     async def print_once(self, tail: int | None) -> None:
         """Print what there is, task after task. Raises NotFound if no task has started."""
-        tasks = await tasks_of(self._client, self._target)
+        tasks = await (tasks_of if self._only_failed else newest_tasks)(self._client, self._target)
         if not tasks:
             await chosen_tasks(self._client, self._target)
         latest = latest_attempts(tasks)
@@ -132,7 +138,7 @@ class _Printer:
         instances = max(len({instance_of(task["task_id"]) for task in tasks}), job.get("progress", {}).get("wanted", 2))
         self._has_prefixes = not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
         wanted = tasks if self._only_failed else latest_attempts(tasks)
-        seen = {task["task_id"] for task in tasks} - {task["task_id"] for task in wanted}
+        seen = set(map(_key_of, tasks)) - set(map(_key_of, wanted))
         turns = asyncio.Semaphore(MAX_FOLLOWED)
         is_last = has_ended(job)
 
@@ -143,10 +149,12 @@ class _Printer:
         following: set[asyncio.Task[None]] = set()
         while True:
             for task in self._wanted(tasks):
-                if task["task_id"] not in seen:
-                    seen.add(task["task_id"])
+                if _key_of(task) not in seen:
+                    seen.add(_key_of(task))
                     following.add(asyncio.create_task(follow_task(task, tail)))
             is_over = bool(target.part and tasks) and all(task["state"] in TERMINAL for task in tasks)
+            if is_over and tasks[-1]["framework_id"] != job["framework_id"]:  # the rerun may have yet to start it
+                is_over = tasks[-1]["state"] == TaskState.FINISHED
             if is_last or (is_over and (is_one_task or kind_of(job) != "service")):
                 await asyncio.gather(*following)
                 return

@@ -5,11 +5,13 @@ from collections.abc import Sequence
 from itertools import filterfalse
 from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 from typer import Argument, BadParameter, Option
 
+from ...features.jobs.shell.lookup import attempts_of
 from ...features.jobs.shell.names import agents_named, find_job, job_id, resolve
-from ...features.jobs.shell.tasks import JobTarget, tasks_of
-from ...features.jobs.summary import has_ended, state_of
+from ...features.jobs.shell.tasks import JobTarget, tasks_of, without_rerun
+from ...features.jobs.summary import AGAIN_LABEL, has_ended, kind_of, state_of
 from ...protocol.errors import NotFound
 from ...protocol.task_state import JOB_STATES, TaskState, is_terminal
 from ...runtime.client import Client
@@ -18,10 +20,11 @@ from ..terminal.listing import Sort, listing, watchable
 from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
 from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
-from .output import fail, note, print_object, print_rows
+from .output import fail, note, print_object, print_rows, printable
 from .views.columns import AGENTS, FRAMEWORKS, OFFERS, TASKS
 
 if TYPE_CHECKING:
+    from ...features.jobs.report.record import JobReport
     from ...protocol.rows.explanations import Explanation
     from ...protocol.rows.jobs import JobRow
     from ...protocol.rows.tasks import TaskRow
@@ -90,21 +93,50 @@ def jobs(
 
 
 @watchable
-def show(name: JobOrTask, job: OfJob = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """Show a job or a task: its state, definition, command and addresses, and the CPU time and memory that it uses.
+def show(
+    name: JobOrTask,
+    job: OfJob = "",
+    definition: Annotated[
+        bool, Option("--definition", help="Print only the job's file, which apply takes; for sbatch, its script.")
+    ] = False,
+    cluster: Connection = CLUSTER,
+    as_json: AsJson = False,
+) -> None:
+    """Show what has become of a job or a task: its state, what has failed and why, the command to rerun that, and the
+    memory and time used. The report of a batch covers its reruns too.
 
-    Example: mesos-actor show web
+    Example: mesos-actor show sweep
     """
-    from .views.job_view import describe, print_description, read_definition
+    from .views.job_view import describe_job, describe_task, print_job, print_task
 
+    if definition and as_json:
+        raise BadParameter("--definition prints a job file; leave out --json")
     target = cluster.ask(lambda client: resolve(client, name, job))
-    found = cluster.call(lambda client: describe(client, target))
-    if not target.part:
-        found["definition"] = read_definition(cluster, target.job)
-    if as_json:
-        print_object(found, as_json=True)
+    if definition:
+        _print_definition(cluster, target.job)
+    elif target.part:
+        found = cluster.call(lambda client: describe_task(client, target))
+        if as_json:
+            print_object(found, as_json=True)
+        else:
+            print_task(found)
     else:
-        print_description(found, is_task=bool(target.part))
+        found, report = cluster.call(lambda client: describe_job(client, target.job))
+        if as_json:
+            print_object({**found, "report": msgspec.to_builtins(report)}, as_json=True)
+        else:
+            print_job(found, report)
+
+
+def _print_definition(cluster: Connection, job: "JobRow") -> None:
+    from ...features.job_client.shell.definitions import read_definition
+
+    content = read_definition(cluster, job)
+    if not sys.stdout.isatty():
+        sys.stdout.buffer.write(content)
+        return
+    for line in content.decode(errors="replace").expandtabs().splitlines():
+        print(line and printable(line))
 
 
 @listing
@@ -135,16 +167,20 @@ def tasks(
         str,
         Option(metavar="STATE", help="Only tasks in this state, for example running.", parser=choice(*TASK_STATES)),
     ] = "",
+    in_full: Annotated[bool, Option("--all", "-a", help="With JOB: also the tasks that a rerun has replaced.")] = False,
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """List running and recently ended tasks."""
+    if in_full and not (job or framework):
+        raise BadParameter("--all needs a JOB; for the ended tasks of all jobs, use: mesos-actor history")
     if job and framework:
         raise BadParameter("give the job once, as JOB or with --job")
     match = _match(agent_id=agent, hostname=host, state=state.upper())
 
     async def of_job(client: Client) -> "list[TaskRow]":
         found = await tasks_of(client, JobTarget(await find_job(client, job or framework)))
+        found = found if in_full else without_rerun(found)
         return [task for task in found if match.items() <= task.items()]
 
     rows = cluster.ask(of_job) if job or framework else cluster.query("tasks", match)
@@ -200,13 +236,14 @@ def why(
     """Explain why a job or a task is not running: its place in the queue, its expected start, and what keeps it from
     each host.
 
-    For a batch or a service, this also shows the progress. For a host, it shows what runs there.
+    After a failure, this prints the job's report: what has failed and why, and how to rerun that. For a host, it shows
+    what runs there.
 
     Example: mesos-actor why web
     """
     rows = cluster.ask(lambda client: _explain(client, subject, job, in_full))
     if not rows:  # only the history remembers it
-        show(subject, job, cluster, as_json)
+        show(subject, job, cluster=cluster, as_json=as_json)
         return
     if as_json:
         print_rows(rows, (), as_json=True, empty="")
@@ -214,6 +251,11 @@ def why(
     from .views.why_view import print_answer
 
     first = rows[0]
+    report = _report_of_failures(cluster, first) if first["kind"] == "framework" else None
+    if report and first["kind"] == "framework" and has_ended(first) and not in_full:
+        print(report)
+        return
+
     problems = []
     known: Sequence[JobRow] = ()
     if first["kind"] == "framework":
@@ -226,6 +268,20 @@ def why(
         known = cluster.query("frameworks")
     names: dict[str, str] = {row["framework_id"]: row["name"] for row in known}
     print_answer(rows, problems, names, in_full)
+    if report:
+        print("", report, sep="\n")
+
+
+def _report_of_failures(cluster: Connection, job: "JobRow") -> "JobReport | None":
+    """Return the job's report if anything of the job has failed."""
+    is_untroubled = state_of(job) == "finished" or ("progress" in job and not job["progress"]["failed"])
+    if is_untroubled and kind_of(job) != "service" and AGAIN_LABEL not in job["labels"]:
+        return None
+
+    from ...features.jobs.shell.report import read_report
+
+    report = cluster.call(lambda client: read_report(client, job))
+    return report if report.state == "failed" or any(group.state == "failed" for group in report.failures) else None
 
 
 async def _explain(client: Client, subject: str, job: str, all_hosts: bool) -> "Sequence[Explanation]":
@@ -238,14 +294,15 @@ async def _explain(client: Client, subject: str, job: str, all_hosts: bool) -> "
         if rows := await client.query("why", _match(task_id=subject)):  # its launch was refused
             return rows
         raise NotFound(str(error).replace("no job or task", "no job, task or host")) from None
-    of_job = _match(framework_id=target.job["framework_id"])
+    of_job = _match(framework_id=(await attempts_of(client, target.job))[-1]["framework_id"])
     if all_hosts:
         of_job |= {"all_hosts": ""}
     if not target.part:
         return await client.query("why", of_job)
     tasks = (await tasks_of(client, target))[-MAX_ATTEMPTS:]
-    ids: list[str] = [task["task_id"] for task in tasks] or [target.part]
-    rows = [row for task_id in ids for row in await client.query("why", of_job | _match(task_id=task_id))]
+    matches = [_match(framework_id=task["framework_id"], task_id=task["task_id"]) for task in tasks]
+    matches = matches or [_match(task_id=target.part)]
+    rows = [row for match in matches for row in await client.query("why", of_job | match)]
     return rows if rows or tasks else await client.query("why", of_job)  # an instance that waits has no task yet
 
 

@@ -45,7 +45,11 @@ def _build_commands() -> None:
 
 def _import_late_modules() -> None:
     """These are imported by the commands while they run."""
-    from ...features.job_client.shell import own_variables  # noqa: F401
+    from ...features.job_client.shell import (
+        kept_files,  # noqa: F401
+        own_variables,  # noqa: F401
+    )
+    from ...features.jobs.shell import report  # noqa: F401
     from ...runtime import client, credentials, progress  # noqa: F401
     from ...runtime.channels import blocking, looped  # noqa: F401
     from ..cli.views import job_view, queue_view, why_view  # noqa: F401

@@ -5,7 +5,9 @@ from __future__ import annotations
 import time
 from typing import Any
 
-BYTE_UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
+from ...protocol.durations import brief_text
+from ...protocol.resources.text import byte_unit, printable_text, size_text
+
 MEBIBYTE_RESOURCES = ("mem", "disk")
 """The resources whose amounts are MiB."""
 
@@ -30,26 +32,19 @@ def printable(value: Any) -> str:
     if isinstance(value, list | tuple):
         value = ",".join(str(item) for item in value)
     text = "" if value is None else str(value)
-    # Text from a peer must not control the terminal.
-    if not text.isprintable():
-        text = "".join(char if char.isprintable() else "?" for char in text)
-    return text or "-"
+    return printable_text(text) or "-"
 
 
 def duration(seconds: float) -> str:
     """Return a duration in its two largest units: `3d4h`, `12s`."""
-    whole = max(0, int(seconds))
-    for length, unit, smaller, smaller_unit in ((86_400, "d", 3_600, "h"), (3_600, "h", 60, "m"), (60, "m", 1, "s")):
-        if whole >= length:
-            return Quantity(f"{whole // length}{unit}{whole % length // smaller}{smaller_unit}", seconds)
-    return Quantity(f"{whole}s", seconds)
+    return Quantity(brief_text(seconds), seconds)
 
 
 def cpu_time(ms: int | None) -> str:
     """Return a CPU time: `0.4s`, `3m20s`. None is empty."""
     if ms is None:
         return ""
-    return duration(ms / 1_000) if ms >= 60_000 else Quantity(f"{ms / 1_000:.1f}s", ms / 1_000)
+    return Quantity(brief_text(ms / 1_000, decimals=1), ms / 1_000)
 
 
 def age(us: int) -> str:
@@ -57,16 +52,9 @@ def age(us: int) -> str:
     return duration(time.time() - us / 1_000_000) if us else "-"
 
 
-def _unit_of(count: float) -> tuple[int, str]:
-    power = next((n for n in range(len(BYTE_UNITS)) if count < 1024 ** (n + 1)), len(BYTE_UNITS) - 1)
-    return 1024**power, BYTE_UNITS[power]
-
-
 def size(count: float) -> str:
     """Return bytes with a unit: `3.1 MiB`."""
-    divisor, unit = _unit_of(count)
-    scaled = count / divisor
-    return Quantity(f"{scaled:.0f} {unit}" if unit == "B" or scaled >= 100 else f"{scaled:.1f} {unit}", count)
+    return Quantity(size_text(count), count)
 
 
 def number(value: float) -> str:
@@ -89,7 +77,7 @@ def amount(resource: str, value: float) -> str:
         return ""
     if resource not in MEBIBYTE_RESOURCES:
         return Quantity(number(value), value)
-    divisor, unit = _unit_of(value * 2**20)
+    divisor, unit = byte_unit(value * 2**20)
     return Quantity(f"{number(value * 2**20 / divisor)} {unit}", value)
 
 
@@ -99,7 +87,7 @@ def usage(resource: str, used: float, total: float) -> str:
         return amount(resource, used)
     text = f"{number(used)}/{number(total)}"
     if resource in MEBIBYTE_RESOURCES:
-        divisor, unit = _unit_of(total * 2**20)
+        divisor, unit = byte_unit(total * 2**20)
         text = f"{number(used * 2**20 / divisor)}/{number(total * 2**20 / divisor)} {unit}"
     return Quantity(text, used / total, used / total)
 

@@ -16,7 +16,9 @@ from ...protocol.messages.history import DAY_US, REQUEUED, LaunchOrigin, TaskHis
 from ...protocol.messages.values import Command, FrameworkInfo, Status
 from ...protocol.priorities import priority_of
 from ...protocol.task_state import TaskState
+from ...protocol.variables import ESCAPE
 from ..jobs.batch.requeues import REQUEUE_LABEL, is_unfinished
+from ..jobs.specs.placeholders import ITEM
 
 MAX_MESSAGE_CHARS = 200
 MAX_NAME_CHARS = 100
@@ -82,7 +84,17 @@ def task_row(
         _gang_size(command),
         priority_of(info.labels),
         stream.gpu_time_ms,
+        _item(command),
     )
+
+
+def _item(command: Command | None) -> str:
+    if command is None:
+        return ""
+    item = command.env.get(ITEM, "")
+    if command.expands:  # see `TaskSpec.with_item`
+        item = item.replace(ESCAPE, "{{")
+    return item[:MAX_MESSAGE_CHARS]
 
 
 def _gang_size(command: Command | None) -> int:

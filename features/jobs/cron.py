@@ -38,9 +38,9 @@ MAX_ACTIVE_RUNS = 20
 POLL_INTERVAL_S = 2.0
 MAX_SLEEP_S = 3_600.0
 FAILOVER_TIMEOUT_S = 365 * 86_400.0
-_SPEC = "spec"
+SPEC_KEY = "spec"
 _NEW_DEFAULTS = "new-defaults"
-"""Without this record, 0.4.0 has written the record _SPEC."""
+"""Without this record, 0.4.0 has written the record SPEC_KEY."""
 _CURSOR = "cursor"
 _RUN = "run/"
 
@@ -99,8 +99,8 @@ class Cron(Framework):
 
     def on_start(self) -> None:
         self.suppress()
-        if _SPEC in self.kept:
-            data = json.loads(self.kept[_SPEC])
+        if SPEC_KEY in self.kept:
+            data = json.loads(self.kept[SPEC_KEY])
             if _NEW_DEFAULTS not in self.kept:
                 data = with_former_defaults(data)
             self._set_spec(cron_spec(data))
@@ -341,7 +341,7 @@ class Cron(Framework):
         before = self.spec
         labels_before = self.labels
         self._set_spec(spec)
-        self.persist(_SPEC, msgspec.json.encode(spec))
+        self.persist(SPEC_KEY, msgspec.json.encode(spec))
         self.persist(_NEW_DEFAULTS, b"true")
         if self.labels != labels_before:
             self.update_info()

@@ -18,6 +18,8 @@ CRON_LABEL = "mesos-actor/cron"
 """The label of a batch that holds the id of the cron job whose run it is."""
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
+COMMIT_LABEL = "mesos-actor/commit"
+"""The label that holds the git commit of a job's workdir, with `+changes` if the folder differed from it."""
 RESTORE_ADVICE = (
     f"{HELD_BY_RESTORE}, because it may have run since the backup; an operator ends that hold with: "
     "mesos-actor release --restored"
@@ -51,6 +53,18 @@ def state_of(job: JobStanding) -> JobState:
     if job.get("tasks") or (kind_of(job) == "cron" and job.get("progress", {}).get("running")):
         return "running"
     return "waiting"
+
+
+def outcome_text(job: JobRow) -> str:
+    """Return what a job's scheduler says about the job's state, beyond the state's name."""
+    if "paused" in job:
+        return job["paused"]
+
+    state = state_of(job)
+    outcome = job.get("outcome", "")
+    if ":" in outcome or state == "failed":
+        return outcome.removeprefix(f"{state}: ")
+    return ""
 
 
 def count_waiting(progress: ProgressCounts) -> int:

@@ -82,6 +82,8 @@ class TaskHistory(Value, frozen=True, array_like=True, omit_defaults=False):
     priority: int = 0
     gpu_time_ms: int | None = None
     """How long its GPUs have computed, added up, if that was measured."""
+    item: Id[str] = ""
+    """The beginning of its instance's item of `each`. It is guarded like `command`."""
 
 
 class UsageHistory(Value, frozen=True, array_like=True, omit_defaults=False):
@@ -179,6 +181,8 @@ class QueryHistory(Message, frozen=True):
     after: Text = ""
     """The `next` of the page before."""
     limit: int = 1_000
+    view: Literal["", "newest", "sums"] = ""
+    """For the tasks of the jobs that `match` names: only each instance's newest, or one row that sums them up."""
 
 
 # -- between a master and its history port ----------------------------------------------------------------------------
@@ -211,7 +215,7 @@ class ReadHistory(Message, frozen=True):
     agents: Many[str]
     """The agents that the leader expects to report. Unended tasks of other agents are LOST."""
     command_roles: Many[str] | None = ()
-    """Like `roles`, for the tasks' commands."""
+    """Like `roles`, for the tasks' commands and items."""
     ahead_us: int = 0
     """`WallClock.ahead_us` of the master, since the rows' times are those of the wall clock."""
 

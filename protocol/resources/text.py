@@ -51,6 +51,13 @@ class Parsed(NamedTuple):
     """For an additional disk: `path` or `mount`, and its directory."""
 
 
+def printable_text(text: str) -> str:
+    """Return the text with `?` for each control character, so that a peer's text cannot control a terminal."""
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else "?" for char in text)
+
+
 def shown(value: object) -> str:
     """`value` quoted and cut for an error text."""
     if isinstance(value, int) and value.bit_length() > 4 * _SHOWN_CHARS:
@@ -396,9 +403,15 @@ def ranges_json(ranges: Ranges) -> dict[str, list[dict[str, int]]]:
     return {"range": [{"begin": begin, "end": end} for begin, end in ranges]}
 
 
-def size_text(size_bytes: int) -> str:
+def byte_unit(size_bytes: float) -> tuple[int, str]:
+    """Return the bytes and the name of the largest unit that a size reaches."""
+    units = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
+    power = next((n for n in range(len(units)) if size_bytes < 1024 ** (n + 1)), len(units) - 1)
+    return 1024**power, units[power]
+
+
+def size_text(size_bytes: float) -> str:
     """Return a number of bytes for people: `3.1 MiB`."""
-    for unit, unit_bytes in (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
-        if size_bytes >= unit_bytes:
-            return f"{size_bytes / unit_bytes:.1f} {unit}"
-    return f"{size_bytes} B"
+    divisor, unit = byte_unit(size_bytes)
+    scaled = size_bytes / divisor
+    return f"{scaled:.0f} {unit}" if unit == "B" or scaled >= 100 else f"{scaled:.1f} {unit}"

@@ -145,15 +145,19 @@ class KeptFiles(TypedDict):
     """Until when the masters keep the output files that those hosts have saved."""
     unknown: int
     """The tasks whose hosts do not answer."""
+    sampled: NotRequired[int]
+    """Of a large job: the number of tasks that were looked at, which are the first and the last."""
 
 
 class Description(TypedDict):
     """What `show` knows of a job or a task."""
 
     job: ListedJob
-    """The job."""
+    """The job's newest attempt, or the attempt that has run the task."""
+    report: NotRequired[JsonObject]
+    """Of a job: its [JobReport](#jobreport)."""
     tasks: list[TaskRow]
-    """Its tasks with their measured use, or the one that was asked about."""
+    """The live tasks and the last tasks of the newest instances, with their measured use; or the one asked about."""
     files: NotRequired[KeptFiles]
     """Until when the files of ended tasks are kept, and which are gone."""
     lost_results: NotRequired[int]
@@ -162,8 +166,6 @@ class Description(TypedDict):
     """`HOST:PORT` of those that are ready."""
     runs: NotRequired[list[ListedJob]]
     """The last runs of a cron job."""
-    definition: NotRequired[str]
-    """The job's definition as TOML, if it has one."""
 
 
 Explanation = ExplainedJob | HostRefusal | RefusedLaunch | ExplainedTask | ForgottenTask | ExplainedHost | HostHolder

@@ -49,6 +49,8 @@ class TaskAccounting(TypedDict, total=False):
     """The Unix user that it asked for, or empty."""
     command: str
     """The beginning of its command line, for those who may read its job's definition."""
+    item: str
+    """The beginning of its instance's item of `each`, for the same readers."""
     exit_status: int | None
     """The exit status of its command."""
     signal: int | None

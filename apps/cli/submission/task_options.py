@@ -11,6 +11,7 @@ from typing import Annotated, Any
 
 from typer import BadParameter, Context, Option
 
+from ....features.jobs.specs.placeholders import RUN_ITEM
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import plain_name
 from ...terminal.signatures import parameters_of, set_parameters
@@ -77,8 +78,6 @@ def command_lines(raw: bytes) -> list[str]:
 def _lines(raw: bytes) -> list[str]:
     return os.fsdecode(raw).replace("\r\n", "\n").split("\n")
 
-
-RUN_ITEM = 'exec /bin/sh -c "$MESOS_ACTOR_ITEM"'
 
 FROM_INPUT = "-"
 """Given instead of a command: read one command per line from standard input."""

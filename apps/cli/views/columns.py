@@ -154,6 +154,7 @@ TASKS: Sequence[Column[TaskRow]] = [
     Column("JOB", lambda task: id_number(task["framework_id"]), right=True, optional=1),
     Column("JOB NAME", lambda task: task["framework_name"], optional=1),
     Column("DESCRIPTION", lambda task: task["name"].removeprefix(f"{task['framework_name']}/"), optional=5),
+    Column("ITEM", lambda task: task.get("item", ""), optional=1),
     Column("STATE", _task_state),
     Column("SINCE", lambda task: age(task["updated_us"]), right=True),
     Column("HOST", lambda task: task["hostname"]),

@@ -6,16 +6,15 @@ import contextlib
 import sys
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from ....features.jobs.shell.lookup import label, read_history, runs_of
-from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, tasks_of
-from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, kind_of, state_of
-from ....protocol.errors import InvalidInput, Unavailable
+from ....features.jobs.shell.lookup import attempts_of, label, read_history, runs_of
+from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, is_live, locate_tasks, newest_tasks
+from ....features.jobs.summary import count_waiting, has_ended, instance_of, kind_of, outcome_text, state_of
+from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
-from ....runtime.connection import Connection
-from ...terminal.cells import age, amount, cpu_time, duration, printable, size
+from ...terminal.cells import age, amount, cpu_time, duration, size
 from ...terminal.style import Style
 from ...terminal.table import WIDE, Column, View
 from ..output import print_object
@@ -23,6 +22,7 @@ from .columns import ends_in, progress_of, resource_columns, scalars, task_reaso
 from .queue_view import queue_text, starts_in
 
 if TYPE_CHECKING:
+    from ....features.jobs.report.record import JobReport
     from ....protocol.rows import Amounts
     from ....protocol.rows.explanations import Description, KeptFiles
     from ....protocol.rows.jobs import JobAccounting, JobRow, ListedJob, PastJob, ScaleState
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 MAX_IDS = 100
 """Jobs in one question to the history, which takes no more."""
 MAX_TASKS = 10
-MAX_MEASURED = 1_000
-"""`show` lists so many tasks of a job, and sums the use of so many ended ones."""
+MAX_SANDBOXES = 1_000
+"""`show` lists so many tasks of a job, and asks after the files of so many of the last ones."""
 
 
 def _progress(job: ListedJob) -> str:
@@ -64,17 +64,6 @@ def _took(job: ListedJob) -> str:
     return duration(max(0, ended_us - submitted_us) / 1e6)
 
 
-def _cause(job: ListedJob) -> str:
-    if "paused" in job:
-        return job["paused"]
-
-    state = state_of(job)
-    outcome = job.get("outcome", "")
-    if ":" in outcome or state == "failed":
-        return outcome.removeprefix(f"{state}: ")
-    return ""
-
-
 JOBS: Sequence[Column[ListedJob]] = [
     Column("JOB", lambda job: job["number"], right=True),
     Column("NAME", lambda job: job["name"]),
@@ -91,7 +80,7 @@ JOBS: Sequence[Column[ListedJob]] = [
     Column("OWNER", lambda job: job["principal"], optional=4),
     *resource_columns(lambda job: job.get("used"), rank=4),
     Column("JOB ID", lambda job: job["framework_id"], optional=WIDE),
-    Column("CAUSE", _cause, prose=True),
+    Column("CAUSE", outcome_text, prose=True),
 ]
 
 
@@ -147,115 +136,133 @@ async def _add_places(client: Client, jobs: Sequence[ListedJob]) -> None:
             by_id[row["framework_id"]]["queue"] = row
 
 
-async def describe(client: Client, target: JobTarget) -> Description:
-    """Return all that is known of the target: its `job`, its `tasks` with their measured use, and `addresses`."""
+async def describe_task(client: Client, target: JobTarget) -> Description:
+    """Return the target's newest task, with its measured use."""
+    task = (await chosen_tasks(client, target))[-1]
+    attempts = {job["framework_id"]: job for job in await attempts_of(client, target.job)}
+    return await _describe(client, attempts.get(task["framework_id"], target.job), [task])
+
+
+async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobReport]:
+    """Return the job's report, and what `show` adds to it: the present use, the addresses, and the files."""
+    from ....features.jobs.shell.report import read_report
+
+    report = await read_report(client, job)
+    if kind_of(job) == "cron":
+        listed, *runs = await with_history(client, [job, *(await runs_of(client, job))[-MAX_TASKS:]])
+        return {"job": listed, "runs": runs, "tasks": []}, report
+
+    attempts = await attempts_of(client, job)
+    tasks = await newest_tasks(client, JobTarget(job), MAX_SANDBOXES)
+    is_sampled = report.totals.tasks > MAX_SANDBOXES and kind_of(job) != "service"
+    oldest = []
+    if is_sampled:  # the task that has ended first loses its files first, so the promise must cover it
+        match: dict[str, str] = {"framework_id": attempts[0]["framework_id"]}
+        past = await read_history(client, "tasks", match, until_us=report.totals.first_end_us + 1)
+        known = {instance_of(task["task_id"]) for task in tasks}
+        oldest = [task for task in await locate_tasks(client, past) if instance_of(task["task_id"]) not in known]
+
+    description = await _describe(client, attempts[-1], tasks, oldest)
+    if is_sampled and "files" in description:
+        description["files"]["sampled"] = len(tasks) + len(oldest)
+    if has_ended(attempts[-1]) or not all(task["agent_address"] for task in tasks):
+        await _add_lost_results(client, description)
+    return description, report
+
+
+async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Sequence[TaskRow] = ()) -> Description:
+    """Of the `older` tasks, only the files count."""
+    from ....features.job_client.shell.kept_files import describe_files
+
+    (listed,) = await with_history(client, [job])
+    description: Description = {"job": listed, "tasks": tasks, "addresses": []}
+    if live := list(filter(is_live, tasks)):
+        await _add_present_use(client, live)
+        description["addresses"] = await _read_addresses(client, job, live)
+    if kind_of(job) not in ("calls", "actors"):  # their results go to the caller
+        description["files"] = await describe_files(client, [*older, *tasks])
+    return description
+
+
+async def _add_present_use(client: Client, tasks: Sequence[TaskRow]) -> None:
     import asyncio
 
-    from ....features.dns.shell.endpoints import read_endpoints
-    from ....features.job_client.shell.kept_files import describe_files
-    from ....protocol.messages.jobs import OUTPUT_LABEL
     from .top_view import read_usage
 
-    (job,) = await with_history(client, [target.job])
-    if kind_of(job) == "cron":
-        return {"job": job, "runs": await with_history(client, (await runs_of(client, job))[-MAX_TASKS:]), "tasks": []}
-    tasks = await tasks_of(client, target, 0 if target.part else MAX_MEASURED)
-    if target.part:
-        task_id = (await chosen_tasks(client, target))[-1]["task_id"]
-        tasks = [task for task in tasks if task["task_id"] == task_id]
-    hosts = {task["agent_id"] for task in tasks if task["state"] not in TERMINAL}
+    hosts = {task["agent_id"] for task in tasks}
     agents = [agent for agent in await client.query("agents") if agent["agent_id"] in hosts]
     answers = await asyncio.gather(*(read_usage(client, agent) for agent in agents))
     usage = {row["container_id"]: row for rows in answers for row in rows or ()}
     for task in tasks:
-        measured = usage.get(task["container_id"], task)
+        measured = usage.get(task["container_id"], {})
         task["cpu_time_ms"] = measured.get("cpu_time_ms")
         task["gpu_time_ms"] = measured.get("gpu_time_ms")
         task["rss_bytes"] = measured.get("rss_bytes")
         task["memory_peak_bytes"] = measured.get("memory_peak_bytes")
 
-    ready = (await read_endpoints(client, job["framework_id"])).endpoints if hosts else ()
+
+async def _read_addresses(client: Client, job: JobRow, tasks: Sequence[TaskRow]) -> list[str]:
+    from ....features.dns.shell.endpoints import read_endpoints
+
+    try:
+        ready = (await read_endpoints(client, job["framework_id"])).endpoints
+    except NotFound:  # the job has ended, and its tasks are stopping
+        return []
     ids = {task["task_id"] for task in tasks}
     addresses = [endpoint.address("") for endpoint in ready if endpoint.task_id in ids and endpoint.ports]
-    description: Description = {"job": job, "tasks": tasks, "addresses": list(filter(None, addresses))}
+    return list(filter(None, addresses))
 
-    if kind_of(job) not in ("calls", "actors"):  # their results go to the caller
-        # The oldest tasks lose their files first, so the promise must cover them too.
-        is_cut = len(tasks) >= MAX_MEASURED and kind_of(job) == "batch"
-        description["files"] = await describe_files(client, await tasks_of(client, target) if is_cut else tasks)
 
-    may_have_lost_files = job["state"] == "removed" or not all(task["agent_address"] for task in tasks)
-    if not target.part and OUTPUT_LABEL in job["labels"] and may_have_lost_files:
+async def _add_lost_results(client: Client, description: Description) -> None:
+    from ....protocol.messages.jobs import OUTPUT_LABEL
+
+    if OUTPUT_LABEL in description["job"]["labels"]:
         from ....features.job_client.shell.output_files import lost_instances
 
         with contextlib.suppress(InvalidInput):  # not everybody who sees a job may read its files
-            description["lost_results"] = len(await lost_instances(client, job))
-    return description
+            description["lost_results"] = len(await lost_instances(client, description["job"]))
 
 
-def _with_defaults(cluster: Connection, job: JobRow, data: dict[str, Any]) -> dict[str, Any]:
-    """Add the default time limits to the run of a cron job. Other batches got theirs from the client."""
-    if has_ended(job) or CRON_LABEL not in job["labels"]:
-        return data
-
-    from ....features.job_client.shell.advice import apply_time_limits
-    from ....features.jobs.specs.jobs import batch_spec
-
-    try:
-        return apply_time_limits(cluster, batch_spec(data), data)
-    except InvalidInput:  # its own limit is above a newer maximum, which `why` reports
-        return data
+def print_task(found: Description) -> None:
+    """Print the result of `describe_task`."""
+    (task,) = found["tasks"]
+    _print_fields(_task_fields(found["job"], task), found, _measured([task]))
 
 
-def read_definition(cluster: Connection, job: JobRow) -> str:
-    """Return the job's definition as TOML, a comment that says why there is none, or "" if it never had one."""
-    from ....features.job_client.shell import jobs
-    from ....features.jobs.batch.scheduler import with_changes
-    from ....features.jobs.specs.definition import definition_text
-
-    if (kind := job.get("job", {}).get("kind")) not in ("batch", "service", "cron"):
-        return ""
-    try:
-        if kind == "batch":
-            submission, kept = jobs.read(cluster, job["framework_id"])
-            return definition_text(kind, _with_defaults(cluster, job, with_changes(submission.spec, kept)))
-        if not has_ended(job):
-            (shown,) = jobs.describe(cluster, [job])
-            return definition_text(kind, shown["spec"]) if "spec" in shown else f"# {shown.get('away')}"
-    except (InvalidInput, Unavailable) as error:
-        if job.get("outcome") != "finished":
-            return f"# {error}"
-    return "# not kept after the job's end"
-
-
-def print_description(found: Description, is_task: bool) -> None:
-    """Print the result of `describe`, and its `definition` if it has one."""
+def print_job(found: Description, report: JobReport) -> None:
+    """Print the result of `describe_job`."""
     job = found["job"]
-    tasks = found["tasks"]
-    commands = (task.get("command", "") for task in reversed(tasks))
-    fields = _task_fields(job, tasks[0]) if is_task else _job_fields(job)
-    if kind_of(job) not in ("calls", "actors"):  # their command only starts our worker
-        fields["command"] = next(filter(None, commands), "")
+    style = Style.of(sys.stdout)
+    if "runs" in found:
+        _print_fields(_job_fields(job), found, measured="")
+        if found["runs"]:
+            print("", *View().lines(found["runs"], JOBS, style), "", "The latest run:", report, sep="\n")
+        return
+
+    live = list(filter(is_live, found["tasks"]))
+    fields = _job_fields(job) | {name: text for name, text in report.heading().items() if text}
+    _print_fields(fields, found, _measured(live, report))
+    for line in report.details():
+        print(line)
+
+    # The report speaks for the ended tasks, unless there are so few that all can be listed.
+    listed = found["tasks"] if len(found["tasks"]) <= MAX_TASKS else live
+    if listed:
+        running_first = sorted(listed, key=lambda task: task["state"] != "RUNNING")
+        print("", *View().lines(running_first[:MAX_TASKS], TASKS, style), sep="\n")
+    if len(listed) > MAX_TASKS:
+        print(f"and more; see: mesos-actor tasks {job['number']}")
+
+
+def _print_fields(fields: dict[str, str], found: Description, measured: str) -> None:
     fields["addresses"] = " ".join(found.get("addresses", ()))
     if "files" in found:
         fields |= _file_fields(found["files"])
     if lost := found.get("lost_results"):
-        fields["lost files"] = f"those of {lost:,} instances; run them with: mesos-actor submit --again {job['number']}"
-    fields["measured"] = _measured(tasks)
+        rerun = f"mesos-actor submit --again {found['job']['number']}"
+        fields["lost files"] = f"those of {lost:,} instances; run them with: {rerun}"
+    fields["measured"] = measured
     print_object({name: text for name, text in fields.items() if text}, as_json=False)
-
-    if definition := found.get("definition"):
-        print("", *(line and f"  {printable(line)}" for line in definition.splitlines()), sep="\n")
-    if is_task:
-        return
-
-    style = Style.of(sys.stdout)
-    if runs := found.get("runs"):
-        print("", *View().lines(runs, JOBS, style), sep="\n")
-    elif tasks:
-        print("", *View().lines(sorted(tasks, key=_by_interest)[:MAX_TASKS], TASKS, style), sep="\n")
-        if len(tasks) > MAX_TASKS:
-            print(f"and more; see: mesos-actor tasks {job['number']}")
 
 
 def _file_fields(files: KeptFiles) -> dict[str, str]:
@@ -273,25 +280,38 @@ def _file_fields(files: KeptFiles) -> dict[str, str]:
         fields["hosts gone"] = f"with the sandboxes of {files['on_former_hosts']:,} of the tasks; {saved}"
     if files["unknown"]:
         fields["files unknown"] = f"for {files['unknown']:,} of the tasks, whose hosts do not answer"
+    if fields and "sampled" in files:
+        fields["files checked"] = f"only those of the first and the last tasks, {files['sampled']:,} in all"
     return fields
 
 
-def _measured(tasks: Sequence[TaskRow]) -> str:
-    """What the tasks have used, and which part of their request that is."""
+def _measured(tasks: Sequence[TaskRow], report: JobReport | None = None) -> str:
+    """What the tasks have used together with the ended ones of the report, and which part of their request that is."""
+    on_cpus = [task for task in tasks if task.get("cpu_time_ms") is not None]
+    on_gpus = [task for task in tasks if task.get("gpu_time_ms") is not None]
+    cpu_ms = sum(task.get("cpu_time_ms") or 0 for task in on_cpus)
+    gpu_ms = sum(task.get("gpu_time_ms") or 0 for task in on_gpus)
+    held_cpu_ms = _requested_ms(on_cpus, "cpus")
+    held_gpu_ms = _requested_ms(on_gpus, "gpus")
+    peaks = [(_memory_bytes(task), scalars(task["resources"]).get("mem", 0) * 2**20) for task in tasks]
+    count = len(tasks)
+    if report is not None:
+        cpu_ms += round(report.totals.cpu_time_ms)
+        gpu_ms += round(report.totals.gpu_time_ms)
+        held_cpu_ms += report.totals.held_cpu_ms
+        held_gpu_ms += report.totals.held_gpu_ms
+        peaks += [(use.largest_bytes or 0, use.mem_bytes) for use in report.uses]
+        count += report.totals.ended
+
     used = []
-    if timed := [task for task in tasks if task.get("cpu_time_ms") is not None]:
-        time_ms = sum(task.get("cpu_time_ms") or 0 for task in timed)
-        used.append(f"{cpu_time(time_ms)} of CPU{_part_of(time_ms, _requested_ms(timed, 'cpus'))}")
-
-    if timed := [task for task in tasks if task.get("gpu_time_ms") is not None]:
-        time_ms = sum(task.get("gpu_time_ms") or 0 for task in timed)
-        used.append(f"{cpu_time(time_ms)} of GPU{_part_of(time_ms, _requested_ms(timed, 'gpus'))}")
-
-    largest = max(tasks, key=_memory_bytes, default=None)
-    if largest and (most_bytes := _memory_bytes(largest)):
-        where = " in the largest task" if len(tasks) > 1 else ""
-        part = _part_of(most_bytes, scalars(largest["resources"]).get("mem", 0) * 2**20)
-        used.append(f"{size(most_bytes)} of memory{where}{part}")
+    if cpu_ms or held_cpu_ms:
+        used.append(f"{cpu_time(cpu_ms)} of CPU{_part_of(cpu_ms, held_cpu_ms)}")
+    if gpu_ms or held_gpu_ms:
+        used.append(f"{cpu_time(gpu_ms)} of GPU{_part_of(gpu_ms, held_gpu_ms)}")
+    most_bytes, requested_bytes = max(peaks, default=(0, 0))
+    if most_bytes:
+        where = " in the largest task" if count > 1 else ""
+        used.append(f"{size(most_bytes)} of memory{where}{_part_of(most_bytes, requested_bytes)}")
     return ", ".join(used)
 
 
@@ -308,10 +328,6 @@ def _part_of(used: float, requested: float) -> str:
     return f" ({used / requested:.0%} of the request)" if requested > 0 else ""
 
 
-def _by_interest(task: TaskRow) -> tuple[bool, bool, int]:
-    return task["state"] in TERMINAL, task["state"] == "FINISHED", -task["launched_us"]
-
-
 def _amounts(resources: Amounts | None) -> str:
     return ", ".join(f"{amount(name, value)} {name}" for name, value in scalars(resources).items() if value)
 
@@ -322,7 +338,7 @@ def _job_fields(job: ListedJob) -> dict[str, str]:
     left_s = job.get("start_us", 0) / 1e6 - time.time()
     return {
         "job": f"{label(job)}, {kind_of(job)}",
-        "state": ": ".join(filter(None, (state_of(job), _cause(job)))),
+        "state": ": ".join(filter(None, (state_of(job), outcome_text(job)))),
         "queue": queue_text(job["queue"], time.time()) if "queue" in job else "",
         "progress": (_progress(job) + live).removeprefix(", "),
         **(_scale_fields(job["scale"]) if "scale" in job else {}),
@@ -358,4 +374,7 @@ def _task_fields(job: ListedJob, task: TaskRow) -> dict[str, str]:
         "host": task["hostname"],
         "launched": f"{age(task['launched_us'])} ago",
         "asked for": _amounts(task["resources"]),
+        # The command of calls and actors only starts our worker.
+        "command": "" if kind_of(job) in ("calls", "actors") else task.get("command", ""),
+        "item": task.get("item", ""),
     }

@@ -26,6 +26,7 @@ from ....protocol.messages.history import (
     TaskHistory,
     UsageHistory,
 )
+from .job_sums import INSTANCE, sum_tasks
 
 # -- the store ---------------------------------------------------------------------------------------------------------
 
@@ -219,6 +220,10 @@ _LAST_US = f"(CASE WHEN {_IS_LIVE} THEN max(:now_us, seen_us) ELSE seen_us END)"
 _ELAPSED_US = f"max(0, {_LAST_US} - launched_us)"
 _STATE = f"(CASE WHEN ended_us > 0 OR {_IS_LIVE} THEN state ELSE 'LOST' END)"
 _HOUR_MS = 3.6e6
+_NEWEST = (
+    "SELECT position FROM (SELECT position, max(launched_us) FROM tasks "
+    f"WHERE framework_id IN (SELECT value FROM json_each(:match_framework_id)) GROUP BY {INSTANCE})"
+)
 
 TASK_SUMS = {
     "tasks": "count(*)",
@@ -250,7 +255,12 @@ _TASK_NAMES = ("task_id", "name", "framework_id", "framework_name", "principal",
 _NUMBER = "CAST(CAST(substr(framework_id, instr(framework_id, '-') + 1) AS INTEGER) AS TEXT)"
 """As `ids.id_number`."""
 DIMENSIONS: dict[str, dict[str, str]] = {
-    "tasks": {**{name: name for name in _TASK_NAMES}, "state": _STATE, **_calendar("launched_us / 1000000")},
+    "tasks": {
+        **{name: name for name in _TASK_NAMES},
+        "instance": INSTANCE,
+        "state": _STATE,
+        **_calendar("launched_us / 1000000"),
+    },
     "frameworks": {**{name: name for name in ("framework_id", "name", "kind", "principal", "role")}, "number": _NUMBER},
     "usage": {**{name: name for name in ("principal", "role", "hostname")}, **_calendar("day * 86400")},
 }
@@ -273,6 +283,13 @@ def answer(db: sqlite3.Connection, request: ReadHistory, now_us: int) -> tuple[t
     }
     values["viewer"] = request.principal
     where = " AND ".join(_conditions(request, values))
+    if query.view and (query.table != "tasks" or "framework_id" not in query.match or query.group_by):
+        raise InvalidInput(f"view: {query.view!r} is for the tasks of a job; match a framework_id, and do not group")
+    if query.view == "sums":
+        return (sum_tasks(db, where, values),), ""
+    if query.view == "newest":
+        where += f" AND position IN ({_NEWEST})"
+
     if groups := _groups(query):
         values["offset"] = _cursor(query.after or "[0]", tuple[int])[0]
         rows = _objects(db, *_sums(query.table, groups, where), values)
@@ -341,7 +358,8 @@ def _conditions(request: ReadHistory, values: dict[str, Any]) -> list[str]:
 
 def _tasks(where: str, may_read: str) -> tuple[dict[str, str], str]:
     columns = {**{name: name for name in TASKS.columns}, "state": _STATE, "elapsed_us": _ELAPSED_US}
-    columns["command"] = f"(CASE WHEN {may_read} THEN command ELSE '' END)"
+    for name in ("command", "item"):
+        columns[name] = f"(CASE WHEN {may_read} THEN {name} ELSE '' END)"
     page = "(launched_us, run_id) < (:time_us, :key) ORDER BY launched_us DESC, run_id DESC LIMIT :limit"
     return columns, f"FROM tasks WHERE {where} AND {page}"
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from ....protocol.ids import AgentId, ContainerId
+from ....protocol.ids import AgentId, ContainerId, FrameworkId
 from ....protocol.messages.base import Message
 from ....protocol.messages.bounds import MAX_FEW
 from ....protocol.messages.containers import FindRemovals, Removal, RemovalsFound, ResultsFetched
@@ -28,7 +28,7 @@ PATIENCE_S = 3.0
 async def _ask_hosts(
     client: Client, tasks: Iterable[LocatedTask], kind: type[FindRemovals | ResultsFetched], timeout_s: float
 ) -> dict[ContainerId, Message]:
-    """Send each connected host the containers of its tasks, which are of one job. Returns the answer for each."""
+    """Send each connected host the containers of its tasks. Returns the answer for each."""
     by_host: dict[AgentId, list[LocatedTask]] = defaultdict(list)
     for task in {task["container_id"]: task for task in tasks if task["container_id"]}.values():
         by_host[task["agent_id"]].append(task)
@@ -39,10 +39,8 @@ async def _ask_hosts(
     answers: dict[ContainerId, Message] = {}
 
     async def ask(host: AgentId) -> None:
-        own = by_host[host]
-        for first in range(0, len(own), MAX_FEW):
-            containers = tuple(task["container_id"] for task in own[first : first + MAX_FEW])
-            request = kind(new_id(), own[0]["framework_id"], containers)
+        for framework_id, containers in _portions(by_host[host]):
+            request = kind(new_id(), framework_id, containers)
             answer = await client.ask(addresses[host], request, request.operation_id, timeout_s)
             if answer is None:
                 return
@@ -50,6 +48,14 @@ async def _ask_hosts(
 
     await asyncio.gather(*map(ask, by_host.keys() & addresses.keys()))
     return answers
+
+
+def _portions(tasks: Sequence[LocatedTask]) -> Iterator[tuple[FrameworkId, tuple[ContainerId, ...]]]:
+    """One request is about one attempt of a job."""
+    for framework_id in dict.fromkeys(task["framework_id"] for task in tasks):
+        containers = tuple(task["container_id"] for task in tasks if task["framework_id"] == framework_id)
+        for first in range(0, len(containers), MAX_FEW):
+            yield framework_id, containers[first : first + MAX_FEW]
 
 
 def _removals_in(answers: Iterable[Message]) -> dict[ContainerId, Removal]:

@@ -42,7 +42,7 @@ from ...jobs.batch.scheduler import Batch, with_changes
 from ...jobs.batch.state import BatchState
 from ...jobs.hosting.submission import Submission
 from ...jobs.shell.lookup import read_log
-from ...jobs.shell.tasks import JobTarget, tasks_of
+from ...jobs.shell.tasks import JobTarget, tasks_of_attempt
 from ...jobs.specs.jobs import BatchSpec, batch_spec
 from ...jobs.specs.placeholders import PLACEHOLDER
 from ...jobs.summary import AGAIN_LABEL, instance_of, is_over
@@ -449,7 +449,7 @@ async def _tasks_of(client: Client, batch: JobRow) -> list[TaskRow]:
     if not is_over(batch):
         return await client.query("tasks", {"framework_id": batch["framework_id"], "state": "FINISHED"})
 
-    tasks = await tasks_of(client, JobTarget(batch))
+    tasks = await tasks_of_attempt(client, JobTarget(batch))
     if batch.get("outcome") == "finished":
         # A host can vanish before the history has heard of a task's end. The batch would have repeated a lost task.
         for task in {instance_of(task["task_id"]): task for task in tasks}.values():

@@ -28,21 +28,24 @@ def label(job: JobRow) -> str:
 
 @overload
 async def read_history(
-    client: Client, table: Literal["tasks"], match: dict[str, str], most: int = 0
+    client: Client, table: Literal["tasks"], match: dict[str, str], most: int = 0, **query: Any
 ) -> list[PastTask]: ...
 @overload
 async def read_history(
     client: Client, table: Literal["frameworks"], match: dict[str, str], most: int = 0
 ) -> list[PastJob]: ...
 async def read_history(
-    client: Client, table: Literal["tasks", "frameworks"], match: dict[str, str], most: int = 0
+    client: Client, table: Literal["tasks", "frameworks"], match: dict[str, str], most: int = 0, **query: Any
 ) -> list[Any]:
-    """Return the newest `most` rows of the history (0: all); none if the cluster keeps no history, or cannot now."""
+    """Return the newest `most` rows of the history (0: all); none if the cluster keeps no history, or cannot now.
+    `query` has further fields of QueryHistory."""
     found: list[Any] = []
     after = None
     try:
         while after != "" and not 0 < most <= len(found):
-            rows, after = await client.page(QueryHistory(new_id(), table, match, after=after or "", limit=most or 1000))
+            rows, after = await client.page(
+                QueryHistory(new_id(), table, match, after=after or "", limit=most or 1000, **query)
+            )
             found += rows
     except InvalidInput:
         return []

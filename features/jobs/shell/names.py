@@ -21,9 +21,9 @@ from ....protocol.ids import Role, id_number, qualified_name
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
 from ....runtime.connection import Connection
-from ..summary import AGAIN_LABEL, CRON_LABEL, has_ended, instance_of, kind_of, state_of
-from .lookup import label, latest_run, read_history
-from .tasks import JobTarget, chosen_tasks, task_from_history, tasks_of
+from ..summary import CRON_LABEL, has_ended, instance_of, kind_of, state_of
+from .lookup import attempts_of, label, latest_run, read_history
+from .tasks import JobTarget, chosen_tasks, newest_tasks, task_from_history, tasks_of
 
 if TYPE_CHECKING:
     from ....protocol.rows.hosts import HostRow
@@ -188,7 +188,7 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     tasks = await client.query("tasks", {"task_id": word})
     first_id = word.removesuffix(".0") if word == f"{instance_of(word)}.0" else word
     live = [task for task in tasks if task["state"] not in TERMINAL]
-    target = await _by_job_name(client, word, tasks, exact)
+    target = await _by_job_name(client, word, tasks)
     if target and target.part:  # the choice among the jobs of that name is made
         live = [task for task in live if task["framework_name"] != target.job["name"]]
     if len(live) > 1:
@@ -218,7 +218,7 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     return JobTarget(await find_job(client, task["framework_id"]), word)
 
 
-async def _by_job_name(client: Client, word: str, tasks: Sequence[TaskRow], exact: bool) -> JobTarget | None:
+async def _by_job_name(client: Client, word: str, tasks: Sequence[TaskRow]) -> JobTarget | None:
     """The job with this name, or its instance `NAME.INDEX`, unless that is only known as a task of another job.
     `tasks` are those whose id is `word`."""
     if jobs := await _by_name(client, word):
@@ -231,34 +231,21 @@ async def _by_job_name(client: Client, word: str, tasks: Sequence[TaskRow], exac
         return None
 
     job = await latest_run(client, await _choose_job(client, name, jobs, f".{index}"))
+    job = (await attempts_of(client, job))[-1]
     if any(task["framework_id"] == job["framework_id"] for task in tasks):
         return JobTarget(job, word)
 
-    instances = {instance_of(task["task_id"]) for task in await tasks_of(client, JobTarget(job))}
+    usual = JobTarget(job, f"{job['name']}.{index}")
+    if await tasks_of(client, usual, most=1):
+        return usual
+
+    instances = {instance_of(task["task_id"]) for task in await newest_tasks(client, JobTarget(job))}
     groups = {instance.rpartition(".")[0] for instance in instances}
     part = f"{groups.pop() if len(groups) == 1 else job['name']}.{index}"  # an only group may have any name
-    if part in instances:
-        return JobTarget(job, part)
 
-    # An instance that has not started is not that of a namesake. Only a rerun leaves some to the batch before it.
-    if not exact and (earlier := await _in_earlier_run(client, job, part)):
-        return earlier
-    is_other_task = any(task["framework_name"] != job["name"] for task in tasks)
+    # An instance that has not started is not that of a namesake.
+    is_other_task = part not in instances and any(task["framework_name"] != job["name"] for task in tasks)
     return None if is_other_task else JobTarget(job, part)
-
-
-async def _in_earlier_run(client: Client, job: JobRow, instance: str) -> JobTarget | None:
-    """The instance in the latest batch that has finished it, among those that `job` runs again."""
-    while before := job["labels"].get(AGAIN_LABEL):
-        found = await client.query("frameworks", {"framework_id": before})
-        if not found or found[0]["number"] >= job["number"]:  # any job can have the label, so there may be a circle
-            return None
-
-        job = found[0]
-        target = JobTarget(job, instance)
-        if any(task["state"] == "FINISHED" for task in await tasks_of(client, target)):
-            return target
-    return None
 
 
 async def restore_case(client: Client, word: str) -> str:

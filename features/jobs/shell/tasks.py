@@ -1,17 +1,17 @@
-"""The tasks of a job, from the leader and from the history."""
+"""The tasks of a job, from the leader and from the history. A batch has the tasks of all its reruns."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from ....protocol.errors import NotFound
 from ....protocol.ids import Address, AgentId, ContainerId, is_sidecar
 from ....protocol.messages.history import REQUEUED
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
-from ..summary import instance_of, state_of
-from .lookup import label, latest_run, read_history
+from ..summary import instance_of, kind_of, state_of
+from .lookup import attempts_of, label, latest_run, read_history
 
 if TYPE_CHECKING:
     from ....protocol.rows import Amounts
@@ -31,15 +31,35 @@ class JobTarget(NamedTuple):
 
 
 async def tasks_of(client: Client, target: JobTarget, most: int | None = 0) -> list[TaskRow]:
-    """Return the target's tasks, oldest first, as rows of the query `tasks`; for a cron job, those of its latest run.
+    """Return the target's tasks in all attempts of its job, oldest first, as rows of the query `tasks`; for a cron job,
+    those of its latest run. A rerun uses the same ids for its tasks again.
 
     The `most` newest rows of the history (0: all; None: none) add tasks that the leader has forgotten, and fields.
     """
-    match: dict[str, str] = {"framework_id": (await latest_run(client, target.job))["framework_id"]}
+    tasks = []
+    for job in await attempts_of(client, await latest_run(client, target.job)):
+        tasks += await tasks_of_attempt(client, JobTarget(job, target.part), most)
+    return tasks
+
+
+async def newest_tasks(client: Client, target: JobTarget, most: int = 0) -> list[TaskRow]:
+    """Like `tasks_of`, but only each instance's live tasks, or else its last one."""
+    # A service may have crashed any number of times. A batch has few tasks for each instance, but may have so many
+    # instances that choosing anew for each page would cost more than reading them all.
+    if kind_of(target.job) == "service" and target.part == instance_of(target.part):
+        return latest_attempts(await tasks_of_attempt(client, target, most, view="newest"))
+    return latest_attempts(await tasks_of(client, target, most))
+
+
+async def tasks_of_attempt(
+    client: Client, target: JobTarget, most: int | None = 0, view: Literal["", "newest"] = ""
+) -> list[TaskRow]:
+    """Like `tasks_of`, but without the other attempts of the target's job."""
+    match: dict[str, str] = {"framework_id": target.job["framework_id"]}
     tasks: dict[str, TaskRow] = {}
-    if most is not None and (past := await read_history(client, "tasks", match, most)):
-        addresses = {row["agent_id"]: row["address"] for row in await client.query("agents") if row["state"] != "gone"}
-        tasks = {row["task_id"]: task_from_history(row, addresses) for row in reversed(past)}
+    if most is not None:
+        past = await read_history(client, "tasks", match | _instance_match(target.part), most, view=view)
+        tasks = {task["task_id"]: task for task in await locate_tasks(client, past)}
 
     for task in sorted(await client.query("tasks", match), key=lambda task: task["launched_us"]):
         known = tasks.get(task["task_id"], task)
@@ -50,6 +70,23 @@ async def tasks_of(client: Client, target: JobTarget, most: int | None = 0) -> l
             task["reason"] = REQUEUED
         tasks[task["task_id"]] = known | task
     return sorted(filter(target.has, tasks.values()), key=lambda task: task["launched_us"])
+
+
+def _instance_match(part: str) -> dict[str, str]:
+    """Return a filter for the history that passes at least the tasks of `JobTarget.has`."""
+    if not part or "," in part or ":" in part:
+        return {}
+    return {"instance": f"{instance_of(part)},{instance_of(part.removesuffix('.0'))}"}
+
+
+async def locate_tasks(client: Client, past: Sequence[PastTask]) -> list[TaskRow]:
+    """Return rows of the history, which come newest first, in the order of their launches and with their agents."""
+    if not past:
+        return []
+    hosts = {task["agent_id"] for task in past}
+    agents = await client.query("agents", {"agent_id": min(hosts)} if len(hosts) == 1 else {})
+    addresses = {agent["agent_id"]: agent["address"] for agent in agents if agent["state"] != "gone"}
+    return [task_from_history(task, addresses) for task in reversed(past)]
 
 
 def task_from_history(past: PastTask, addresses: Mapping[AgentId, Address]) -> TaskRow:
@@ -74,16 +111,26 @@ def task_from_history(past: PastTask, addresses: Mapping[AgentId, Address]) -> T
 def latest_attempts(tasks: Sequence[TaskRow]) -> list[TaskRow]:
     """Return each instance's live tasks, or else its last one."""
     last = {instance_of(task["task_id"]): task for task in tasks}
-    return [task for task in tasks if task["state"] not in TERMINAL or last[instance_of(task["task_id"])] is task]
+    return [task for task in tasks if is_live(task) or last[instance_of(task["task_id"])] is task]
+
+
+def is_live(task: TaskRow) -> bool:
+    """Whether the task may still run. The history calls a task LOST whose host has vanished before the task's end."""
+    return task["state"] not in TERMINAL and task["state"] != "LOST"
+
+
+def without_rerun(tasks: Sequence[TaskRow]) -> list[TaskRow]:
+    """Leave out the ended tasks of instances that a later attempt of their job has run again."""
+    last_job = {instance_of(task["task_id"]): task["framework_id"] for task in tasks}
+    return [task for task in tasks if is_live(task) or last_job[instance_of(task["task_id"])] == task["framework_id"]]
 
 
 async def chosen_tasks(client: Client, target: JobTarget, must_run: bool = False) -> list[TaskRow]:
     """Return the tasks that a command on `target` is about, without sidecars unless one is named. Raises NotFound if
     there are none, or with `must_run` if none is live."""
-    tasks = await tasks_of(client, target, None if must_run else 0)
+    tasks = await (tasks_of(client, target, most=None) if must_run else newest_tasks(client, target))
     tasks = [task for task in tasks if target.part or not is_sidecar(task["task_id"])]
-    live = [task for task in tasks if task["state"] not in TERMINAL]
-    found = live if must_run else latest_attempts(tasks)
+    found = list(filter(is_live, tasks)) if must_run else tasks
     if found:
         return found
     job = target.job

@@ -1,30 +1,46 @@
-"""A job's definition as the text of a job file, for people to read."""
+"""A job's definition as the text of a job file."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
-from ....protocol.resources.text import SIZED_NAMES, amount_text
+from ....protocol import passed_variables
+from ....protocol.resources.text import SIZED_NAMES, amount_text, printable_text
 from .cron import cron_spec
 from .jobs import batch_spec
 from .services import service_spec
 from .workers import worker_specs
 
 MAX_ITEMS = 50
-"""A longer list is cut."""
+"""The length of a list in a definition that is only to be read, and of the list of missing files."""
+_INNER_TABLES = ("task", "service", "sidecar", "init")
 
 
-def definition_text(kind: str, spec: Any) -> str:
-    """Return the spec of a `batch`, a `service` or a `cron` job as TOML, without defaults and the contents of files.
-    Raises InvalidInput."""
+def definition_text(kind: str, spec: Any, *, is_whole: bool = False) -> str:
+    """Return the spec of a `batch`, a `service` or a `cron` job as TOML, without defaults. Comments say what it lacks.
+    With `is_whole` no list is cut, so that `apply` takes the text. Raises InvalidInput."""
     parsed = {"batch": batch_spec, "service": service_spec, "cron": cron_spec}[kind](spec)
     written = _written(parsed)
     written.pop("output_marker", None)  # `submit` has set it
     if "scale" in written or "every_host" in written:  # the service has set it, and `apply` would refuse it
         written.pop("instances", None)
-    return msgspec.toml.encode(written).decode()
+
+    tables = list(_tables_in(written))
+    files = list(dict.fromkeys(name for table in tables for name in _name_files(table)))
+    passed = [name for table in tables for name in _drop_passed_variables(table)]
+
+    comments = []
+    if files:
+        comments.append(f"These files were sent along, and must be where you apply this: {', '.join(_cut(files))}")
+    if passed:
+        comments.append("The variables of --env NAME and --env-all are not kept; pass them again with `submit`.")
+    if any(table.get("workdir") for table in tables):
+        comments.append("`workdir` names the folder as it was sent. To send a folder anew, write its path there.")
+    heading = "".join(f"# {printable_text(comment)}\n" for comment in comments)
+    return heading + msgspec.toml.encode(written if is_whole else _cut(written)).decode()
 
 
 def secrets_of(kind: str, spec: Any) -> set[str]:
@@ -47,19 +63,47 @@ def _written(value: Any) -> Any:
             if isinstance(value.get(name), int):
                 value[name] = amount_text(name, value[name] * 1_000)
     if isinstance(value, dict):
-        written = {key: _written(item) for key, item in value.items() if item is not None}
-        written.pop("item_files", None)
-        files = value.get("files")
-        if isinstance(files, list | tuple):
-            written["files"] = [{"name": file["name"]} for file in msgspec.to_builtins(files[:MAX_ITEMS])]
-        return written
-
+        return {key: _written(item) for key, item in value.items() if item is not None}
     if isinstance(value, list | tuple):
-        items = [_written(item) for item in value[:MAX_ITEMS]]
-        if len(value) > MAX_ITEMS:
-            items.append(f"... and {len(value) - MAX_ITEMS:,} more")
-        return items
+        return [_written(item) for item in value]
     return value
+
+
+def _tables_in(table: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    yield table
+    for key in _INNER_TABLES:
+        for inner in table.get(key, ()):
+            yield from _tables_in(inner)
+
+
+def _name_files(table: dict[str, Any]) -> list[str]:
+    """Put the names of the table's carried files in place of their contents, and return those names."""
+    names = list(table.pop("item_files", ()))  # their pattern is still among the `uris`
+    for file in table.pop("files", ()):
+        names.append(file["name"])
+        if file["name"] not in table.get("packages", ()):
+            table.setdefault("uris", []).append(file["name"] + ("#extract" if file.get("extract") else ""))
+    return names
+
+
+def _drop_passed_variables(table: dict[str, Any]) -> list[str]:
+    """Remove and return the secrets that end with their job."""
+    secrets = table.pop("secrets", [])
+    if lasting := [name for name in secrets if not name.startswith(passed_variables.PREFIX)]:
+        table["secrets"] = lasting
+    return [name for name in secrets if name not in lasting]
+
+
+def _cut(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _cut(item) for key, item in value.items()}
+    if not isinstance(value, list):
+        return value
+
+    items = [_cut(item) for item in value[:MAX_ITEMS]]
+    if len(value) > MAX_ITEMS:
+        items.append(f"... and {len(value) - MAX_ITEMS:,} more")
+    return items
 
 
 def _is_default(value: Any, field: msgspec.structs.FieldInfo) -> bool:

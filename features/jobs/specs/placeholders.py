@@ -20,6 +20,8 @@ from ....protocol.validation.uris import parse_uri
 
 ITEM = "MESOS_ACTOR_ITEM"
 """The environment variable that holds an instance's item of `each`."""
+RUN_ITEM = f'exec /bin/sh -c "${ITEM}"'
+"""The shell line of a batch whose items are commands."""
 VARIABLES = {
     "{}": ITEM,
     "{.}": f"{ITEM}_ROOT",

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from types import ModuleType, NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
+from mesos_actor.features.jobs.report import record
 from mesos_actor.protocol.rows import Amounts, JsonObject, cluster, explanations, hosts, jobs, queue, tasks
 from mesos_actor.simulation.what_if import report
 from scripts.generate.pages.source import NOTE, fields_of, table, tree
@@ -63,7 +64,7 @@ def _type_text(kind: Any) -> str:
     kind = getattr(kind, "__supertype__", kind)
     if kind in WORDS:
         return WORDS[kind]
-    if is_typeddict(kind):
+    if is_typeddict(kind) or hasattr(kind, "__struct_fields__"):
         return _link(kind.__name__)
 
     origin = get_origin(kind)
@@ -83,7 +84,7 @@ def _sections(module: ModuleType) -> Iterator[str]:
         row = getattr(module, node.name)
         yield from (f"### {node.name}", "", row.__doc__, "")
 
-        bases = [_link(name) for name in map(ast.unparse, node.bases) if name != "TypedDict"]
+        bases = [_link(name) for name in map(ast.unparse, node.bases) if name not in ("TypedDict", "Struct")]
         if bases:
             yield from (f"It has the keys of {' and '.join(bases)}.", "")
 
@@ -92,7 +93,7 @@ def _sections(module: ModuleType) -> Iterator[str]:
         for key, _, _, text in fields[node.name]:
             if not text:
                 raise ValueError(f"{node.name}.{key} has no text; give it a docstring")
-            mark = "?" if key in row.__optional_keys__ else ""
+            mark = "?" if key in getattr(row, "__optional_keys__", ()) else ""
             lines.append((f"`{key}`{mark}", _type_text(types[key]), text))
         if lines:
             yield from table(("key", "type", "meaning"), *lines)
@@ -102,6 +103,7 @@ def page() -> str:
     commands = [(f"`{command}`", _type_text(kind)) for command, kind in PRINTED.items()]
     lines = [NOTE, OPENING, *table(("command", "prints"), *commands)]
     subjects = {"Jobs": jobs, "Tasks": tasks, "Hosts": hosts, "The cluster": cluster, "Explanations": explanations}
+    subjects["The report of a job"] = record
     subjects["The queue"] = queue
     subjects["Replays"] = report
     for title, module in subjects.items():

@@ -40,7 +40,7 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
         assert bare.ok("wait", word) == f"{word} finished\n"
         assert "counted" in bare.ok("why", word)
         assert [task["task_id"] for task in bare.json("tasks", word)] == ["t.0", "t.1"]
-        assert tomllib.loads(bare.json("show", word)["definition"])["task"][0]["instances"] == 2
+        assert tomllib.loads(bare.ok("show", "--definition", word))["task"][0]["instances"] == 2
         assert word == "cou" or "has ended already: finished" in bare.ok("cancel", word)
     assert (
         bare.ok("logs", "t.1") == bare.ok("logs", "counted.1") == "out 1\n"
@@ -107,8 +107,8 @@ def test_a_service_shows_its_addresses_and_a_cron_job_stands_for_its_latest_run(
     shown = shared.json("show", "shown")
 
     assert [address.rpartition(":")[2] for address in shown["addresses"]] == [port]
-    assert tomllib.loads(shown["definition"]) == tomllib.loads(service)
-    assert tomllib.loads(shared.json("show", "nightly")["definition"]) == tomllib.loads(cron)
+    assert tomllib.loads(shared.ok("show", "--definition", "shown")) == tomllib.loads(service)
+    assert tomllib.loads(shared.ok("show", "--definition", "nightly")) == tomllib.loads(cron)
     assert "has not run yet" in shared.cli("logs", "nightly").err
     shared.ok("cron", "trigger", "nightly")
     until(lambda: shared.cli("logs", "nightly").out == "ran\n", "the run's output")

@@ -177,7 +177,7 @@ def test_own_variables_are_passed_on_unseen(shared: Cluster, tmp_path: Path, mon
 
     first = shared.submit("--env", "TOKEN", "--shell", "--", 'test "$TOKEN$MODE" = new')
     assert shared.cli("wait", first).status == 1
-    assert "hunter2" not in shared.ok("show", first, "--json")
+    assert "hunter2" not in shared.ok("show", first, "--json") + shared.ok("show", first, "--definition")
     assert "add: --env TOKEN" in shared.cli("submit", "--again", first).err
     monkeypatch.delenv("TOKEN")
     assert "--env TOKEN: it is not set here" in shared.cli("submit", "--again", first, "--env", "TOKEN").err

@@ -32,7 +32,7 @@ def test_every_command_shows_the_default_and_refuses_more_than_the_maximum(clust
     cluster.ok("cron", "apply", cluster.write_file("cron.toml", CRON))
     cluster.ok("cron", "trigger", "c")
     cron_run = cluster.until_task("t.0", "RUNNING")["framework_id"]
-    assert all('time_limit = "30m"' in cluster.ok("show", name) for name in (job, cron_run))
+    assert all('time_limit = "30m"' in cluster.ok("show", "--definition", name) for name in (job, cron_run))
     assert slurm("squeue -h -o %l") == "30:00"
 
     long_cron = cluster.write_file("long.toml", CRON + 'time_limit = "3h"')

@@ -1,0 +1,90 @@
+"""What the report of a job needs of the job's tasks, summed up in SQL. The answer is a `TaskSums` of bounded size."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping
+from typing import Any
+
+from ....protocol.messages.history import REQUEUED
+from ...jobs.report.sums import LIMIT_CAUSES, MAX_USES
+
+MAX_ENDINGS = 1_000
+MAX_ID_CHARS = 2_000_000
+"""The newest unsuccessful tasks are named until their ids have this length together."""
+
+_DIGITS = "'0123456789'"
+
+
+def _without_attempt(task_id: str) -> str:
+    stem = f"rtrim({task_id}, {_DIGITS})"
+    head = f"substr({task_id}, 1, length({stem}) - 1)"
+    has_two_numbers = f"{stem} GLOB '*[0-9].' AND {task_id} GLOB '*[0-9]' AND rtrim({head}, {_DIGITS}) GLOB '?*.'"
+    return f"(CASE WHEN {has_two_numbers} THEN {head} ELSE {task_id} END)"
+
+
+_MAIN_ID = "substr(task_id, 1, instr(task_id, ':') - 1)"
+_SIDECAR = "substr(task_id, instr(task_id, ':'))"
+INSTANCE = (
+    f"(CASE WHEN instr(task_id, ':') THEN {_without_attempt(_MAIN_ID)} || {_SIDECAR} "
+    f"ELSE {_without_attempt('task_id')} END)"
+)
+"""As `summary.instance_of`. A function in Python would need the interpreter's lock for every row."""
+_GROUP = (
+    f"(CASE WHEN instr(task_id, ':') THEN substr({_SIDECAR}, 2) "
+    f"ELSE rtrim(rtrim({_without_attempt('task_id')}, {_DIGITS}), '.-') END)"
+)
+_HAS_RUN = "ended_us > 0 AND (started_us > 0 OR exit_status IS NOT NULL OR signal IS NOT NULL)"
+_HELD_MS = "max(0, ended_us - launched_us) / 1e3"
+_RAN_MS = "max(0, ended_us - max(started_us, launched_us)) / 1000"
+_LIMITS = ", ".join(f"'{reason}'" for reason in LIMIT_CAUSES)
+
+_TOTALS = f"""
+SELECT json_object(
+    'tasks', count(*),
+    'ended', count(nullif(ended_us, 0)),
+    'finished', count(CASE WHEN state = 'FINISHED' THEN 1 END),
+    'failed', count(CASE WHEN state IN ('FAILED', 'ERROR') AND reason != '{REQUEUED}' THEN 1 END),
+    'first_end_us', coalesce(min(nullif(ended_us, 0)), 0),
+    'cpu_time_ms', total(CASE WHEN ended_us THEN cpu_time_ms END),
+    'gpu_time_ms', total(CASE WHEN ended_us THEN gpu_time_ms END),
+    'held_cpu_ms', total(CASE WHEN cpu_time_ms IS NOT NULL THEN cpus_milli / 1e3 * {_HELD_MS} END),
+    'held_gpu_ms', total(CASE WHEN gpu_time_ms IS NOT NULL THEN gpus_milli / 1e3 * {_HELD_MS} END)
+) FROM own"""
+
+# The message of a task that has reached a limit has the task's own figures, which would make each task a group.
+_ENDINGS = f"""
+SELECT json_group_array(json_array(framework_id, state, reason, text, mem_bytes, time_limit_ms, json(ids))) FROM (
+    SELECT *, json_group_array(task_id) AS ids FROM (
+        SELECT framework_id, task_id, state, reason, mem_bytes, time_limit_ms,
+            CASE WHEN reason IN ({_LIMITS}) THEN '' ELSE message END AS text,
+            sum(length(task_id)) OVER (ORDER BY ended_us DESC ROWS UNBOUNDED PRECEDING) AS id_chars
+        FROM own WHERE ended_us > 0 AND state NOT IN ('FINISHED', 'DROPPED')
+    ) WHERE id_chars <= {MAX_ID_CHARS}
+    GROUP BY framework_id, state, reason, text, mem_bytes, time_limit_ms ORDER BY count(*) DESC LIMIT {MAX_ENDINGS}
+)"""
+
+# SQLite has no median.
+_MEDIAN = """(
+    SELECT value FROM (SELECT value, row_number() OVER (ORDER BY value) AS place FROM json_each({0}) WHERE value >= 0)
+    WHERE place = {1} / 2 + 1 LIMIT 1
+)"""
+_USES = f"""
+SELECT json_group_array(json_object(
+    'group', task_group, 'tasks', tasks, 'mem_bytes', mem_bytes, 'time_limit_ms', time_limit_ms,
+    'median_bytes', {_MEDIAN.format("peaks", "measured")}, 'largest_bytes', largest_bytes,
+    'median_ms', {_MEDIAN.format("times", "tasks")}, 'longest_ms', longest_ms
+)) FROM (
+    SELECT {_GROUP} AS task_group, mem_bytes, time_limit_ms, count(*) AS tasks, count(memory_peak_bytes) AS measured,
+        json_group_array(memory_peak_bytes) AS peaks, max(memory_peak_bytes) AS largest_bytes,
+        json_group_array({_RAN_MS}) AS times, max({_RAN_MS}) AS longest_ms
+    FROM own WHERE {_HAS_RUN} GROUP BY 1, 2, 3 ORDER BY largest_bytes DESC LIMIT {MAX_USES + 1}
+)"""
+
+
+def sum_tasks(db: sqlite3.Connection, where: str, values: Mapping[str, Any]) -> str:
+    """Return the `TaskSums` of the tasks that meet the condition `where`, as JSON. Raises sqlite3.Error."""
+    # One statement sees one state of the table, so the three parts agree.
+    parts = (f"(WITH own AS (SELECT * FROM tasks WHERE {where}) {part})" for part in (_TOTALS, _ENDINGS, _USES))
+    totals, endings, uses = db.execute(f"SELECT {', '.join(parts)}", values).fetchone()
+    return f'{{"totals": {totals}, "endings": {endings}, "uses": {uses}}}'

@@ -1,0 +1,85 @@
+"""Reads a job's definition back from the cluster, as a file that `apply` takes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from ....protocol.errors import InvalidInput, NotFound
+from ....runtime.connection import Connection
+from ...jobs.batch.scheduler import with_changes
+from ...jobs.cron import SPEC_KEY
+from ...jobs.hosting.submission import Submission
+from ...jobs.service.copies import ServiceCopies
+from ...jobs.shell.lookup import attempts_of, label, read_log
+from ...jobs.specs.definition import definition_text
+from ...jobs.specs.jobs import batch_spec
+from ...jobs.specs.services import service_spec
+from ...jobs.summary import CRON_LABEL, has_ended
+from ...optional import load_origin
+from . import jobs
+from .advice import apply_time_limits
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import JobRow
+
+
+def read_definition(cluster: Connection, job: JobRow) -> bytes:
+    """Return the job's file as TOML, or the script of a job of `sbatch`. Raises NotFound if the cluster has neither,
+    InvalidInput if the reader may not have it, and Unavailable."""
+    kind = job.get("job", {}).get("kind", "")
+    if kind == "batch":
+        return _read_batch(cluster, job)
+    if kind not in ("service", "cron"):
+        raise NotFound(f"the cluster has no definition of {label(job)}; it keeps those of submit, apply and sbatch")
+
+    if has_ended(job):
+        spec = _last_spec(*_read_log(cluster, job))
+    else:
+        spec = jobs.instruct(cluster, job["framework_id"], {"do": "show"})["spec"]
+    return definition_text(kind, spec, is_whole=True).encode()
+
+
+def _read_log(cluster: Connection, job: JobRow) -> tuple[Submission, dict[str, bytes]]:
+    return cluster.ask(lambda client: read_log(client, job["framework_id"]))
+
+
+def _last_spec(submission: Submission, kept: Mapping[str, bytes]) -> Any:
+    """The submission of a service or a cron job has only its first version."""
+    if submission.kind == "service":
+        return msgspec.to_builtins(ServiceCopies(service_spec(submission.spec), kept).spec)
+    return msgspec.json.decode(kept[SPEC_KEY]) if SPEC_KEY in kept else submission.spec
+
+
+def _read_batch(cluster: Connection, job: JobRow) -> bytes:
+    submission, kept = _read_log(cluster, job)
+    script = load_origin(job, batch_spec(submission.spec)).script()
+    if script == b"":
+        raise NotFound(f"the cluster has no script of {label(job)}; see: mesos-actor show {job['number']}")
+    if script:
+        return script
+
+    data = _with_default_limits(cluster, job, with_changes(submission.spec, kept))
+    first = cluster.ask(lambda client: attempts_of(client, job))[0]
+    if first["framework_id"] != job["framework_id"]:
+        data = _as_whole_job(data, _read_log(cluster, first)[0].spec)
+    return definition_text("batch", data, is_whole=True).encode()
+
+
+def _as_whole_job(rerun: dict[str, Any], first: dict[str, Any]) -> dict[str, Any]:
+    """Return a rerun's definition with the instances and the dependencies of the job's first attempt."""
+    indexes = {group["name"]: group.get("indexes") for group in first["task"]}
+    groups = [group | {"indexes": indexes.get(group["name"])} for group in rerun["task"]]
+    return rerun | {"task": groups, "after": first.get("after", [])}
+
+
+def _with_default_limits(cluster: Connection, job: JobRow, data: dict[str, Any]) -> dict[str, Any]:
+    """Add the default time limits to the run of a cron job. Other batches got theirs from the client."""
+    if has_ended(job) or CRON_LABEL not in job["labels"]:
+        return data
+    try:
+        return apply_time_limits(cluster, batch_spec(data), data)
+    except InvalidInput:  # its own limit is above a newer maximum, which `why` reports
+        return data

@@ -1,0 +1,97 @@
+"""How each instance of a batch stands after all reruns.
+
+The schedulers' records decide that, and not the tasks: the records are complete and never late, and they also know the
+instances that have no task. An instance belongs to the newest attempt of the job that was to run it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from ..batch.attempts import InstanceRecord
+from ..batch.records import Records
+from ..specs.dependencies import FAILED
+from ..specs.jobs import BatchSpec, TaskSpec
+from ..summary import has_ended, state_of, task_id_of
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import JobRow
+
+InstanceState = Literal["finished", "failed", "cancelled", "skipped", "stopped", "not started", "not needed", "open"]
+"""`stopped`: the job ended after the instance's launch. `not needed`: it waited for a failure that did not occur.
+`open`: it waits or runs."""
+_STATE_OF_RECORD: dict[str, InstanceState] = {
+    "done": "finished",
+    "failed": "failed",
+    "cancelled": "cancelled",
+    "cancelling": "cancelled",
+    "skipped": "skipped",
+}
+
+
+class BatchLog(NamedTuple):
+    """One attempt of a batch, with its definition and its scheduler's records."""
+
+    job: JobRow
+    spec: BatchSpec
+    kept: Mapping[str, bytes]
+
+
+class InstanceRange(NamedTuple):
+    """Instances of one group that stand alike, and the attempt of the job that they belong to."""
+
+    job: JobRow
+    group: TaskSpec
+    indexes: Sequence[int]
+    state: InstanceState
+    record: InstanceRecord | None
+
+    def name(self, index: int) -> str:
+        """Return `GROUP.INDEX`."""
+        return f"{self.group.name}.{index}"
+
+    def task_id(self, index: int) -> str:
+        """Return the id of the instance's last task."""
+        return task_id_of(self.name(index), self.record.attempt if self.record else 0)
+
+
+def newest_instances(logs: Sequence[BatchLog]) -> list[InstanceRange]:
+    """Return each instance once, given the attempts of a batch, oldest first."""
+    found: list[InstanceRange] = []
+    rerun = defaultdict[str, set[int]](set)
+    for log in reversed(logs):
+        for part in _chosen_instances(log):
+            later = rerun[part.group.name]
+            indexes = [index for index in part.indexes if index not in later] if later else part.indexes
+            if indexes:
+                found.append(part._replace(indexes=indexes))
+
+        if log is not logs[0]:
+            for group in log.spec.task:
+                rerun[group.name].update(group.chosen())
+    return found
+
+
+def _chosen_instances(log: BatchLog) -> Iterator[InstanceRange]:
+    """A batch records the instances that it is not to run as done, so those are left out."""
+    records = Records(log.spec.row(), log.kept)
+    awaits_failure = any(other.condition == FAILED for others in log.spec.dependencies().values() for other in others)
+    for group in log.spec.task:
+        chosen = None if group.indexes is None else set(group.chosen())
+        for indexes, record in records.ranges(group.name):
+            own = indexes if chosen is None else [index for index in indexes if index in chosen]
+            state = _state_of_instance(log.job, record, is_optional=awaits_failure and bool(group.after))
+            yield InstanceRange(log.job, group, own, state, record)
+
+
+def _state_of_instance(job: JobRow, record: InstanceRecord | None, *, is_optional: bool) -> InstanceState:
+    if state_of(job) == "finished":  # of such a batch, 0.4.0 has kept no records
+        has_run = record is not None and record.state != "skipped"
+        return "not needed" if is_optional and not has_run else "finished"
+    if record is not None and record.state in _STATE_OF_RECORD:
+        return _STATE_OF_RECORD[record.state]
+    if not has_ended(job):
+        return "open"
+    return "not started" if record is None else "stopped"

@@ -1,0 +1,96 @@
+"""What a report says differently for each way of submitting a job. Slurm's jobs have a subclass."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from ....protocol.durations import exact_text
+from ....protocol.resources.text import amount_text
+from ..batch.output_names import DISCARD, file_name
+from ..specs.fields import index_texts
+from ..specs.jobs import BatchSpec
+from ..specs.placeholders import RUN_ITEM
+from ..summary import instance_of
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import JobRow
+    from ....protocol.rows.tasks import TaskRow
+
+MAX_COMMANDS = 3
+
+Selection = Mapping[str, Collection[int]]
+"""Instances: the indexes in each group."""
+
+
+class NewLimits(NamedTuple):
+    """What a rerun should ask for; 0: as before."""
+
+    mem_mib: int = 0
+    time_limit_s: int = 0
+
+
+class Origin:
+    """A job of `submit` or `apply`. `spec` is None unless the job is a batch whose definition the reader has."""
+
+    def __init__(self, job: JobRow, spec: BatchSpec | None) -> None:
+        self.job = job
+        self.groups = {group.name: group for group in spec.task} if spec else {}
+
+    def command(self) -> str:
+        """Return what the user has asked to run; empty if that is not known."""
+        lines = {}
+        for name in list(self.groups)[:MAX_COMMANDS]:
+            group = self.groups[name]
+            lines[name] = "each item is a command" if group.shell == RUN_ITEM else group.shell
+            lines[name] = lines[name] or shlex.join(group.command)
+        if len(self.groups) == 1:
+            return "".join(lines.values())
+
+        more = [f"and {len(self.groups) - len(lines):,} more groups"] if len(self.groups) > len(lines) else []
+        return "; ".join([*(f"{name}: {line}" for name, line in lines.items()), *more])
+
+    def script(self) -> bytes | None:
+        """Return the script that stands in place of a job file, if the job has one; empty if it is no longer kept."""
+        return None
+
+    def error_file(self, task: TaskRow) -> str:
+        """Return the path outside the sandbox to which the task's errors were to go, if there is one."""
+        name, _, index = instance_of(task["task_id"]).rpartition(".")
+        group = self.groups.get(name)
+        if group is None or group.stderr in ("", DISCARD) or not index.isdecimal():
+            return ""
+        return file_name(group.stderr, group.name_values(int(index), task["framework_id"], task["task_id"]))
+
+    def shares_error_file(self) -> bool:
+        """Whether several tasks write to one error file, so that its last line may be that of any of them."""
+        return False
+
+    def indexes(self, selection: Selection) -> str:
+        """Return the instances as the option for a rerun takes them. A gang runs only as a whole."""
+        items = []
+        for name, indexes in selection.items():
+            group = self.groups[name]
+            prefix = f"{name}." if len(self.groups) > 1 else ""
+            items += [prefix + text for text in index_texts(group.all_indexes() if group.gang else indexes)]
+        return ",".join(items)
+
+    def rerun(self, selection: Selection, limits: NewLimits) -> str:
+        """Return the command that runs these instances again; empty if there is none."""
+        words = [self.rerun_all(selection)]
+        if sum(group.instances for group in self.groups.values()) > 1:
+            words += ["--indexes", shlex.quote(self.indexes(selection))]
+        if limits.mem_mib:
+            words += ["--mem", amount_text("mem", limits.mem_mib * 1_000)]
+        if limits.time_limit_s:
+            words += ["--time-limit", exact_text(limits.time_limit_s * 1_000)]
+        return " ".join(words)
+
+    def rerun_all(self, unfinished: Selection) -> str:
+        """Like `rerun`, for all instances that have not finished."""
+        return f"mesos-actor submit --again {self.job['number']}"
+
+    def rerun_note(self) -> str:
+        """Return what the user must know before using those commands, if anything."""
+        return ""

@@ -1,0 +1,38 @@
+"""What the history adds up over all tasks of a job: the one row of its query `sums`."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from ....protocol.task_state import Reason
+from .record import GroupUse, TaskTotals
+
+MAX_USES = 10
+"""The history sends one more if it has more."""
+LIMIT_CAUSES: dict[str, str] = {
+    Reason.CONTAINER_LIMITATION_MEMORY: "out of memory",
+    Reason.CONTAINER_LIMITATION_DISK: "out of disk space",
+    Reason.MAX_COMPLETION_TIME_REACHED: "time limit",
+    Reason.IDLE_LIMIT_REACHED: "idle limit",
+}
+"""The reasons that explain a failure by themselves, whatever the task has printed."""
+
+
+class Ending(Struct, frozen=True, array_like=True):
+    """Tasks that have ended in the same way, and without success. A request is 0 if it is not known."""
+
+    framework_id: str
+    state: str
+    reason: str
+    message: str
+    mem_bytes: int = 0
+    time_limit_ms: int = 0
+    task_ids: tuple[str, ...] = ()
+
+
+class TaskSums(Struct, frozen=True):
+    """With the defaults, the history has nothing."""
+
+    totals: TaskTotals = TaskTotals()
+    endings: tuple[Ending, ...] = ()
+    uses: tuple[GroupUse, ...] = ()

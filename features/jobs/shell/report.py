@@ -1,0 +1,180 @@
+"""Fetches what the report of a job is built from: records, sums, and the last lines of failed tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import stat
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from ....protocol.messages.history import QueryHistory
+from ....runtime.agent_client import SandboxClient
+from ....runtime.client import Client, new_id
+from ...optional import load_origin
+from ..report.builder import ReportBuilder, Sources
+from ..report.failures import TAIL_BYTES, FailedTask, Sample, TaskKey, last_line
+from ..report.instances import BatchLog
+from ..report.origin import Origin
+from ..report.record import JobReport
+from ..report.sums import TaskSums
+from ..specs.jobs import batch_spec
+from ..summary import has_ended, kind_of
+from .lookup import attempts_of, latest_run, read_history, read_log
+from .tasks import locate_tasks
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import JobRow
+    from ....protocol.rows.tasks import TaskRow
+
+LAG_S = 3.0
+LAG_PAUSES_S = (0.15, 0.2, 0.3, 0.5, 1.0)
+"""Until LAG_S after a job's end, the report waits in these steps for the history to hear of the last tasks."""
+READ_S = 5.0
+MAX_READS_PER_HOST = 4
+"""The time for reading all last lines, and the reads that a host gets at once."""
+MAX_IDS = 99
+"""Tasks or jobs in one question to the history."""
+CLOCK_SLACK_S = 5
+"""How far the clock of a file server may differ from that of a task's host."""
+
+
+async def read_report(client: Client, job: JobRow) -> JobReport:
+    """Return the report of a job with all its reruns, whichever of them `job` is; of a cron job, that of its latest
+    run. Needs an asyncio loop. Raises Unavailable if no master answers; any other gap is a note in the report."""
+    with contextlib.suppress(NotFound):  # a cron job that has not run yet
+        job = await latest_run(client, job)
+
+    sources = await _read_sources(client, await attempts_of(client, job))
+    try:
+        sources = await _add_sums(client, sources)
+    except (InvalidInput, Unavailable) as error:
+        gap = f"Only the tasks that the leader remembers are covered. {error}"
+        sources = sources._replace(gaps=[*sources.gaps, gap])
+
+    builder = ReportBuilder(sources)
+    return builder.build(await _read_samples(client, sources, builder.wanted_samples()))
+
+
+async def read_batch_logs(client: Client, attempts: Sequence[JobRow]) -> list[BatchLog]:
+    """Return the log of each attempt of a submitted batch, and none for another job. Raises InvalidInput if one is gone
+    or the reader may not have it, and Unavailable."""
+    logs = []
+    for job in attempts:
+        if job.get("job", {}).get("kind") != "batch":
+            return []
+        submission, kept = await read_log(client, job["framework_id"])
+        logs.append(BatchLog(job, batch_spec(submission.spec), kept))
+    return logs
+
+
+async def _read_sources(client: Client, attempts: Sequence[JobRow]) -> Sources:
+    job = attempts[-1]
+    logs = []
+    gaps = []
+    try:
+        logs = await read_batch_logs(client, attempts)
+    except (InvalidInput, Unavailable) as error:
+        gaps.append(f"The report counts tasks and not instances, because the job's records cannot be read: {error}")
+
+    recent = []
+    for attempt in attempts:
+        recent += await client.query("tasks", {"framework_id": attempt["framework_id"]})
+
+    origin = load_origin(job, logs[-1].spec if logs else None)
+    command = ""
+    if not origin.command() and kind_of(job) not in ("calls", "actors"):  # their command only starts our worker
+        for task in await read_history(client, "tasks", {"framework_id": job["framework_id"]}, 1):
+            command = task.get("command", "")
+    return Sources(attempts, logs, TaskSums(), recent, origin, command, gaps)
+
+
+async def _add_sums(client: Client, sources: Sources) -> Sources:
+    job = sources.attempts[-1]
+    match = {"framework_id": ",".join(attempt["framework_id"] for attempt in sources.attempts[-MAX_IDS:])}
+    for pause_s in (0, *LAG_PAUSES_S):
+        await client.sleep(pause_s)
+        (row,), _ = await client.page(QueryHistory(new_id(), "tasks", match, view="sums"))
+        sources = sources._replace(sums=msgspec.convert(row, TaskSums))
+
+        has_just_ended = has_ended(job) and time.time() - job.get("since_us", 0) / 1e6 < LAG_S
+        if not has_just_ended or not ReportBuilder(sources).count_missing_tasks():
+            break
+    return sources
+
+
+# -- the last lines ---------------------------------------------------------------------------------------------------
+
+
+async def _find_rows(client: Client, sources: Sources, wanted: Sequence[FailedTask]) -> dict[TaskKey, TaskRow]:
+    rows = list(sources.recent)
+    for job in sources.attempts:
+        ids = [task.key.task_id for task in wanted if task.key.framework_id == job["framework_id"]]
+        past = []
+        for first in range(0, len(ids), MAX_IDS):
+            match = {"framework_id": job["framework_id"], "task_id": ",".join(ids[first : first + MAX_IDS])}
+            past += await read_history(client, "tasks", match)
+        rows += await locate_tasks(client, [task for task in past if task.get("ended_us")])
+    return {TaskKey(row["framework_id"], row["task_id"]): row for row in rows}
+
+
+async def _read_samples(client: Client, sources: Sources, wanted: Sequence[FailedTask]) -> dict[TaskKey, Sample]:
+    rows = await _find_rows(client, sources, wanted)
+    turns = {row["agent_id"]: asyncio.Semaphore(MAX_READS_PER_HOST) for row in rows.values()}
+    samples: dict[TaskKey, Sample] = {}
+
+    async def read(task: FailedTask) -> None:
+        row = rows[task.key]
+        known = Sample(item=row.get("item", ""), error_file=sources.origin.error_file(row))
+        samples[task.key] = known._replace(obstacle="their hosts did not send the last lines in time")
+        if task.cause.needs_line:
+            async with turns[row["agent_id"]]:
+                with contextlib.suppress(Unavailable):  # the sample says so already
+                    samples[task.key] = await _add_line(client, sources.origin, row, known)
+
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(asyncio.gather(*(read(task) for task in wanted if task.key in rows)), READ_S)
+    return samples
+
+
+async def _add_line(client: Client, origin: Origin, task: TaskRow, sample: Sample) -> Sample:
+    """Raises Unavailable."""
+    if origin.shares_error_file():
+        return sample._replace(obstacle="they share one error file")
+    if sample.error_file and (tail := _read_local_tail(sample.error_file, task)) is not None:
+        return sample._replace(line=last_line(tail))
+
+    try:
+        line = last_line((await SandboxClient(client, task).read("stderr", -TAIL_BYTES, TAIL_BYTES)).data)
+    except Unavailable:
+        raise
+    except NotFound:
+        return sample._replace(obstacle="their output is no longer kept")
+    except MesosActorError:
+        return sample._replace(obstacle="their hosts refuse you their output")
+
+    if sample.error_file and not line:
+        return sample._replace(obstacle="their error files cannot be read here, or were written again")
+    return sample._replace(line=line)
+
+
+def _read_local_tail(path: str, task: TaskRow) -> bytes | None:
+    """Return the end of an error file, if this machine has the file as the task has left it.
+
+    The job's owner has chosen the path, so only a regular file that was last written during the task is opened.
+    """
+    try:
+        found = os.lstat(path)
+        began_s = task["launched_us"] / 1e6 - CLOCK_SLACK_S
+        ended_s = task["updated_us"] / 1e6 + CLOCK_SLACK_S
+        if not stat.S_ISREG(found.st_mode) or not began_s <= found.st_mtime <= ended_s:
+            return None
+        with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+            return os.pread(file.fileno(), TAIL_BYTES, max(0, found.st_size - TAIL_BYTES))
+    except (OSError, ValueError):
+        return None

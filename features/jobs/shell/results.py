@@ -1,0 +1,87 @@
+"""Which task has the results of each instance of a job, and which instances have no such task."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from ....protocol.errors import InvalidInput
+from ....runtime.client import Client
+from ..report.instances import InstanceRange, newest_instances
+from ..summary import AGAIN_LABEL, instance_of
+from .lookup import attempts_of, latest_run
+from .report import LAG_PAUSES_S, read_batch_logs
+from .tasks import JobTarget, chosen_tasks
+
+if TYPE_CHECKING:
+    from ....protocol.rows.tasks import TaskRow
+
+MAX_NAMED = 5
+
+
+class ResultTasks(NamedTuple):
+    """The tasks from which a job's files are copied."""
+
+    by_instance: dict[str, TaskRow]
+    is_single: bool
+    """Whether only one instance is meant. That does not depend on how many have run."""
+    gap: str = ""
+    """Says whose results are missing, or may be; empty if every instance has its task."""
+
+
+async def find_result_tasks(client: Client, target: JobTarget) -> ResultTasks:
+    """Return the newest task of each of the target's instances. Raises NotFound if none has one, and Unavailable."""
+    if target.part:
+        return ResultTasks(await _by_instance(client, target), is_single=True)
+
+    job = await latest_run(client, target.job)
+    target = JobTarget(job)
+    attempts = await attempts_of(client, job)
+    try:
+        logs = await read_batch_logs(client, attempts)
+    except InvalidInput as error:
+        tasks = await _by_instance(client, target)
+        return ResultTasks(tasks, len(tasks) == 1, f"the job may have had more instances than these: {error}")
+
+    if not logs:
+        tasks = await _by_instance(client, target)
+        wanted = max(len(tasks), job["progress"]["wanted"] if "progress" in job else 0)
+        gap = f"only {len(tasks):,} of {wanted:,} have a task" if wanted > len(tasks) else ""
+        return ResultTasks(tasks, wanted == 1, gap)
+
+    parts = [part for part in newest_instances(logs) if part.state != "not needed"]
+    tasks = await _await_last_tasks(client, target, parts)
+    missing = [part.name(index) for part in parts for index in part.indexes if part.name(index) not in tasks]
+    gap = ""
+    if missing:
+        more = f" and {len(missing) - MAX_NAMED:,} more" if len(missing) > MAX_NAMED else ""
+        gap = f"there is no task of {', '.join(missing[:MAX_NAMED])}{more}; see: mesos-actor show {job['number']}"
+    elif AGAIN_LABEL in attempts[0]["labels"]:
+        gap = f"job {attempts[0]['number']} reruns a job that the cluster has forgotten"
+    return ResultTasks(tasks, sum(group.instances for group in logs[0].spec.task) == 1, gap)
+
+
+async def _by_instance(client: Client, target: JobTarget) -> dict[str, TaskRow]:
+    return {instance_of(task["task_id"]): task for task in await chosen_tasks(client, target)}
+
+
+async def _await_last_tasks(client: Client, target: JobTarget, parts: list[InstanceRange]) -> dict[str, TaskRow]:
+    """The leader can forget short tasks before the history has heard of them, so this may look a second time."""
+    tasks = _without_outdated(await _by_instance(client, target), parts)
+    if all(part.name(index) in tasks for part in parts if part.state == "finished" for index in part.indexes):
+        return tasks
+
+    await client.sleep(sum(LAG_PAUSES_S))
+    return _without_outdated(await _by_instance(client, target), parts)
+
+
+def _without_outdated(tasks: dict[str, TaskRow], parts: list[InstanceRange]) -> dict[str, TaskRow]:
+    """The files of an earlier attempt must not pass for those of a later one that has not started, or is forgotten."""
+    current = {}
+    for part in parts:
+        for index in part.indexes:
+            task = tasks.get(part.name(index))
+            if task is None or task["framework_id"] != part.job["framework_id"]:
+                continue
+            if part.state != "finished" or part.record is None or task["task_id"] == part.task_id(index):
+                current[part.name(index)] = task
+    return current

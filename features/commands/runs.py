@@ -81,6 +81,8 @@ class CommandRun:
     """Whether those are read while the command runs, or only after each attempt."""
     gang: tuple[CommandRun, ...] = field(default=(), repr=False)
     """All commands of its gang, itself included, with equal resources and rules; empty for a single command."""
+    has_default_mem: bool = False
+    """Whether the scheduler is to replace the `mem` of its spec; see features/jobs/default_memory.py."""
     instance: Instance = ("", 0)
     """What it is in the engine, from its submission on."""
     attempt: Attempt | None = None

@@ -25,6 +25,7 @@ from ..jobs.batch.attempts import AttemptEnd, InstanceRecord
 from ..jobs.batch.group import Group
 from ..jobs.batch.pending import PendingQueue
 from ..jobs.batch.records import Instance
+from ..jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion, question_of
 from ..jobs.scoring import EXTRA_CANDIDATES, Placement
 from ..jobs.specs.jobs import BatchSpec
 from . import runs
@@ -97,6 +98,19 @@ class CommandGroup(Group):
         self.members = members
         self.rules: Rules = (self.constraints, self.spec.placement)
         self.sizer = None  # the time of one command says nothing about the next
+        #: Set while the group waits to be told its default memory.
+        self.memory_question: MemoryQuestion | None = None
+
+    def set_memory(self, mem_mib: int) -> None:
+        """Give all members this memory. The group must be in no queue yet."""
+        self.memory_question = None
+        self.spec = replace(self.spec, mem=mem_mib)
+        self.forget("resources")
+        for run in self.members:
+            run.spec = replace(run.spec, mem=mem_mib)
+
+    def launchable(self) -> int:
+        return super().launchable() if self.memory_question is None else 0
 
     def task_id(self, index: int, attempt: int) -> TaskId:
         command_id = self.members[index].command_id
@@ -135,6 +149,9 @@ class CommandScheduler(AttendedEngine):
         #: The waiting queues whose time limit the leader was asked about -> the id of that question.
         self._time_questions: dict[PendingQueue, str] = {}
         self._questions_sent = 0
+        self._memory = MemoryDefaults(self)
+        #: The groups that wait for the answer to each question, oldest first.
+        self._unsized: dict[MemoryQuestion, dict[CommandGroup, None]] = {}
 
     # -- requests ---------------------------------------------------------------------------------------------------
 
@@ -160,6 +177,8 @@ class CommandScheduler(AttendedEngine):
             group.placement = self._placements.setdefault(group.rules, group.placement)
             self._placement_users[group.rules] += 1
 
+        if group.members[0].has_default_mem:
+            self._look_up_memory(group)
         self.state.add_group(group)
         for index, run in enumerate(group.members):
             self._add_run((group.spec.name, index), run)
@@ -207,10 +226,35 @@ class CommandScheduler(AttendedEngine):
         """Refuse it: an operator's kill already ends a command for good."""
         Framework.on_instruction(self, instruction)
 
+    # -- the default memory -----------------------------------------------------------------------------------------
+
+    def _look_up_memory(self, group: CommandGroup) -> None:
+        question = question_of(group.spec, self.roles[0])
+        mem_mib = self._memory.look_up_mib(question)
+        if mem_mib is None:
+            group.memory_question = question
+            self._unsized.setdefault(question, {})[group] = None
+        else:
+            group.set_memory(mem_mib)
+
+    def _apply_memory(self, result: QueryResult) -> None:
+        answer = self._memory.apply_rows(result)
+        if answer is None:
+            return
+
+        for group in self._unsized.pop(answer.question):
+            group.set_memory(answer.mem_mib)
+            self.state.pending.update(group)
+        self._declared = None
+        self._needs_revive = True
+        self._waits.watch()
+        self._proceed()
+
     # -- the operator's maximum time limit --------------------------------------------------------------------------
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self._time_questions.clear()  # the answers may be lost
+        self._memory.ask_again()
         super().on_registered(framework_id)
 
     def _declare_demand(self) -> None:
@@ -227,6 +271,9 @@ class CommandScheduler(AttendedEngine):
         return operation_id
 
     def on_rows(self, result: QueryResult) -> None:
+        if result.operation_id.startswith(MEMORY_SHARE):
+            self._apply_memory(result)
+            return
         if not result.operation_id.startswith(_TIME_LIMIT):
             super().on_rows(result)
             return
@@ -278,6 +325,8 @@ class CommandScheduler(AttendedEngine):
     def instance_ended(self, instance: Instance, record: InstanceRecord, why: str) -> None:
         super().instance_ended(instance, record, why)
         group = self._group_of(instance)
+        if group.memory_question is not None:
+            self._unsized[group.memory_question].pop(group, None)
         if group.spec.gang:
             return
 
@@ -324,6 +373,8 @@ class CommandScheduler(AttendedEngine):
             self.abandon("Commands was closed, and the cluster did not confirm the end of the command")
             self.hurry()
             self.stop()
+        elif name == MEMORY_SHARE:
+            self._memory.ask_again()
         else:
             super().on_timer(name)
 

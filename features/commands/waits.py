@@ -33,7 +33,9 @@ class Waits:
     def on_timer(self) -> None:
         """Ask the leader about the oldest command of each queue, if commands still wait."""
         waiting = self._engine.state.waiting()
-        self._looking = bool(waiting)
+        # A command is in no queue until the leader has told its default memory.
+        unlaunched = (group.ready and not group.running for group in self._engine.state.groups.values())
+        self._looking = bool(waiting) or any(unlaunched)
         if not self._looking:
             self.told.clear()
             return

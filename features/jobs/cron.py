@@ -21,6 +21,7 @@ from ...protocol.messages.jobs import Restore
 from ...protocol.messages.scheduler import Instruction, OperationResult, Teardown
 from ...protocol.task_state import CANCELLED, HELD_BY_RESTORE
 from .batch.scheduler import Batch
+from .default_memory import MEMORY_SHARE, MemoryDefaults, questions_of, with_memory
 from .hosting.submission import Submission
 from .specs.cron import CronSpec, MakeSchedule, cron_spec
 from .specs.former_defaults import with_former_defaults
@@ -89,6 +90,7 @@ class Cron(Framework):
         self._seen_s: dict[int, float] = {}
         #: run number -> since when the master has reported its batch as not started
         self._unstarted_s: dict[int, float] = {}
+        self._memory = MemoryDefaults(self)
         self.problem = ""
         """Why the latest submission was refused."""
 
@@ -137,10 +139,13 @@ class Cron(Framework):
         return self.cursor.suspended or self.restore.is_held
 
     def on_registered(self, framework_id: FrameworkId) -> None:
+        self._memory.ask_again()
         self._poll()
 
     def on_timer(self, name: str) -> None:
-        if self.connected:
+        if name == MEMORY_SHARE:
+            self._memory.ask_again()
+        elif self.connected:
             self._poll()
 
     def active(self) -> list[Run]:
@@ -206,13 +211,24 @@ class Cron(Framework):
 
     def _submit(self, run: Run) -> None:
         operation_id = f"run-{self.framework_id}-{run.number}"
-        if operation_id not in self._orders:
-            self._orders[operation_id] = run
-            data = self.spec.batch({SCHEDULED_TIME: self.schedule.text(run.scheduled_s)})
-            if self.spec.role == "*":  # the owner's default role may have changed since
-                data["role"] = self.roles[0]
-            submission = Submission("batch", data, {CRON_LABEL: self.framework_id})
-            self.send_order(submission.message(operation_id, Batch(batch_spec(data))))
+        if operation_id in self._orders:
+            return
+
+        data = self.spec.batch({SCHEDULED_TIME: self.schedule.text(run.scheduled_s)})
+        if self.spec.role == "*":  # the owner's default role may have changed since
+            data["role"] = self.roles[0]
+
+        # A cron job outlives hosts, so each run gets the default memory of its own day.
+        questions = questions_of(batch_spec(data), data)
+        answers = {name: self._memory.look_up_mib(question) for name, question in questions.items()}
+        sizes_mib = {name: mem_mib for name, mem_mib in answers.items() if mem_mib is not None}
+        if len(sizes_mib) < len(questions):
+            return  # the last answer leads to another poll
+        data = with_memory(data, sizes_mib)
+
+        self._orders[operation_id] = run
+        submission = Submission("batch", data, {CRON_LABEL: self.framework_id})
+        self.send_order(submission.message(operation_id, Batch(batch_spec(data))))
 
     def _tear_down(self, run: Run) -> None:
         operation_id = OperationId(f"replace-{run.number}")
@@ -238,6 +254,11 @@ class Cron(Framework):
             self._end_run(run, f"missed: {result.text}")
 
     def on_rows(self, result: QueryResult) -> None:
+        if result.operation_id.startswith(MEMORY_SHARE):
+            if self._memory.apply_rows(result) and not self._memory.is_asking:
+                self._poll()
+            return
+
         run = self.runs.get(int(result.operation_id))
         if run is None or run.outcome:
             return

@@ -51,6 +51,7 @@ __all__ = ["CallFuture", "ClusterExecutor", "RemoteError", "RemoteTraceback", "W
 
 MAX_PENDING = 10_000
 """Limit on unfinished calls, at which `submit` blocks."""
+LEAST_DEFAULT_MEM_MB = 256
 WORKER_MEM_MB = 64
 """A worker's memory overhead: a Python interpreter with our transport and cloudpickle."""
 
@@ -70,7 +71,8 @@ class ClusterExecutor(Executor):
     Args:
         max_workers: The most calls that run at the same time. None: as many as the cluster has room for.
         cpus: The cores for each call; may be a fraction.
-        mem_mb: The memory for each call, in MiB.
+        mem_mb: The memory for each call, in MiB. None: a call and its worker get the same share of a host's memory as
+            of the host's cpus, and the call at least 256 MiB.
         gpus: The GPUs that each worker holds.
         resources: Further amounts for each call, such as `{"licences": 1}`.
         constraints: What a worker's host must meet, such as `["rack==r1"]`.
@@ -113,7 +115,7 @@ class ClusterExecutor(Executor):
         max_workers: int | None = None,
         *,
         cpus: float = 1.0,
-        mem_mb: float = 256.0,
+        mem_mb: float | None = None,
         gpus: int = 0,
         resources: Mapping[str, float] | None = None,
         constraints: Sequence[str] = (),
@@ -194,7 +196,7 @@ class ClusterExecutor(Executor):
         self._functions = FunctionCache()
         log = log or ProgramLog()
         self._calls = calls = Calls(max_pending, log)
-        share = Resources.of(cpus=cpus, mem=mem_mb, **others)
+        share = Resources.of(cpus=cpus, mem=LEAST_DEFAULT_MEM_MB if mem_mb is None else mem_mb, **others)
         framework = CallableFramework(
             worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer, calls.channel
         )
@@ -207,6 +209,8 @@ class ClusterExecutor(Executor):
         framework.labels = {"mesos-actor/kind": "calls"}
         framework.extra_post_capacity = 2 * max_pending  # each call may be submitted and cancelled
         framework.info()  # raises if the role or the timeout is invalid
+        if mem_mb is None:
+            framework.use_default_memory(LEAST_DEFAULT_MEM_MB)
         watchdog = Watchdog(Connection(settings.masters, key_dir, insecure), log)
         schedule = partial(_schedule, dialer, watchdog, masters=addresses, key_dir=key_dir, insecure=insecure, log=log)
         calls.start(framework, schedule, name)

@@ -30,6 +30,7 @@ from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ....protocol.validation.hosts import MAX_CUT_OFFS
+from ...jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion
 from ..environment import BUILDING, image_hint
 from ..lane import MAX_WINDOW_CALLS, Reply
 from . import wire
@@ -49,6 +50,8 @@ BACKLOG = "backlog"
 BACKLOG_S = 15.0
 """Calls that queue behind running ones for this long ask for more room. A short burst must not preempt anything."""
 ANY_NUMBER = 1_000_000
+MAX_ASKED_CONSTRAINTS = 25
+"""A query has room for only so many."""
 FIRST_LOOK_S = 4.0
 NEXT_LOOK_S = 30.0
 """Interval between checks after the first. The reason is reported again only if it changes."""
@@ -62,8 +65,8 @@ class CallWaits:
         self, framework: Framework, overhead: Resources, share: Resources, masters: str, tell: Callable[[str], None]
     ) -> None:
         self._framework = framework
-        self._share = share
-        self._wanted = overhead + share
+        self._overhead = overhead
+        self.share = share
         self.constraints: Sequence[Constraint] = ()
         #: Whether the submitter is itself a task.
         self.is_nested = False
@@ -77,6 +80,11 @@ class CallWaits:
         self.has_pools = False
         self._has_demand = False
         self._told = ""
+
+    def needs(self) -> Needs:
+        """Return what a call needs together with a new worker."""
+        constraints = tuple(map(str, self.constraints[:MAX_ASKED_CONSTRAINTS]))
+        return Needs(Role(self._framework.roles[0]), self._overhead + self.share, constraints)
 
     def set_waiting(self, waiting: bool) -> None:
         """Record whether calls are queued while none is running."""
@@ -113,7 +121,8 @@ class CallWaits:
 
         # A call in a worker that exists needs less. Without the spare demand, no such room would be offered.
         role = Role(self._framework.roles[0])
-        demands = (Demand(role, self._wanted, count), Demand(role, self._share, ANY_NUMBER, spare=ANY_NUMBER))
+        with_worker = self._overhead + self.share
+        demands = (Demand(role, with_worker, count), Demand(role, self.share, ANY_NUMBER, spare=ANY_NUMBER))
         self._framework.request_demand(with_constraints([(demand, self.constraints) for demand in demands]))
         self._has_demand = True
         if self._has_backlog:
@@ -128,8 +137,7 @@ class CallWaits:
         """Look for the reason why calls are still waiting."""
         self._framework.set_timer(WAITS, NEXT_LOOK_S)
         if self._framework.connected:
-            needs = Needs(Role(self._framework.roles[0]), self._wanted, tuple(map(str, self.constraints)))
-            self._framework.query("fit", needs.match(), WAITS)
+            self._framework.query("fit", self.needs().match(), WAITS)
         else:
             self._report(f"no master answers at {self._masters}; see: mesos-actor status")
 
@@ -277,6 +285,33 @@ class CallableFramework(Framework):
         self.told_of_builds: deque[bytes] = deque(maxlen=1_000)
         #: Called with the framework's id at each registration.
         self.tell_id: Callable[[FrameworkId], object] = lambda _framework_id: None
+        self._memory = MemoryDefaults(self)
+        self._memory_question: MemoryQuestion | None = None
+        self._awaits_memory = False
+
+    # -- the default memory -----------------------------------------------------------------------------------------
+
+    def use_default_memory(self, least_mib: int) -> None:
+        """Launch nothing until the leader has told a call's memory. Call this before the run, once the role and the
+        constraints are set. `share` must have `least_mib`."""
+        self._memory_question = MemoryQuestion(self.waits.needs(), least_mib)
+        self._awaits_memory = True
+
+    def _ask_about_memory(self) -> None:
+        """The memory follows the hosts until a call has run, because a new cluster may have had no host at first."""
+        if self._memory_question is not None and not self.anything_ran:
+            self._memory.look_up_mib(self._memory_question)
+
+    def _apply_memory(self, result: QueryResult) -> None:
+        answer = self._memory.apply_rows(result)
+        if answer is None:
+            return
+
+        others = Resources(tuple(resource for resource in self.share if resource.name != "mem"))
+        self.share = others + Resources.of(mem=answer.mem_mib)
+        self.waits.share = self.share
+        self._awaits_memory = False
+        self._advance()
 
     # -- calls come in ----------------------------------------------------------------------------------------------
 
@@ -355,12 +390,16 @@ class CallableFramework(Framework):
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.tell_id(framework_id)
+        self._memory.ask_again()
+        self._ask_about_memory()
         self._suppress_if_idle()
 
     def on_expired(self) -> None:
         self.workers.remove_all()
 
     def _needs_offers(self) -> bool:
+        if self._awaits_memory:
+            return False
         leases = self.leases
         return len(self.waiting) > len(leases.imminent) and len(self.launched) + leases.count() < self.max_workers
 
@@ -638,13 +677,19 @@ class CallableFramework(Framework):
             self.leases.on_tick()
             self._advance()
         elif name == WAITS:
+            self._ask_about_memory()
             self.waits.on_timer()
+        elif name == MEMORY_SHARE:
+            self._memory.ask_again()
         elif name == POOLS:
             self.waits.look_for_pools()
         elif name == BACKLOG:
             self._declare_demand()
 
     def on_rows(self, result: QueryResult) -> None:
+        if result.operation_id.startswith(MEMORY_SHARE):
+            self._apply_memory(result)
+            return
         if result.operation_id != POOLS:
             self.waits.on_fit(result)
             return

@@ -15,6 +15,7 @@ from ....protocol.errors import InvalidInput
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
+from ...jobs.default_memory import MEMORY_SHARE, questions_of, with_memory
 from ...jobs.shell.time_limits import with_default_time_limits
 from ...jobs.specs.jobs import BatchSpec, TaskSpec
 from ...jobs.specs.sidecars import GroupShape
@@ -50,19 +51,19 @@ def apply_time_limits(cluster: Connection, spec: BatchSpec, data: dict[str, Any]
 
 
 def with_memory_share(cluster: Connection, spec: BatchSpec, data: dict[str, Any]) -> dict[str, Any]:
-    """Return a batch that options describe, with memory in proportion to its cpus unless it has --mem. Raises
-    Unavailable."""
-    (group,) = spec.task
-    (table,) = data["task"]
-    if "mem" in table or group.revocable:  # borrowed cpus come with no share of their host
+    """Return the batch with the default memory in each group that names none. Raises Unavailable."""
+    questions = questions_of(spec, data)
+    if not questions:
         return data
 
-    shares_mib = [row["mem_mib"] for row in cluster.query("memory-share", group.needs(spec.role).match())]
-    mem_mib = max([int(group.mem), *shares_mib])  # a hundredth of a core still needs room for a program
-    limit_bytes = group.task_limits(group.name).mem_bytes
-    if limit_bytes and limit_bytes > 0:
-        mem_mib = min(mem_mib, limit_bytes >> 20)
-    return data | {"task": [table | {"mem": mem_mib}]}
+    async def ask(client: Client) -> dict[str, int]:
+        answers_mib = {
+            question: question.default_mib(await client.query(MEMORY_SHARE, question.needs.match()))
+            for question in dict.fromkeys(questions.values())
+        }
+        return {name: answers_mib[question] for name, question in questions.items()}
+
+    return with_memory(data, cluster.ask(ask))
 
 
 def check_can_notify(cluster: Connection, notify: str) -> None:

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from msgspec.structs import replace
+
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import id_error, id_number
 from ....runtime.connection import Connection
@@ -153,10 +155,8 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
 
         read(passed)
     advice.check_can_notify(cluster, spec.notify)
-    data = draft.data
-    if draft.by_options:
-        data = advice.with_memory_share(cluster, spec, data)
-        spec = batch_spec(data)
+    data = advice.with_memory_share(cluster, spec, draft.data)
+    spec = _with_memory_of(data, spec)
     data = advice.apply_time_limits(cluster, spec, data)
 
     if any(workdirs_in(data)):
@@ -195,6 +195,12 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
     applied = jobs.created("batch", spec.name, submitted)
     applied["lines"][0] += f"; follow it with: mesos-actor logs -f {id_number(submitted)}"
     return applied
+
+
+def _with_memory_of(data: dict[str, Any], spec: BatchSpec) -> BatchSpec:
+    """Copy each group's memory into the checked spec. Checking a large graph again would take seconds."""
+    pairs = zip(spec.task, data["task"], strict=True)
+    return replace(spec, task=tuple(replace(group, mem=table.get("mem", group.mem)) for group, table in pairs))
 
 
 def _with_pinned_workers(cluster: Connection, spec: BatchSpec, data: dict[str, Any]) -> dict[str, Any]:

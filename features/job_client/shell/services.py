@@ -65,9 +65,18 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
             tell(f"{spec.name} is applied once {name} is ready")
             wait_until_updated(cluster, name, awaited.pop(name))
         applied, awaited[spec.name] = _apply(cluster, spec, data)
+        if applied["change"] != "unchanged":
+            applied["lines"] += _default_memory_lines(spec, data)
         yield applied
     for name, wanted in awaited.items() if wait else ():
         wait_until_updated(cluster, name, wanted)
+
+
+def _default_memory_lines(spec: ServiceSpec, data: dict[str, Any]) -> list[str]:
+    """Batches get more by default, so a user may expect that of a service too."""
+    if "mem" in data:
+        return []
+    return [f"each copy gets {spec.mem} MiB of memory, the default of services; to change that, set mem"]
 
 
 def _with_pinned_images(cluster: Connection, spec: ServiceSpec, data: dict[str, Any]) -> dict[str, Any]:

@@ -10,7 +10,7 @@ import msgspec
 from ....protocol import passed_variables
 from ....protocol.resources.text import SIZED_NAMES, amount_text, printable_text
 from .cron import cron_spec
-from .jobs import batch_spec
+from .jobs import TaskSpec, batch_spec
 from .services import service_spec
 from .workers import worker_specs
 
@@ -58,7 +58,11 @@ def _written(value: Any) -> Any:
     if isinstance(value, msgspec.Struct):
         fields = sorted(msgspec.structs.fields(value), key=lambda field: field.name != "name")
         given = [(field, getattr(value, field.name)) for field in fields]
-        value = {field.encode_name: item for field, item in given if not _is_default(item, field)}
+        # Without `mem`, a batch's group would get a share of a host instead.
+        needed = ("mem",) if isinstance(value, TaskSpec) else ()
+        value = {
+            field.encode_name: item for field, item in given if field.name in needed or not _is_default(item, field)
+        }
         for name in SIZED_NAMES:
             if isinstance(value.get(name), int):
                 value[name] = amount_text(name, value[name] * 1_000)

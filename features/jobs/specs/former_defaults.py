@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-FORMER_DEFAULTS = {"max_failures": 0}
+FORMER_DEFAULTS = {"max_failures": 0, "mem": 128}
 """What 0.4.0 took for these keys of a `[[task]]`."""
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import subprocess
 import sys
 from http.client import HTTPConnection
 
@@ -72,6 +73,30 @@ def test_every_kind_of_job_starts_in_its_folder_and_tells_of_its_end(bare: Clust
     event = json.loads(bare.ok("events", "--json", "--kind", "job-removed", "--job", job))
     assert (event["job_name"], event["job_state"]) == ("batch", "failed")
     assert (event["job_number"], event["job_owner"]) == (id_number(job), bare.framework(job)["principal"])
+
+
+def test_files_commands_and_calls_get_the_memory_that_submit_gives(bare: Cluster) -> None:
+    bare.start_master()
+    bare.start_agent(resources="cpus:8;mem:32GiB")
+    group = '[[task]]\nname = "t"\nshell = "true"\n'
+    cron = bare.write_file("c.toml", f'name = "c"\nschedule = "@yearly"\n{group}')
+    program = (
+        "from mesos_actor import ClusterExecutor, Commands\n"
+        "with Commands() as commands: commands.start('true').done.result().check()\n"
+        "with ClusterExecutor(lane=False) as pool: pool.submit(int).result()\n"
+    )
+
+    bare.ok("wait", bare.ok("apply", bare.write_file("b.toml", f'name = "b"\n{group}')).strip())
+    bare.ok("apply", cron)
+    bare.ok("cron", "trigger", "c")
+    subprocess.run([sys.executable, "-c", program], env=bare.environment(), check=True, timeout=60)
+    service = bare.write_file("s.toml", 'name = "s"\nshell = "exec sleep 1000"\n')
+    assert "each copy gets 128 MiB" in bare.ok("apply", "--json", service)
+    until(lambda: len(bare.rows("tasks")) == 5, "all have a task")
+
+    assert sorted(task["resources"]["mem"] for task in bare.rows("tasks")) == [128, 4_096 - 64, 4_096, 4_096, 4_096]
+    bare.start_agent("h2", resources="cpus:8;mem:8GiB")
+    assert '"unchanged"' in bare.ok("apply", "--json", cron)
 
 
 def test_memory_follows_the_cpus_and_what_cannot_work_is_refused(bare: Cluster) -> None:

@@ -342,3 +342,21 @@ def test_a_planted_bug_is_found(
 
     with pytest.raises(InvariantViolation, match=invariant):
         story()
+
+
+def test_commands_wait_for_their_default_memory_through_an_outage_and_can_be_killed_meanwhile() -> None:
+    bench = Bench(1, resources="cpus:4;mem:8000")
+    bench.sim.run(2)
+    bench.sim.master.crash()
+    killed, single = bench.submit("true"), bench.submit("true")
+    gang = bench.user.submit_gang(("true",), ("true",), cpus=2)
+    for run in (killed, single, *gang):
+        run.has_default_mem = True
+
+    bench.user.post(Kill(killed))
+    assert bench.result(killed).state is KILLED
+    bench.sim.run(10)
+    bench.sim.master.start()
+
+    assert all(bench.result(run).ok for run in (single, *gang))
+    assert sorted(run.amounts["mem"] // 1_000 for run in bench.sim.ledger()) == [2_000, 4_000, 4_000]

@@ -23,6 +23,7 @@ from mesos_actor.protocol.ids import (
     Term,
     UpdateId,
 )
+from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.scheduler import (
     Accept,
     Offers,
@@ -78,6 +79,10 @@ class InstantCluster(Actor):
         else:
             ctx.send(sender, Subscribed(FRAMEWORK, ClusterId("c0"), Term(1), message.operation_id))
             self.offer(ctx)
+
+    @handles(Query)
+    def on_query(self, ctx: Context, sender: Address, message: Query) -> None:
+        ctx.send(sender, QueryResult(message.operation_id, rows=()))
 
     @handles(Revive)
     def on_revive(self, ctx: Context, sender: Address, message: Revive) -> None:

@@ -674,7 +674,10 @@ def _append_audit(state: RegistryState, _cluster: ClusterRecord, command: Append
         largest = max(records.values(), key=lambda record: (len(record.lines), record.principal))
         changed.append(AuditRecord(largest.principal, largest.lines[surplus:]))
         state.put(changed[-1])
-    return Applied(tuple(changed))
+
+    # Otherwise every principal that has ever given an order would keep a record.
+    removed = tuple(state.drop(record) for record in changed if not record.lines)
+    return Applied(tuple(record for record in changed if record.principal in records), removed)
 
 
 def _weight(state: RegistryState, secret: SecretRecord) -> int:

@@ -161,12 +161,15 @@ class Auditor(TermPart):
 
     def _ended(self, operation: Operation) -> AppendAudit:
         assert isinstance(operation.command, AppendAudit)
-        self._writes[operation.command.principal] -= 1
+        principal = operation.command.principal
+        self._writes[principal] -= 1
+        if not self._writes[principal]:
+            del self._writes[principal]
         return operation.command
 
     @recovers(AuditRecord)
     def recovered(self, _ctx: Context, record: AuditRecord) -> None:
-        self.log.stored[record.principal] = record.lines
+        self.log.store(record.principal, record.lines)
 
 
 def _answered(line: AuditLine, answer: OperationResult | Refused | Subscribed) -> AuditLine:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from operator import attrgetter
 
-from ...protocol.audit import MAX_OWN_LINES, merged
+from ...protocol.audit import MAX_LINES, MAX_OWN_LINES, merged
 from ...protocol.messages.access import AuditLine
 
 Position = tuple[int, int]
@@ -17,6 +17,15 @@ class AuditLog:
     def __init__(self) -> None:
         self.stored: dict[str, tuple[AuditLine, ...]] = {}
         self.unwritten: dict[str, dict[Position, AuditLine]] = {}
+
+    def store(self, principal: str, lines: tuple[AuditLine, ...]) -> None:
+        """Note all lines that the registry now has of a principal."""
+        self.stored.pop(principal, None)
+        self.stored[principal] = lines
+
+        # The registry has no more principals than lines, and does not tell the leader of each one that it drops.
+        if len(self.stored) > MAX_LINES:
+            del self.stored[next(iter(self.stored))]
 
     def put(self, line: AuditLine) -> None:
         """Add a line, or replace it with one that has the answer."""

@@ -87,6 +87,9 @@ V = TypeVar("V")
 # learns of such tasks only from frameworks' reconciliation requests. After replying UNREACHABLE it must also deliver
 # the outcome: an agent that returns without such a task is asked to report it as missing.
 
+MAX_LONGEST_RUNS = 10_000
+"""Principals whose longest task is remembered. The planner takes any other for a newcomer."""
+
 
 class UnreachableTasks:
     """The awaited tasks, by agent. The caller must skip frameworks that have since been removed."""
@@ -170,7 +173,7 @@ class ClusterState:
         self.completed: deque[FrameworkEntry] = deque(maxlen=settings.max_completed_frameworks)
         self.access = Access()
         self.usages: dict[Principal, PrincipalUsage] = {}
-        #: principal -> the duration of the longest task that it has finished
+        #: principal -> the duration of the longest task that it has finished; the latest to finish one is last
         self.longest_runs_us: dict[str, int] = {}
         self.audit = AuditLog()
         self.secrets = SecretStore(tuple)
@@ -540,6 +543,11 @@ class ClusterState:
         self.flush()
         self.scheduling.remove_framework(entry.framework_id)
 
+    def forget_unused_usages(self) -> None:
+        """Drop the `usages` of the principals of which no framework is left, live or completed."""
+        in_use = {framework.usage for framework in (*self.frameworks.values(), *self.completed)}
+        self.usages = {principal: usage for principal, usage in self.usages.items() if usage in in_use}
+
     def _evict_completed_framework(self) -> None:
         position = 0
         if self.access.enforced:  # one team must not push all the others' frameworks out
@@ -662,7 +670,9 @@ class ClusterState:
         """Count a task that has just finished in `longest_runs_us`."""
         owner = self.frameworks[task.framework_id].info.principal
         run_us = task.updated_us - task.launched_us
-        self.longest_runs_us[owner] = max(self.longest_runs_us.get(owner, 0), run_us)
+        self.longest_runs_us[owner] = max(self.longest_runs_us.pop(owner, 0), run_us)
+        if len(self.longest_runs_us) > MAX_LONGEST_RUNS:
+            del self.longest_runs_us[next(iter(self.longest_runs_us))]
 
     def forget_task(self, task: TaskEntry) -> None:
         """Move a task to the history: its end was acknowledged, or its agent or framework was removed."""

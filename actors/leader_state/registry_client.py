@@ -326,6 +326,7 @@ class RegistryClient(TermPart):
     def collect(self, ctx: Context, _rest: str) -> None:
         before_us = ctx.now_us - self.settings.registry_max_age_ms * 1_000
         self.propose(ctx, "collect", CollectRecords(before_us))
+        self.cluster.forget_unused_usages()
         self.timers.arm(ctx, "collect", COLLECT_INTERVAL_US)
 
     @after_commit(CollectRecords)

@@ -14,7 +14,7 @@ from typing import Any
 NAME_LIST = re.compile(r"^From `(?P<package>[\w.]+)`:(?P<names>[\s\w`,]+)\.$", re.MULTILINE)
 DRIVERS = ("FrameworkActor", "ExecutorActor")
 """Only the runtime calls the methods of these classes, so the methods are not public."""
-GIVEN = ("CommandHandle", "Group", "Host", "Ref", "SimAgent", "SimFramework", "SimMaster", "SimProgram")
+GIVEN = ("CommandHandle", "Group", "Host", "Job", "Ref", "SimAgent", "SimFramework", "SimMaster", "SimProgram")
 """Users get these objects from methods, so the constructors are not public."""
 BEFORE_NAPOLEON = 400
 """Sphinx calls listeners with a lower priority first; the default is 500."""

@@ -19,8 +19,8 @@ SECTIONS = {
     "Start": ("docs/start", "install tutorial concepts comparison from-slurm from-mesos *"),
     "Run work": (
         "docs/work",
-        "commands workdir ssh batches report gangs mpi services configuration cron terminal page resources gpus "
-        "placement containers *",
+        "commands workdir ssh batches sweeps report gangs mpi services configuration cron terminal page "
+        "resources gpus placement containers *",
     ),
     "Python": ("docs/python", "calls commands actors schedulers simulator *"),
     "Integrations": ("docs/python/integrations", "*"),

@@ -6,6 +6,7 @@ Importing this module is cheap: the client is loaded at the first request.
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, overload
 
@@ -57,13 +58,13 @@ class Connection(NamedTuple):
         """Return the result of `ask(client)`, which runs in an asyncio loop of its own."""
         import asyncio
 
-        return asyncio.run(_connected(self.client(), ask))
+        return _outside_loop(lambda: asyncio.run(_connected(self.client(), ask)))
 
     def ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
         """Like `call`, but starts much faster, because it has no loop. So `ask` may await only the client's methods."""
         from .channels.blocking import complete
 
-        return complete(_connected(self.client(is_blocking=True), ask))
+        return _outside_loop(lambda: complete(_connected(self.client(is_blocking=True), ask)))
 
     @overload
     def query(self, what: Literal["frameworks"], match: Match = None) -> list[JobRow]: ...
@@ -90,6 +91,32 @@ class Connection(NamedTuple):
     def order(self, message: Order) -> OperationResult:
         """Run an operation and return its result; see `Client.order`."""
         return self.ask(lambda client: client.order(message))
+
+
+def _is_in_loop() -> bool:
+    if "asyncio" not in sys.modules:
+        return False
+    import asyncio
+
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+def _outside_loop(work: Callable[[], T]) -> T:
+    """Return `work()`, which may start an event loop. A notebook runs one already, and a thread can have only one."""
+    if not _is_in_loop():
+        return work()
+    from concurrent.futures import ThreadPoolExecutor
+    from contextvars import copy_context
+
+    thread = ThreadPoolExecutor(1, "mesos-actor-request")
+    try:
+        return thread.submit(copy_context().run, work).result()
+    finally:
+        thread.shutdown(wait=False)  # an interrupt returns at once, and the request ends in the background
 
 
 async def _connected(client: Client, ask: Callable[[Client], Awaitable[T]]) -> T:

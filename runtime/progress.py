@@ -123,15 +123,15 @@ _listener: ContextVar[Callable[[str], None] | None] = ContextVar("listener", def
 
 def tell(text: str) -> None:
     """Give the user a notice. The command line prints it; in a program it is a warning of the logger `mesos_actor`."""
+    from ..protocol.resources.text import printable_text
+
     listener = _listener.get()
     if listener is None:
         import logging
 
         listener = logging.getLogger("mesos_actor").warning
 
-    # Text from a peer must not control the terminal.
-    line = " ".join(text.splitlines())
-    listener("".join(character if character.isprintable() else "?" for character in line))
+    listener(printable_text(" ".join(text.splitlines())))
 
 
 @contextlib.contextmanager

@@ -30,7 +30,7 @@ SECTIONS = {
         "jobs": CommandEntry("show.jobs", "List the jobs, with their states and progress."),
         "show": CommandEntry("show.show", "Show a job's or a task's failures, addresses and use."),
         "why": CommandEntry("show.why", "Explain the state of a task, a job or a host."),
-        "wait": CommandEntry("work.wait", "Wait until jobs have ended."),
+        "wait": CommandEntry("wait.wait", "Wait until jobs have ended."),
         "cancel": CommandEntry("work.cancel", "End jobs, with their tasks."),
         "service": CommandEntry("services.service", "Keep copies of a task running, and update them one by one."),
         "cron": CommandEntry("cron.cron", "Run a batch on a schedule."),

@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 import stat
-from pathlib import Path
 from typing import Annotated
 
 from msgspec.structs import asdict
 from typer import Argument, Option
 
-from ...features.job_client.shell.copying import copy_out
+from ...features.job_client.shell.results import copy_from_job
 from ...features.jobs.shell.names import resolve
-from ...features.jobs.shell.results import find_result_tasks
-from ...protocol.errors import MesosActorError
-from ...protocol.ids import id_error
 from ...runtime.agent_client import SandboxClient, check_path
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .file_transfer import in_sandbox, print_file
 from .options import CLUSTER, AsJson, Group, JobOrTask, OfJob, Raw, TaskName, whole
-from .output import Column, age, fail, note, print_rows, size
+from .output import Column, age, print_rows, size
 
 COLUMNS = (
     Column("MODE", lambda row: stat.filemode(row["mode"])),
@@ -94,28 +90,7 @@ def cp(
     """
 
     async def copy(client: Client) -> None:
-        tasks, is_single, gap = await find_result_tasks(client, await resolve(client, name, job))
-        missing = 0
-        for instance, task in tasks.items():
-            if is_single:
-                await copy_out(SandboxClient(client, task), path, target)
-                continue
-            try:
-                if problem := id_error(instance):  # the name comes from a peer, and becomes a path here
-                    raise MesosActorError(problem)
-                Path(target, instance).mkdir(parents=True, exist_ok=True)
-                await copy_out(SandboxClient(client, task), path, f"{Path(target, instance)}/")
-            except OSError as error:
-                fail(f"cannot write to {target!r}: {error.strerror}")
-            except MesosActorError as error:
-                note(f"mesos-actor: {error}")
-                missing += 1
-        if gap and not missing:
-            fail(f"the copy in {target!r} is not known to be whole: {gap}")
-        if gap:
-            note(f"mesos-actor: {gap}")
-        if missing:
-            fail(f"{path!r} of {missing} of the {len(tasks)} tasks could not be copied; the others are in {target!r}")
+        await copy_from_job(client, await resolve(client, name, job), path, target, is_single_direct=True)
 
     cluster.call(copy)
 

@@ -1,181 +1,38 @@
-"""Commands for work that has begun: wait, cancel, kill, and those that change a batch."""
+"""Commands for work that has begun: cancel, kill, and those that change a batch."""
 
 from __future__ import annotations
 
-import contextlib
-import math
-import sys
-import time
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from typer import Argument, BadParameter, Option
 
+from ...features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
 from ...features.job_client.shell.jobs import instruct
-from ...features.jobs.shell.lookup import label, latest_run, runs_of
-from ...features.jobs.shell.names import find_job, find_task, resolve
+from ...features.jobs.shell.lookup import label
+from ...features.jobs.shell.names import find_task, resolve
 from ...features.jobs.shell.orders import move_to_top
 from ...features.jobs.shell.tasks import JobTarget, chosen_tasks
-from ...features.jobs.summary import RESTORE_ADVICE, away_s, away_text, has_ended, is_over, kind_of, state_of
-from ...protocol.durations import FAILOVER_TIMEOUT_S
-from ...protocol.errors import InvalidInput, NotFound, Unavailable
-from ...protocol.ids import FrameworkId
+from ...features.jobs.summary import (
+    RESTORE_ADVICE,
+    has_ended,
+    instance_of,
+    is_over,
+    kind_of,
+    state_of,
+)
 from ...protocol.messages.clients import KillByOperator, ReleaseRestored
-from ...protocol.messages.jobs import OUTPUT_LABEL
-from ...protocol.messages.scheduler import Teardown
-from ...protocol.task_state import CANCELLED, HELD_BY_RESTORE
+from ...protocol.task_state import HELD_BY_RESTORE
 from ...runtime.client import Client
 from ...runtime.connection import Connection, new_id
 from ...runtime.moments import unix_time_s
-from ...runtime.progress import Activity, activity
-from ...runtime.standard_streams import say
 from .exit_status import Exit
-from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option
+from .options import CLUSTER, OfJob, number_option, seconds_option
 from .output import fail, note, printable
-from .views.columns import REPORT_AWAY_S, ends_in, progress_of
 
 if TYPE_CHECKING:
     from ...protocol.rows import JsonObject
     from ...protocol.rows.jobs import JobRow
-
-
-CANCEL_S = 30.0
-"""How long `cancel` waits for the tasks to stop."""
-FETCH_S = 10.0
-"""How often `wait` fetches the output files of a batch that still runs."""
-LOOK_S = 1.0
-"""How often `wait` looks at the progress. The leader tells it at once when the first of its jobs ends."""
-REPORT_S = 10.0
-"""Without a terminal, `wait` prints its progress after this time, and then at most so often, if it has changed."""
-
-
-def wait(
-    ids: Annotated[
-        list[str], Argument(metavar="JOB…", help="Jobs' names, numbers or ids. A cron job means its latest run.")
-    ],
-    for_s: Annotated[
-        float, Option("--for", metavar="DURATION", help="Wait at most this long; 0: no limit.", parser=seconds(0))
-    ] = 0.0,
-    output_dir: Annotated[
-        Path | None,
-        Option(
-            metavar="DIR",
-            help="Fetch output files into this directory, for example on another host than the submitting one.",
-        ),
-    ] = None,
-    failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
-    cluster: Connection = CLUSTER,
-) -> None:
-    """Wait until these jobs have ended; the exit status is 0 when all jobs have finished or were skipped, 1 when a job
-    has not, 75 when --for runs out first.
-
-    `wait` fetches the files of --output-file, and those of --stdout and --stderr that tasks could not write themselves;
-    it exits with 74 if files are not in their place afterwards.
-
-    If the scheduler of a batch is not running, a line says why and what to do;
-    the waiting goes on.
-    """
-    deadline_s = time.monotonic() + (for_s or math.inf)
-
-    async def find(client: Client) -> list[JobRow]:
-        return [await latest_run(client, await find_job(client, word)) for word in ids]
-
-    words = {job["framework_id"]: word for job, word in zip(cluster.ask(find), ids, strict=True)}
-    waiting = list(words)
-    hold_s = 0.0
-    with activity("waiting") as shown:
-        watcher = _JobWatcher(shown, output_dir)
-        while waiting:
-            for framework_id in list(waiting):
-                left_s = max(0.0, deadline_s - time.monotonic())
-                cluster = cluster._replace(failover_timeout_s=min(failover_timeout_s, left_s))
-                job = cluster.ask(partial(_when_over, framework_id=framework_id, limit_s=hold_s))
-                hold_s = 0.0  # the others are only looked at
-
-                if framework_id == waiting[0]:
-                    watcher.show_progress(job, others=len(waiting) - 1)
-                watcher.fetch_output(cluster, job)
-                if is_over(job):
-                    waiting.remove(framework_id)
-                    watcher.report_end(job, words[framework_id])
-                else:
-                    watcher.report_absence(job)
-
-            if waiting and time.monotonic() > deadline_s:
-                names = ", ".join(words[framework_id] for framework_id in waiting)
-                fail(f"still running after {for_s:g} s: {names}", Exit.NOT_YET)
-            hold_s = min(LOOK_S, deadline_s - time.monotonic())
-    raise SystemExit(watcher.exit_status())
-
-
-class _JobWatcher:
-    """What `wait` does each time that it has looked at a job."""
-
-    def __init__(self, shown: Activity, output_dir: Path | None) -> None:
-        self._shown = shown
-        self._output_dir = output_dir
-        self._started_s = time.monotonic()
-        self._printed_progress = ""
-        self._printed_s = self._started_s
-        self._fetched_s: dict[FrameworkId, float] = {}
-        self._reported_away: set[FrameworkId] = set()
-        self._has_failure = False
-        self._has_lost_output = False
-
-    def show_progress(self, job: JobRow, others: int) -> None:
-        progress = progress_of(job)
-        more = f" (and {others} more)" if others else ""
-        self._shown.text = f"{job['name']}{more}: {progress or 'waiting'}"
-        self._shown.fraction = getattr(progress, "fraction", None)
-
-        left = ends_in(job)
-        if not left:
-            return
-        self._shown.text += f", about {left} left"
-
-        is_due = progress != self._printed_progress and time.monotonic() - self._printed_s > REPORT_S
-        if is_due and not sys.stderr.isatty():
-            self._printed_progress = progress
-            self._printed_s = time.monotonic()
-            note(f"mesos-actor: {self._shown.text}")
-
-    def fetch_output(self, cluster: Connection, job: JobRow) -> None:
-        fetched_s = self._fetched_s.get(job["framework_id"], self._started_s)
-        is_due = is_over(job) or time.monotonic() - fetched_s > FETCH_S
-        if OUTPUT_LABEL not in job["labels"] or not is_due:
-            return
-        from ...features.job_client.shell.output_files import fetch
-
-        if not cluster.call(partial(fetch, batch=job, output_dir=self._output_dir)):
-            self._has_lost_output = True
-        self._fetched_s[job["framework_id"]] = time.monotonic()
-
-    def report_end(self, job: JobRow, word: str) -> None:
-        outcome = job.get("outcome", "")
-        if outcome in ("", "removed"):
-            outcome = CANCELLED
-        if state_of(job) not in ("finished", "skipped"):
-            self._has_failure = True
-        say(f"{word} {outcome}")
-
-    def report_absence(self, job: JobRow) -> None:
-        """Say that the job's scheduler is away, once for each absence."""
-        if away_s(job) < REPORT_AWAY_S:
-            self._reported_away.discard(job["framework_id"])
-        elif job["framework_id"] not in self._reported_away:
-            self._reported_away.add(job["framework_id"])
-            note(f"mesos-actor: {away_text(job)}")
-
-    def exit_status(self) -> Exit:
-        if self._has_failure:
-            return Exit.FAILED
-        return Exit.OUTPUT_LOST if self._has_lost_output else Exit.DONE
-
-
-async def _when_over(client: Client, framework_id: str, limit_s: float) -> JobRow:
-    """Return a job as soon as it is over, or as it is after `limit_s`. Raises NotFound, Unavailable."""
-    return await client.wait_for(framework_id, "over", limit_s) or await find_job(client, framework_id)
 
 
 def cancel(
@@ -185,52 +42,38 @@ def cancel(
     """End jobs for good, with their tasks; a cron job, with its runs. Their output stays for `logs`.
 
     A cancelled instance of a batch has neither finished nor failed: the other instances go on, and tasks that need its
-    success are cancelled too.
+    success are cancelled too. If several reruns of a batch are live, its name means all, and a rerun's number that one.
     """
 
     async def find(client: Client) -> list[JobTarget]:
         return [await resolve(client, name, exact=True) for name in names]
 
     cancelled: list[JobRow] = []
-    for target in cluster.ask(find):  # a misspelt name ends nothing
-        job = target.job
-        if has_ended(job):
-            print(printable(f"{label(job)} has ended already: {state_of(job)}"))
+    for name, target in zip(names, cluster.ask(find), strict=True):  # a misspelt name ends nothing
+        attempts = _meant_attempts(cluster, name, target.job)
+        if not attempts:
+            print(printable(f"{label(target.job)} has ended already: {state_of(target.job)}"))
         elif target.part:
             _cancel_instance(cluster, target)
         else:
-            _cancel_job(cluster, job)
-            cancelled.append(job)
-    deadline_s = time.monotonic() + CANCEL_S
-    for job in cancelled:
-        with activity(f"waiting for {label(job)} to end"):
-            left_s = deadline_s - time.monotonic()
-            last = cluster.ask(partial(_when_over, framework_id=job["framework_id"], limit_s=left_s))
-        if not is_over(last):
+            for attempt in attempts:
+                cancel_job(cluster, attempt)
+            cancelled += attempts
+
+    for job in await_cancelled(cluster, cancelled):
+        if not is_over(job):
             print(printable(f"{label(job)} is being cancelled; its tasks are still stopping"))
-        elif state_of(last) == "cancelled":
+        elif state_of(job) == "cancelled":
             print(printable(f"{label(job)} is cancelled"))
         else:
-            print(printable(f"{label(job)} has ended already: {state_of(last)}"))
+            print(printable(f"{label(job)} has ended already: {state_of(job)}"))
 
 
-def _cancel_job(cluster: Connection, job: JobRow) -> None:
-    if kind_of(job) == "service" and job["state"] == "active":
-        # Its scheduler takes the copies out of service first. If it will not or cannot, the leader ends them.
-        with contextlib.suppress(InvalidInput, Unavailable):
-            instruct(cluster, job["framework_id"], {"do": "remove"})
-            return
-    _tear_down(cluster, job)
-    if kind_of(job) != "cron":
-        return
-    for run in cluster.ask(partial(runs_of, cron_job=job)):
-        if not has_ended(run):
-            _tear_down(cluster, run)
-
-
-def _tear_down(cluster: Connection, job: JobRow) -> None:
-    with contextlib.suppress(NotFound):  # it has ended since we looked, perhaps by a repetition of this order
-        cluster.order(Teardown(job["framework_id"], new_id(), CANCELLED))
+def _meant_attempts(cluster: Connection, word: str, job: JobRow) -> list[JobRow]:
+    """The number of a live attempt means that attempt alone. Any other word means all live attempts of the job."""
+    if word in (str(job["number"]), job["framework_id"]) and not has_ended(job):
+        return [job]
+    return live_attempts(cluster, job)
 
 
 def _cancel_instance(cluster: Connection, target: JobTarget) -> None:
@@ -244,9 +87,13 @@ def _cancel_instance(cluster: Connection, target: JobTarget) -> None:
             f"{target.part}, or the job with: mesos-actor cancel {job['number']}{retire}",
             Exit.WRONG_USE,
         )
-    shown = instruct(cluster, job["framework_id"], {"do": "cancel", "task": target.part})
     told = {"cancelling": "is ended for good", "cancelled": "is not run any more"}
-    print(printable(f"{label(job)}: {shown['instance']} {told.get(shown['state'], 'has ended already')}"))
+    for attempt in live_attempts(cluster, job):
+        shown = instruct(cluster, attempt["framework_id"], {"do": "cancel", "task": target.part})
+        if shown["state"] in told:
+            print(printable(f"{label(attempt)}: {shown['instance']} {told[shown['state']]}"))
+            return
+    print(printable(f"{label(job)}: {instance_of(target.part)} has ended already"))
 
 
 Batches = Annotated[list[str], Argument(metavar="JOB…", help="Names, numbers or ids of submitted batches.")]
@@ -344,8 +191,13 @@ def requeue(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Stop the running tasks of batches, and run them again. This uses no retry, whatever the exit status."""
-    for target in _batches(cluster, names):
-        tasks = [task["task_id"] for task in cluster.ask(partial(chosen_tasks, target=target, must_run=True))]
+    targets = _batches(cluster, names)
+    found = [cluster.ask(partial(chosen_tasks, target=target, must_run=True)) for target in targets]
+    for target, running in zip(targets, found, strict=True):
+        tasks = [task["task_id"] for task in running if task["framework_id"] == target.job["framework_id"]]
+        if not tasks:
+            note(f"mesos-actor: {label(target.job)} runs no such task; another attempt of the job does")
+            continue
         instruct(cluster, target.job["framework_id"], {"do": "requeue", "tasks": tasks})
         print(printable(f"{target.part or label(target.job)} is requeued"))
 
@@ -391,7 +243,11 @@ def _whole_batches(cluster: Connection, names: list[str], told: str) -> list[Job
 
 
 def _batches(cluster: Connection, names: list[str]) -> list[JobTarget]:
-    targets = [cluster.ask(partial(resolve, word=name, exact=True)) for name in names]
+    targets = []
+    for name in names:
+        job, part = cluster.ask(partial(resolve, word=name, exact=True))
+        targets += [JobTarget(attempt, part) for attempt in _meant_attempts(cluster, name, job) or [job]]
+
     for job, _ in targets:
         if has_ended(job):
             fail(f"{label(job)} has ended; see: mesos-actor submit --again {job['number']}", Exit.WRONG_USE)

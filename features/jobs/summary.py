@@ -25,6 +25,8 @@ RESTORE_ADVICE = (
     "mesos-actor release --restored"
 )
 """Follows "The job is"."""
+START_TIMEOUT_S = 30.0
+"""How long a command waits for a scheduler that the cluster is starting."""
 _TASK_ID = re.compile(r"(?P<instance>.+?\.\d+)(\.\d+)?(?P<sidecar>:[\w-]+)?")
 
 

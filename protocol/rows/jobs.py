@@ -3,7 +3,7 @@
 from typing import Literal, NotRequired, TypedDict
 
 from ..ids import FrameworkId, Principal, Role
-from . import Amounts
+from . import Amounts, JsonObject
 from .queue import QueueRow
 
 
@@ -154,6 +154,27 @@ class Applied(TypedDict):
     """The job's id, except in a dry run."""
     can_start: NotRequired[bool]
     """In the dry run of a batch: whether the hosts could run all its tasks."""
+
+
+class AwaitedJob(TypedDict):
+    """A job whose end `wait` has seen. The jobs that still run after `--for` are left out."""
+
+    asked: str
+    """The name or number that `wait` was given."""
+    number: int
+    """The number of the job's newest attempt; of a cron job, that of its latest run."""
+    framework_id: FrameworkId
+    """The id of that attempt or run."""
+    name: str
+    """The job's name."""
+    job_state: str
+    """`finished`, `failed`, `cancelled` or `skipped`."""
+    outcome: str
+    """That state, with what the scheduler says about it."""
+    has_all_output: bool
+    """Whether all output files are in their place."""
+    report: NotRequired[JsonObject]
+    """Of a job that has failed: its [JobReport](#jobreport)."""
 
 
 class JobAccounting(TypedDict, total=False):

@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.apps.cli.submission.task_options import _of_image, _program
+from mesos_actor.apps.cli.submission.task_options import _of_image
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.features.jobs.specs.fields import program_name
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.isolation.pipeline.paths import sandbox_of
@@ -47,7 +48,7 @@ def assert_plain(name: str) -> None:
 
 @given(WORDS)
 def test_names_made_from_commands_and_images_need_no_quotes(words: str) -> None:
-    assert_plain(_program(words))
+    assert_plain(program_name(words))
     assert_plain(_of_image(words))
 
 
@@ -93,8 +94,8 @@ def test_a_name_that_needs_quotes_is_refused_with_one_that_does_not() -> None:
 
 def test_a_plain_name_stays_as_it_is() -> None:
     assert run_id("count.0", 10) == ContainerId("count.0.00000000000a")
-    assert _program("/usr/bin/python3 -c x") == "python3"
-    assert _program("hostname; true") == "hostname"
+    assert program_name("/usr/bin/python3 -c x") == "python3"
+    assert program_name("hostname; true") == "hostname"
 
 
 @given(WORDS)

@@ -610,10 +610,12 @@ def run_command(
     advice.check_can_notify(cluster, spec.notify)
     own_variables.read(passed_names(given))
 
+    commit: dict[str, str] = {}
     if any(workdirs_in(batch)):
-        from ....features.job_client.shell.workdirs import with_sent_workdirs
+        from ....features.job_client.shell.workdirs import commit_labels, with_sent_workdirs
 
         batch = with_sent_workdirs(cluster, spec.role, batch)
+        commit = commit_labels(written)
     has_own_mem = "mem" in batch["task"][0]
     batch = advice.with_memory_share(cluster, spec, batch)
     default_mem_mib = 0 if has_own_mem else batch["task"][0].get("mem", 0)
@@ -626,4 +628,4 @@ def run_command(
 
     batch, labels = own_variables.store(cluster, batch, passed_names(given))
     spec = batch_spec(batch)
-    raise SystemExit(run_in_foreground(spec, cluster, failover_timeout_s, is_typed, labels, default_mem_mib))
+    raise SystemExit(run_in_foreground(spec, cluster, failover_timeout_s, is_typed, labels | commit, default_mem_mib))

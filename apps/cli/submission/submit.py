@@ -15,7 +15,7 @@ from ....features.job_client.shell.local_files import checked_batch, with_local_
 from ....protocol.errors import InvalidInput
 from ....runtime.connection import Connection
 from ..exit_status import Exit
-from ..options import HAS_DASHES, SLOWEST_CLUSTER, AsJson
+from ..options import HAS_DASHES, SLOWEST_CLUSTER, AsJson, is_typed
 from ..output import print_applied, print_object
 from .task_options import (
     FROM_INPUT,
@@ -34,6 +34,16 @@ from .task_options import (
 def _draft_of_options(given: TaskOptions, words: list[str]) -> Draft:
     written = given(words)
     return Draft(with_local_files(written), written, by_options=True)
+
+
+def _draft_of_rerun(cluster: Connection, line: Context, given: TaskOptions, word: str) -> Draft:
+    from ....features.job_client.shell.reruns import draft_of_rerun
+    from ....features.jobs.shell.names import find_job
+
+    changes = changed_fields(line, given)
+    indexes = given.keywords["indexes"] if is_typed(line, "indexes") else None
+    job = cluster.ask(partial(find_job, word=word, exact=True))
+    return draft_of_rerun(cluster, job, indexes, changes, passed_names(given))
 
 
 def _draft_of_file(cluster: Connection, line: Context, given: TaskOptions, name: str) -> Draft:
@@ -77,8 +87,9 @@ def submit(
         str,
         Option(
             metavar="JOB",
-            help="Submit an ended batch again, and run only the instances that have not finished or have lost their "
-            "files. For example, add --mem 4GiB for more memory, or --uri part.sh to send a corrected file.",
+            help="Run those instances of a batch again that have not finished or have lost their files, with the code "
+            "that was sent earlier. Add --indexes to choose among them, --mem 4GiB for more memory, and --workdir or "
+            "--uri to send corrected code.",
         ),
     ] = "",
     dry_run: Annotated[
@@ -108,7 +119,7 @@ def submit(
       mesos-actor submit --cwd "$PWD" --each --max-failures 5 -- gzip ::: "${files[@]}"
       mesos-actor submit - < commands.txt        one a line
       mesos-actor submit --after JOB --uri report.sh -- ./report.sh
-      mesos-actor submit --again JOB
+      mesos-actor submit --again JOB --indexes 7,11,15-19 --mem 4GiB
       mesos-actor submit jobs.toml        with jobs.toml:
         name = "count"
         [[task]]
@@ -128,9 +139,7 @@ def submit(
         raise BadParameter("give one FILE, or a command after --, or --again JOB")
 
     if again:
-        from ....features.job_client.shell.reruns import draft_of_rerun
-
-        draft = draft_of_rerun(cluster, again, changed_fields(line, given), passed_names(given))
+        draft = _draft_of_rerun(cluster, line, given, again)
     elif by_options:
         draft = _draft_of_options(given, words)
     else:

@@ -11,6 +11,7 @@ from typing import Annotated, Any
 
 from typer import BadParameter, Context, Option
 
+from ....features.jobs.specs.fields import CHANGEABLE_KEYS, MAX_STEM_CHARS, group_name, program_name
 from ....features.jobs.specs.placeholders import RUN_ITEM
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import plain_name
@@ -82,29 +83,9 @@ def _lines(raw: bytes) -> list[str]:
 FROM_INPUT = "-"
 """Given instead of a command: read one command per line from standard input."""
 
-CHANGEABLE = {
-    "cpus": "cpus",
-    "mem": "mem",
-    "disk": "disk",
-    "time_limit": "time_limit",
-    "idle_limit": "idle_limit",
-    "kill_grace": "kill_grace",
-    "retries": "retries",
-    "requeues": "requeues",
-    "warn_before": "warn_before",
-    "warn_signal": "warn_signal",
-    "max_running": "max_running",
-    "max_failures": "max_failures",
-    "placement": "placement",
-    "limit": "limits",
-    "constraint": "constraints",
-    "uri": "uris",
-    "workdir": "workdir",
-}
+_SINGULARS = {"limits": "limit", "constraints": "constraint", "uris": "uri"}
+CHANGEABLE = {_SINGULARS.get(key, key): key for key in CHANGEABLE_KEYS}
 """Option that can be changed when a batch is resubmitted -> its task field."""
-
-MAX_NAME_CHARS = 48
-"""How much of a name becomes a part of the tasks' ids."""
 
 
 TaskOptions = partial[dict[str, Any]]
@@ -139,7 +120,7 @@ def refuse_task_options(line: Context, given: TaskOptions) -> None:
 def changed_fields(line: Context, given: TaskOptions) -> dict[str, Any]:
     """Return the task fields that the given options change in a resubmitted batch. Raises BadParameter for an option
     that would change the work itself."""
-    typed = _typed(line, given)
+    typed = [name for name in _typed(line, given) if name != "indexes"]
     for name in typed:
         if name not in CHANGEABLE:
             may = ", ".join(map(_option, CHANGEABLE))
@@ -337,7 +318,9 @@ def batch_from_options(
     ] = False,
     indexes: Annotated[
         str,
-        Option(metavar="LIST", help="Run only these instances, for example after they have failed: 3,17,20-29."),
+        Option(
+            metavar="LIST", help="Run only these instances: 3,17,20-29. With --again and several groups: map.3-5,sum.0."
+        ),
     ] = "",
     shell: Annotated[bool, Option("--shell", help="CMD is one line for /bin/sh.")] = False,
     time_limit: Annotated[str, Option(metavar="TIME", help="End a task after this long: 30s, 10m.")] = "0",
@@ -439,10 +422,8 @@ def batch_from_options(
     _check_words(command, shell)
 
     program = _default_name(command, image)
-    stem = plain_name(name[:MAX_NAME_CHARS], program) if name else program
     group: dict[str, Any] = {
-        # The instance 0 of a group `python3.11` would read like an attempt of the instance 11 of `python3`.
-        "name": re.sub(r"\.(?=\d+$)", "-", stem),
+        "name": group_name(name, program),
         "cpus": cpus,
         "disk": disk,
         **({"custom_resources": limit_pairs(resource, "--resource")} if resource else {}),
@@ -539,7 +520,7 @@ def _default_name(command: Sequence[str], image: str) -> str:
         return _of_image(image)
     if command == [RUN_ITEM]:
         return "run"
-    return _program(command[0])
+    return program_name(command[0])
 
 
 def _check_words(command: Sequence[str], shell: bool) -> None:
@@ -591,15 +572,10 @@ def _ranges(text: str | None) -> str | None:
     return text
 
 
-def _program(text: str) -> str:
-    """Derive a display name that needs no quoting from the program's name."""
-    return plain_name(Path(text.split()[0]).name[:MAX_NAME_CHARS], "run") if text.split() else "run"
-
-
 def _of_image(image: str) -> str:
     """Derive a display name from an image: `python` for `docker.io/library/python:3.12`."""
     last = image.rstrip("/").rpartition("/")[2]
-    return plain_name(re.split("[:@]", last)[0][:MAX_NAME_CHARS], "run")
+    return plain_name(re.split("[:@]", last)[0][:MAX_STEM_CHARS], "run")
 
 
 def _variable(text: str) -> tuple[str, str]:

@@ -18,10 +18,6 @@ if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
 
 
-REPORT_AWAY_S = 5.0
-"""Delay before `wait` reports a disconnected scheduler: after a leader change it reconnects within 1 to 2 s."""
-
-
 OWN_COLUMNS = {"cpus": 0, "mem": 0, "gpus": 1, "disk": 4}
 """The resources that have a column of their own, and its `optional` rank."""
 

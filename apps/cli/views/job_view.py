@@ -166,7 +166,7 @@ async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobRep
     if is_sampled and "files" in description:
         description["files"]["sampled"] = len(tasks) + len(oldest)
     if has_ended(attempts[-1]) or not all(task["agent_address"] for task in tasks):
-        await _add_lost_results(client, description)
+        await _add_lost_results(client, description, attempts)
     return description, report
 
 
@@ -213,14 +213,15 @@ async def _read_addresses(client: Client, job: JobRow, tasks: Sequence[TaskRow])
     return list(filter(None, addresses))
 
 
-async def _add_lost_results(client: Client, description: Description) -> None:
+async def _add_lost_results(client: Client, description: Description, attempts: Sequence[JobRow]) -> None:
     from ....protocol.messages.jobs import OUTPUT_LABEL
 
     if OUTPUT_LABEL in description["job"]["labels"]:
         from ....features.job_client.shell.output_files import lost_instances
 
         with contextlib.suppress(InvalidInput):  # not everybody who sees a job may read its files
-            description["lost_results"] = len(await lost_instances(client, description["job"]))
+            lost = await lost_instances(client, attempts)
+            description["lost_results"] = sum(map(len, lost.values()))
 
 
 def print_task(found: Description) -> None:

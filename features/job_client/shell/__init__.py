@@ -1,4 +1,4 @@
-"""Submits jobs, follows them, and fetches their results. Start at `applying`, or at `batches`.
+"""Submits jobs, follows them, and fetches their results. Start at `interface`, which calls all the rest.
 
 These modules neither print nor exit. They return records, raise errors, and pass notices to `progress.tell`.
 """

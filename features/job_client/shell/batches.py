@@ -9,12 +9,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
-from ....protocol.errors import InvalidInput
+from ....protocol.errors import InvalidInput, MesosActorError
 from ....protocol.ids import id_error, id_number
-from ....runtime.connection import Connection
+from ....runtime.connection import Connection, new_id
 from ....runtime.progress import tell
+from ...jobs.batch.records import LEFTOVERS, Leftover
 from ...jobs.batch.scheduler import Batch
 from ...jobs.hosting.submission import Submission
 from ...jobs.specs.dependencies import SAME_INDEX, parse_dependency
@@ -29,6 +31,10 @@ if TYPE_CHECKING:
     from .job_file import JobFile
 
 
+REQUEST_LABEL = "mesos-actor/request"
+"""A random text, by which the submitter of a rerun tells that rerun from a simultaneous one."""
+
+
 class Draft(NamedTuple):
     """A batch that is not submitted yet."""
 
@@ -40,6 +46,9 @@ class Draft(NamedTuple):
     """Set if `data` was checked already."""
     predecessor: str = ""
     """The batch that it runs again."""
+    leftovers: Sequence[Leftover] = ()
+    commit: str = ""
+    """The git commit of the workdirs that were sent for the predecessor."""
 
 
 class Conditions(NamedTuple):
@@ -159,10 +168,12 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
     spec = _with_memory_of(data, spec)
     data = advice.apply_time_limits(cluster, spec, data)
 
+    labels: dict[str, str] = {}
     if any(workdirs_in(data)):
-        from .workdirs import with_sent_workdirs
+        from .workdirs import commit_labels, with_sent_workdirs
 
         data = with_sent_workdirs(cluster, spec.role, data, dry_run=dry_run)
+        labels = commit_labels(draft.data, draft.commit)
         spec = batch_spec(data)
 
     if dry_run:
@@ -179,20 +190,17 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
     if spec.service:
         data = _with_pinned_workers(cluster, spec, data)
 
-    labels: dict[str, str] = {}
     if passed:
         from .own_variables import store
 
-        data, labels = store(cluster, data, passed)
+        data, secret_labels = store(cluster, data, passed)
+        labels |= secret_labels
 
-    operation_id = ""
-    if draft.predecessor:
-        labels[AGAIN_LABEL] = draft.predecessor
-        # The cluster creates only one job for an operation id, so a batch gets only one successor.
-        operation_id = f"again-{draft.predecessor}"
-
-    submitted = _submit(cluster, spec, Submission("batch", data, labels), operation_id)
+    submitted = _submit(cluster, draft, spec, Submission("batch", data, labels))
     applied = jobs.created("batch", spec.name, submitted)
+    if draft.predecessor:
+        count = sum(len(group.chosen()) for group in spec.task)
+        applied["lines"] = [f"running {count:,} of the instances of {spec.name} again, as job {id_number(submitted)}"]
     applied["lines"][0] += f"; follow it with: mesos-actor logs -f {id_number(submitted)}"
     return applied
 
@@ -212,9 +220,29 @@ def _with_pinned_workers(cluster: Connection, spec: BatchSpec, data: dict[str, A
     return data | {"service": list(map(ImagePins(cluster, spec.role).pin, spec.service, services))}
 
 
-def _submit(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
+def _submit(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Submission) -> str:
+    def send(complete: Submission) -> str:
+        if draft.predecessor:
+            return _submit_rerun(cluster, draft, spec, complete)
+        return jobs.submit(cluster, complete, "", Batch(spec))
+
     if not spec.saves_output:
-        return jobs.submit(cluster, submission, operation_id, Batch(spec))
+        return send(submission)
     from .output_files import submit_batch
 
-    return submit_batch(cluster, spec, submission, operation_id)
+    return submit_batch(spec, submission, send)
+
+
+def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Submission) -> str:
+    labels = submission.labels | {AGAIN_LABEL: draft.predecessor, REQUEST_LABEL: new_id()}
+    labelled = replace(submission, labels=labels)
+    kept = {LEFTOVERS: msgspec.json.encode(draft.leftovers)} if draft.leftovers else {}
+
+    # The cluster creates only one job for an operation id, so a batch gets only one successor.
+    framework_id = jobs.submit(cluster, labelled, f"again-{draft.predecessor}", Batch(spec), kept)
+    for job in cluster.query("frameworks", {"framework_id": framework_id}):
+        if job["labels"].get(REQUEST_LABEL) != labels[REQUEST_LABEL]:
+            raise MesosActorError(
+                f"another rerun was submitted at the same moment, as job {job['number']}; repeat yours"
+            )
+    return framework_id

@@ -36,9 +36,10 @@ def read_pieces(sandbox: SandboxClient, path: str, offset_bytes: int, follow: bo
     )
 
 
-async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exact: bool = False) -> None:
+async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exact: bool = False) -> Path:
     """Copy a file or a directory tree, as `cp -r` does, or with `is_exact` as `cp -rT`. Links and special files within
-    a tree are skipped with a notice. Raises MesosActorError; for an unreadable part, only after the rest is copied."""
+    a tree are skipped with a notice. Returns the path of the copy. Raises MesosActorError; for an unreadable part, only
+    after the rest is copied."""
     target = Path(destination)
     unread = 0
     try:
@@ -57,6 +58,7 @@ async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exa
         raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}") from None
     if unread:
         raise MesosActorError(f"{unread} of the entries in {source!r} could not be read; the others are copied")
+    return target
 
 
 async def _copy_entry(sandbox: SandboxClient, source: str, target: Path, mode: int) -> list[tuple[str, Path, int]]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Sequence
+import time
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
@@ -16,8 +17,7 @@ from ....protocol.messages.jobs import STARTED_BY_LABEL, SubmitJob
 from ....runtime import client
 from ....runtime.connection import Connection
 from ....runtime.progress import activity, tell
-from ...jobs.shell import orders
-from ...jobs.summary import away_text, state_of
+from ...jobs.summary import START_TIMEOUT_S, away_text, state_of
 
 if TYPE_CHECKING:
     from ....actors.framework import Framework
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from ...jobs.hosting.submission import Submission
 
 _NOUNS = {"batch": "batch", "service": "service", "cron": "cron job"}
+READ_AGAIN_S = 0.05
 ASK_INTERVAL_S = 0.001
 """The pause between the questions of a list, so that thousands do not fill the queues on their way."""
 
@@ -91,7 +92,11 @@ def take_over(cluster: Connection, job: JobRow) -> None:
 
 
 def submit(
-    cluster: Connection, submission: Submission, operation_id: str = "", scheduler: Framework | None = None
+    cluster: Connection,
+    submission: Submission,
+    operation_id: str = "",
+    scheduler: Framework | None = None,
+    kept: Mapping[str, bytes] | None = None,
 ) -> str:
     """Create a job and return its id (see Submission.message). If a service or cron job of this name exists, apply the
     spec to that job instead. Giving the submission's `scheduler` saves loading all kinds. Raises InvalidInput,
@@ -105,7 +110,7 @@ def submit(
         labels = submission.labels | {STARTED_BY_LABEL: os.environ[FRAMEWORK_ID]}
         submission = msgspec.structs.replace(submission, labels=labels)
 
-    message = submission.message(operation_id or client.new_id(), scheduler)
+    message = submission.message(operation_id or client.new_id(), scheduler, kept=kept)
     job, exists = cluster.ask(lambda opened: _submit(opened, message))
     if exists and submission.kind != "batch":
         instruct(cluster, job, {"do": "apply", "spec": submission.spec})
@@ -117,7 +122,7 @@ async def _submit(opened: client.Client, message: SubmitJob) -> tuple[str, bool]
     job = result.data.decode()
     # The job is stored, so the user needs its id in any case.
     with contextlib.suppress(Unavailable), activity("waiting for the cluster to start the scheduler"):
-        if (row := await opened.wait_for(job, "started", orders.START_TIMEOUT_S)) and (text := away_text(row)):
+        if (row := await opened.wait_for(job, "started", START_TIMEOUT_S)) and (text := away_text(row)):
             tell(f"{text}")
     return job, result.reason == "exists"
 
@@ -163,6 +168,8 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
 
 
 async def _instruct(opened: client.Client, framework_id: str, instruction: dict[str, Any]) -> JsonObject:
+    from ...jobs.shell import orders
+
     data = await orders.instruct(opened, framework_id, instruction)
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
@@ -203,7 +210,14 @@ async def _describe(opened: client.Client, framework: JobRow) -> JsonObject:
 
 
 def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
-    """Return the submission and the scheduler's records of an ended job. Raises InvalidInput, Unavailable."""
+    """Return the submission and the scheduler's records of a job. Raises InvalidInput, Unavailable."""
     from ...jobs.shell.lookup import read_log
 
-    return cluster.ask(lambda opened: read_log(opened, framework_id))
+    deadline_s = time.monotonic() + cluster.timeout_s
+    while True:
+        try:
+            return cluster.ask(lambda opened: read_log(opened, framework_id))
+        except Unavailable:  # the leader refuses while a live job's log is being written
+            if time.monotonic() > deadline_s:
+                raise
+        time.sleep(READ_AGAIN_S)

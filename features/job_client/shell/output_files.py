@@ -6,14 +6,17 @@ without a receipt from the sandboxes, and removes the marker when the batch has 
 
 The patterns come back from the cluster, in a label of the batch. So `wait` writes only below a directory that its user
 names, or whose marker this user has made for this batch.
+
+Of a batch that was run again, each instance's files are those of the newest attempt that has run the instance.
 """
 
 from __future__ import annotations
 
 import contextlib
+import filecmp
 import os
 import shutil
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, NamedTuple, cast
@@ -26,9 +29,9 @@ from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....protocol.task_state import TERMINAL, TaskState
 from ....runtime.agent_client import ResultLost, SandboxClient
 from ....runtime.client import Client, new_id
-from ....runtime.connection import Connection
 from ....runtime.progress import tell
 from ...commands.runs import may_have_written
+from ...jobs.batch.order import PART_FINISHED
 from ...jobs.batch.output_names import (
     DISCARD,
     file_name,
@@ -38,7 +41,7 @@ from ...jobs.batch.output_names import (
     pattern_error,
     split_pattern,
 )
-from ...jobs.batch.scheduler import Batch, with_changes
+from ...jobs.batch.scheduler import with_changes
 from ...jobs.batch.state import BatchState
 from ...jobs.hosting.submission import Submission
 from ...jobs.shell.lookup import read_log
@@ -46,7 +49,6 @@ from ...jobs.shell.tasks import JobTarget, tasks_of_attempt
 from ...jobs.specs.jobs import BatchSpec, batch_spec
 from ...jobs.specs.placeholders import PLACEHOLDER
 from ...jobs.summary import AGAIN_LABEL, instance_of, is_over
-from . import jobs
 from .copying import copy_files, copy_out
 from .kept_files import find_removals, report_fetched
 
@@ -61,6 +63,7 @@ copy its mode, which is that of the submitter's new files."""
 MAX_LABEL_ITEMS_BYTES = 4_096
 CLOCK_SLACK_S = 5
 """How far the clock of a host or a file server may be behind the leader's."""
+SAME_TIME_S = 0.001
 FORGOTTEN = "its task has finished, but the cluster no longer has that task or its files, as after a restore"
 
 Items = dict[str, tuple[str, ...]]
@@ -100,6 +103,11 @@ class AttemptOutput(NamedTuple):
     source: str = ""
     is_replaced: bool = False
     """Whether the next attempt starts the file anew."""
+
+    @property
+    def instance(self) -> str:
+        """`GROUP.INDEX`."""
+        return instance_of(self.task["task_id"])
 
 
 def declared_parts(
@@ -153,7 +161,7 @@ def _make_plan(spec: BatchSpec) -> OutputPlan:
     return OutputPlan(f".mesos-actor-{new_id()}", groups, fetched, tuple(retrying), items)
 
 
-def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
+def submit_batch(spec: BatchSpec, submission: Submission, send: Callable[[Submission], str]) -> str:
     """Submit a batch that names output files, and return its id. Prepares their directories, and says how the files get
     there. Raises InvalidInput, Unavailable, and MesosActorError if a directory cannot be written."""
     plan = _make_plan(spec)
@@ -173,7 +181,7 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
             undo.callback(shutil.rmtree, marker, ignore_errors=True)
             batch_files.append(opened.enter_context((marker / BATCH_FILE).open("xb")))
             marker.chmod(marker.parent.stat().st_mode)  # who may write a file may leave its receipt
-        framework_id = jobs.submit(cluster, marked, operation_id, Batch(spec))
+        framework_id = send(marked)
         undo.pop_all()
         for file in batch_files:
             file.write(framework_id.encode() + items_line)
@@ -191,202 +199,286 @@ def _writing() -> Iterator[None]:
         raise MesosActorError(f"{error.filename}: {error.strerror}; make that writable for the output files") from None
 
 
-async def fetch(client: Client, batch: JobRow, output_dir: Path | None, *, is_earlier_run: bool = False) -> bool:
-    """Fetch the missing output files of a batch, a row of `frameworks`; before its end, those of finished tasks. With
-    `output_dir` they go there, and replace nothing. Returns False, after a note, if it has ended and files are not
-    here. At its end, it also fetches those of the batches that it runs `--again`.
-    Raises Unavailable if no master answers."""
-    is_whole = await _fetch_batch(client, batch, output_dir, is_earlier_run)
-    if is_over(batch) and (before := batch["labels"].get(AGAIN_LABEL)):
-        for row in await client.query("frameworks", {"framework_id": before}):
-            if OUTPUT_LABEL in row["labels"]:
-                is_whole &= await fetch(client, row, output_dir, is_earlier_run=True)
+class _BatchFiles:
+    """The files of one attempt of a job, and where they belong: in their own directories, or below `output_dir`."""
+
+    def __init__(self, batch: JobRow, output_dir: Path | None) -> None:
+        self.batch = batch
+        self.output_dir = output_dir
+        self.plan = _plan_of(batch)
+        self.items = _items_of(self.plan, batch["framework_id"])
+        #: For each directory; None unless this user has submitted the batch for that directory, and its marker exists.
+        self.receipts = {
+            path: _receipts(path / self.plan.marker, batch["framework_id"]) for path in self.plan.directories()
+        }
+        self.parts: list[AttemptOutput] = []
+        #: The parts of instances that a later attempt has run again.
+        self.outdated: list[AttemptOutput] = []
+        #: The parts of finished instances whose tasks the cluster no longer knows.
+        self.forgotten: list[AttemptOutput] = []
+        #: How many other instances should have a task, and have none.
+        self.never_run = 0
+        self._began_s = 0.0
+
+    async def find_parts(self, client: Client, rerun: set[str]) -> set[str]:
+        """Fill in the parts, given the instances that later attempts have run. Returns those that this one has run."""
+        tasks = await _tasks_of(client, self.batch)
+        self._began_s = min((task["launched_us"] for task in tasks), default=0) / 1e6
+        own = {instance_of(task["task_id"]) for task in tasks if may_have_written(task["state"], task["reason"])}
+        if self.items is None:
+            return own
+
+        parts, unknown = _parts_of(self.plan, self.items, self.batch, tasks)
+        self.parts = [part for part in parts if part.instance not in rerun]
+        self.outdated = [part for part in parts if part.instance in rerun]
+        if unknown and is_over(self.batch):
+            forgotten = await _forgotten_parts(client, self.plan, self.items, self.batch, tasks)
+            self.forgotten = [part for part in forgotten if part.instance not in rerun]
+            self.never_run = unknown - len({part.instance for part in forgotten})
+        return own | {part.instance for part in self.forgotten}
+
+    def path_of(self, part: AttemptOutput) -> Path:
+        directory = Path(part.directory)
+        if self.output_dir is not None:
+            directory = self.output_dir / directory.relative_to(os.path.commonpath(list(self.receipts)))
+        return directory / part.name
+
+    def is_here(self, part: AttemptOutput) -> bool:
+        """Whether the part was delivered. A file of the right name is not enough: another job may have left it."""
+        receipts = self.receipts[Path(part.directory)]
+        if self.output_dir is None and receipts is not None:
+            return part.receipt in receipts
+
+        try:
+            written_s = self.path_of(part).lstat().st_mtime
+        except (OSError, ValueError):
+            return False
+        if self.output_dir is not None and _ended_s(part.task):  # a fetched file gets the time of its task's end
+            return abs(written_s - _ended_s(part.task)) < SAME_TIME_S
+        return written_s >= self._began_s - CLOCK_SLACK_S
+
+    def by_path(self, parts: list[AttemptOutput]) -> dict[Path, list[AttemptOutput]]:
+        """Return the parts that each file consists of."""
+        files: dict[Path, list[AttemptOutput]] = {}
+        for part in parts:
+            receipts = self.receipts[Path(part.directory)] or ()
+            if part.receipt in receipts or may_have_written(part.task["state"], part.task["reason"]):
+                path = self.path_of(part)
+                earlier = files.get(path, [])
+                files[path] = [part] if earlier and earlier[-1].is_replaced else [*earlier, part]
+        return files
+
+
+async def _find_files(client: Client, attempts: Sequence[JobRow], output_dir: Path | None) -> list[_BatchFiles]:
+    """Return the files of a job's attempts, the newest first."""
+    found = [_BatchFiles(batch, output_dir) for batch in reversed(attempts) if OUTPUT_LABEL in batch["labels"]]
+    rerun = set[str]()
+    for files in found:
+        rerun |= await files.find_parts(client, rerun)
+    return found
+
+
+async def fetch(client: Client, attempts: Sequence[JobRow], output_dir: Path | None) -> bool:
+    """Fetch the missing output files of a job's attempts; of one that has not ended, those of finished tasks.
+
+    With `output_dir` they go there, and replace only the files of earlier attempts. Returns False, after a notice, if
+    files of an ended attempt are not here. Raises Unavailable if no master answers.
+    """
+    found = await _find_files(client, attempts, output_dir)
+    outdated: dict[Path, list[_Outdated]] = {}
+    for files in found:
+        for path, parts in files.by_path(files.outdated).items():
+            outdated.setdefault(path, []).append(_Outdated(files, parts))
+
+    is_whole = True
+    for files in found:
+        if files.items is not None:
+            is_whole &= await _Fetcher(client, files, outdated).fetch()
+        # An earlier attempt has lost its marker, which held the names of its files, when all of them were delivered.
+        elif is_over(files.batch) and (files is found[0] or output_dir is not None):
+            is_whole = False
+            tell(
+                f"the files of job {id_number(files.batch['framework_id'])} are fetched only once, "
+                "by `wait` where it was submitted, so this `wait` cannot tell whether they are in place"
+            )
+
+    if is_over(attempts[0]) and (before := attempts[0]["labels"].get(AGAIN_LABEL)):
+        tell(
+            f"job {id_number(before)} has run other instances, but is forgotten or not yours; its files are not fetched"
+        )
+        return False
     return is_whole
 
 
+class _Outdated(NamedTuple):
+    """A file that a later attempt has made anew."""
+
+    files: _BatchFiles
+    parts: list[AttemptOutput]
+
+
 class _Fetcher:
-    """Fetches the files of one batch, a directory at a time, and collects what has failed."""
+    """Fetches the files of one attempt, and collects what has failed."""
 
-    def __init__(self, client: Client, plan: OutputPlan, framework_id: str, has_ended: bool) -> None:
+    def __init__(self, client: Client, files: _BatchFiles, outdated: Mapping[Path, list[_Outdated]]) -> None:
         self._client = client
-        self._plan = plan
-        self._framework_id = framework_id
-        self._has_ended = has_ended
+        self._files = files
+        self._outdated = outdated
+        self._has_ended = is_over(files.batch)
+        self._number = id_number(files.batch["framework_id"])
         self._silent_agents: set[str] = set()
-        self._own_markers: list[Path] = []
-        self.problems: list[str] = []
-        self.has_lost_results = False
-        self.has_undelivered_files = False
-        """Whether files are absent from a directory in which this `wait` may not write."""
+        self._problems: list[str] = []
+        self._has_lost_results = False
+        #: The directories that lack files, and in which this user may not have them written.
+        self._undelivered: set[str] = set()
 
-    async def fetch_in_place(self, directory: Path, parts: list[AttemptOutput], began_s: float) -> None:
-        """Complete the files without a receipt, if this user has submitted the batch for this directory."""
-        marker = directory / self._plan.marker
-        receipts = _receipts(marker, self._framework_id)
+    async def fetch(self) -> bool:
+        """Returns False, after a notice, if the attempt has ended and files are missing."""
+        files = self._files
+        self._check_forgotten()
+        for path, parts in files.by_path(files.parts).items():
+            if files.is_here(parts[-1]):
+                continue
+            try:
+                if files.output_dir is None:
+                    await self._fetch_in_place(path, parts)
+                else:
+                    await self._fetch_copy(path, parts, files.output_dir)
+            except MesosActorError as error:
+                self._problems.append(f"{path}: {error}")
+                self._has_lost_results |= isinstance(error, ResultLost)
+
+        if not self._has_ended:
+            return True
+        self._tell_of_missing()
+        if not self._problems and files.output_dir is None:
+            await self._remove_markers()
+        return not (self._problems or self._undelivered)
+
+    def _check_forgotten(self) -> None:
+        files = self._files
+        ended_s = files.batch.get("since_us", 0) / 1e6
+        for part in files.forgotten:
+            path = files.path_of(part)
+            if not files.is_here(part) and not _is_newer(path, ended_s, Path(part.directory, files.plan.marker)):
+                self._problems.append(f"{path}: {FORGOTTEN}")
+                self._has_lost_results = True
+        if files.never_run > 0 and files.batch.get("outcome") == "finished":
+            self._problems.append(f"the cluster remembers no task of {files.never_run} instances; were they cancelled?")
+
+    async def _fetch_in_place(self, path: Path, parts: list[AttemptOutput]) -> None:
+        last = parts[-1]
+        directory = Path(last.directory)
+        receipts = self._files.receipts[directory]
         if receipts is None:
-            finished = (part for part in parts if part.task["state"] == TaskState.FINISHED)
-            if self._has_ended and not all(_exists_since(directory / part.name, began_s) for part in finished):
-                self.has_undelivered_files = True
-                elsewhere = f"mesos-actor wait --output-dir DIR {id_number(self._framework_id)}"
-                cause = "`wait` puts them there only once, and only for the user and machine that submitted the job"
-                tell(f"output files are not in {directory}: {cause}; for a copy: {elsewhere}")
+            if last.task["state"] == TaskState.FINISHED:
+                self._undelivered.add(last.directory)
             return
 
-        self._own_markers.append(marker)
-        for attempts in _by_file(parts, receipts):
-            last = attempts[-1]
-            if last.receipt in receipts:
-                continue
+        marker = directory / self._files.plan.marker
+        is_newer = _is_newer(path, _ended_s(last.task), marker)
+        if not is_newer or (path.is_dir() and not await _is_lost(self._client, last)):
+            await _fetch_attempts(self._client, parts, receipts, path, directory, self._silent_agents)
+        with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
+            (marker / last.receipt).touch()
 
-            path = directory / last.name
-            with self._collecting_problem(path):
-                is_newer = _is_newer(path, _ended_s(last.task), marker)
-                if not is_newer or (path.is_dir() and not await _is_lost(self._client, last)):
-                    await _fetch_attempts(self._client, attempts, receipts, path, directory, self._silent_agents)
-                with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
-                    (marker / last.receipt).touch()
+    async def _fetch_copy(self, path: Path, parts: list[AttemptOutput], output_dir: Path) -> None:
+        """The job's owner has chosen the names, so no file is replaced unless it is this job's own."""
+        if os.path.lexists(path):
+            if not self._has_ended or await self._has_content(path, parts, output_dir):
+                return
+            if not await self._is_outdated(path, output_dir):
+                raise MesosActorError("another file has this name; remove that file, or choose another --output-dir")
 
-    async def fetch_into(self, output_dir: Path, directory: Path, parts: list[AttemptOutput]) -> None:
-        """Copy the files that were meant for `directory` below `output_dir`, and replace none."""
-        receipts = _receipts(directory / self._plan.marker, self._framework_id)
-        target = _directory_below(output_dir, self._plan, directory)
-        for attempts in _by_file(parts, receipts or set()):
-            path = target / attempts[-1].name
-            if not os.path.lexists(path):
-                with self._collecting_problem(path):
-                    await _fetch_attempts(self._client, attempts, set(), path, output_dir, self._silent_agents)
+        try:
+            await _fetch_attempts(self._client, parts, set(), path, output_dir, self._silent_agents)
+        except MesosActorError:
+            if self._files.is_here(parts[-1]):  # a log with a gap is kept, but must not pass for the whole log
+                os.utime(path)
+            raise
 
-    @property
-    def has_all_markers(self) -> bool:
-        """Whether every directory was completed in place."""
-        return len(self._own_markers) == len(self._plan.directories())
+    async def _is_outdated(self, path: Path, output_dir: Path) -> bool:
+        for files, parts in self._outdated.get(path, ()):
+            with contextlib.suppress(NotFound):  # nothing is left to compare the file with
+                if files.is_here(parts[-1]) or await self._has_content(path, parts, output_dir):
+                    return True
+        return False
 
-    def remove_markers(self) -> None:
-        for marker in self._own_markers:
+    async def _has_content(self, path: Path, parts: list[AttemptOutput], output_dir: Path) -> bool:
+        """For a file whose time proves nothing, as after `cp`. Raises MesosActorError if it cannot be compared."""
+        with _writing(), TemporaryDirectory(prefix=".", dir=output_dir) as folder:
+            fetched = Path(folder, "fetched")
+            await _fetch_attempts(self._client, parts, set(), fetched, output_dir, self._silent_agents)
+            return _contains(path, fetched)
+
+    def _tell_of_missing(self) -> None:
+        for directory in sorted(self._undelivered):
+            elsewhere = f"mesos-actor wait --output-dir DIR {self._number}"
+            cause = "`wait` puts them there only once, and only for the user and machine that submitted the job"
+            tell(f"output files are not in {directory}: {cause}; for a copy: {elsewhere}")
+        if not self._problems:
+            return
+
+        more = f" (and {len(self._problems) - 1} more)" if len(self._problems) > 1 else ""
+        advice = "if that cause can be mended, repeat `wait` afterwards"
+        if self._has_lost_results:
+            advice = f"to run those instances: mesos-actor submit --again {self._number}"
+        tell(f"output of job {self._number} is missing: {self._problems[0]}{more}; {advice}")
+
+    async def _remove_markers(self) -> None:
+        files = self._files
+        markers = [path / files.plan.marker for path, receipts in files.receipts.items() if receipts is not None]
+        for marker in markers:
             with _writing(), contextlib.suppress(FileNotFoundError):
                 shutil.rmtree(marker.rename(f"{marker}.done"))  # so that no other `wait` sees a part of the receipts
-
-    @contextlib.contextmanager
-    def _collecting_problem(self, path: Path) -> Iterator[None]:
-        try:
-            yield
-        except MesosActorError as error:
-            self.problems.append(f"{path}: {error}")
-            self.has_lost_results |= isinstance(error, ResultLost)
+        if len(markers) == len(files.receipts):
+            await report_fetched(self._client, (part.task for part in (*files.parts, *files.outdated)))
 
 
-async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None, is_earlier_run: bool) -> bool:
-    framework_id = batch["framework_id"]
-    has_ended = is_over(batch)
-    plan = _plan_of(batch)
-    items = _items_of(plan, framework_id)
-    if items is None:
-        if has_ended:
-            tell(
-                f"the files of job {id_number(framework_id)} are fetched only once, "
-                "by `wait` where it was submitted, so this `wait` cannot tell whether they are in place"
-            )
-        # An earlier run has lost its marker, which held the names of its files, when all of them were delivered.
-        return output_dir is None and (is_earlier_run or not has_ended)
-
-    tasks = await _tasks_of(client, batch)
-    parts, unknown = _parts_of(plan, items, batch, tasks)
-    fetcher = _Fetcher(client, plan, framework_id, has_ended)
-    problems = fetcher.problems
-    if unknown and has_ended:
-        forgotten = await _forgotten_parts(client, plan, items, batch, tasks)
-        for part in _not_here(plan, batch, forgotten, output_dir):
-            path = Path(part.directory, part.name)
-            is_made_again = _is_newer(path, batch.get("since_us", 0) / 1e6, Path(part.directory, plan.marker))
-            if output_dir is not None or not is_made_again:
-                problems.append(f"{path}: {FORGOTTEN}")
-                fetcher.has_lost_results = True
-        never_run = unknown - len({part.task["task_id"] for part in forgotten})
-        if never_run > 0 and batch.get("outcome") == "finished":
-            problems.append(f"the cluster remembers no task of {never_run} instances; were they cancelled?")
-
-    began_s = min((task["launched_us"] for task in tasks), default=0) / 1e6
-    for directory in plan.directories():
-        own = [part for part in parts if Path(part.directory) == directory]
-        if output_dir is None:
-            await fetcher.fetch_in_place(directory, own, began_s)
-        else:
-            await fetcher.fetch_into(output_dir, directory, own)
-
-    if has_ended and problems:
-        more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        advice = "if that cause can be mended, repeat `wait` afterwards"
-        if fetcher.has_lost_results:
-            advice = f"to run those instances: mesos-actor submit --again {id_number(framework_id)}"
-        tell(f"output of job {id_number(framework_id)} is missing: {problems[0]}{more}; {advice}")
-        return False
-    if has_ended:
-        fetcher.remove_markers()
-        if fetcher.has_all_markers:
-            await report_fetched(client, (part.task for part in parts))
-    return not fetcher.has_undelivered_files
+def _contains(path: Path, fetched: Path) -> bool:
+    """Whether `path` is an equal file, or a directory with all that the directory `fetched` has."""
+    if fetched.is_dir():
+        return path.is_dir() and all(_contains(path / entry.name, entry) for entry in fetched.iterdir())
+    return path.is_file() and filecmp.cmp(path, fetched, shallow=False)
 
 
-async def lost_instances(client: Client, batch: JobRow) -> set[tuple[str, int]]:
-    """Return the group and index of each finished instance with a file that is neither here nor in the cluster.
+async def lost_instances(client: Client, attempts: Sequence[JobRow]) -> dict[str, set[int]]:
+    """Return, by group, the finished instances of a job with a file that is neither here nor in the cluster.
 
-    A batch without output files has its results in the sandboxes, if anywhere in the cluster.
+    A job without output files has its results in the sandboxes, if anywhere in the cluster. Those count only once the
+    job has finished: until then its user wants the failures repeated, and its results may be on a file server.
     """
-    if OUTPUT_LABEL not in batch["labels"]:
-        return await _instances_without_sandbox(client, batch)
+    names = []
+    if OUTPUT_LABEL in attempts[-1]["labels"]:
+        for files in await _find_files(client, attempts, output_dir=None):
+            names += [part.instance for part in await _lost_parts(client, files)]
+    elif attempts[-1].get("outcome") == "finished":
+        names = await _instances_without_sandbox(client, attempts)
 
-    plan = _plan_of(batch)
-    items = _items_of(plan, batch["framework_id"])
-    if items is None:
-        return set()
+    lost: dict[str, set[int]] = {}
+    for group, _, index in (name.rpartition(".") for name in names):
+        if index.isdecimal():  # not a sidecar
+            lost.setdefault(group, set()).add(int(index))
+    return lost
 
-    tasks = await _tasks_of(client, batch)
-    parts, unknown = _parts_of(plan, items, batch, tasks)
-    finished = [part for part in parts if part.task["state"] == "FINISHED"]
-    missing = _not_here(plan, batch, finished)
+
+async def _lost_parts(client: Client, files: _BatchFiles) -> list[AttemptOutput]:
+    missing = [part for part in files.parts if part.task["state"] == "FINISHED" and not files.is_here(part)]
     removals = await find_removals(client, (part.task for part in missing))
     off_host = [part for part in missing if not part.task["agent_address"] or part.task["container_id"] in removals]
     lost = [part for part in off_host if await _is_lost(client, part)]
-    if unknown and is_over(batch):
-        lost += _not_here(plan, batch, await _forgotten_parts(client, plan, items, batch, tasks))
-
-    return _instances_of(part.task for part in lost)
+    return lost + [part for part in files.forgotten if not files.is_here(part)]
 
 
-async def _instances_without_sandbox(client: Client, batch: JobRow) -> set[tuple[str, int]]:
-    finished = [task for task in await _tasks_of(client, batch) if task["state"] == "FINISHED"]
-    removals = await find_removals(client, finished)
+async def _instances_without_sandbox(client: Client, attempts: Sequence[JobRow]) -> list[str]:
+    finished: dict[str, TaskRow] = {}
+    for batch in attempts:
+        tasks = await _tasks_of(client, batch)
+        finished |= {instance_of(task["task_id"]): task for task in tasks if task["state"] == "FINISHED"}
+
+    removals = await find_removals(client, finished.values())
     recorded = {name for name, removal in removals.items() if removal.removed_s}  # the others were empty
-    return _instances_of(task for task in finished if task["container_id"] in recorded or not task["agent_address"])
-
-
-def _instances_of(tasks: Iterable[LocatedTask]) -> set[tuple[str, int]]:
-    names = (instance_of(task["task_id"]).rpartition(".") for task in tasks)
-    return {(group, int(index)) for group, _, index in names if index.isdecimal()}  # not sidecars
-
-
-def _not_here(
-    plan: OutputPlan, batch: JobRow, parts: list[AttemptOutput], output_dir: Path | None = None
-) -> list[AttemptOutput]:
-    """Return the parts that were neither written in place nor fetched; with `output_dir`, not fetched to there."""
-    receipts = {path: _receipts(path / plan.marker, batch["framework_id"]) for path in plan.directories()}
-    missing = []
-    for part in parts:
-        directory = Path(part.directory)
-        known = receipts[directory]
-        if output_dir is not None:
-            is_here = os.path.lexists(_directory_below(output_dir, plan, directory) / part.name)
-        elif known is None:
-            is_here = os.path.lexists(directory / part.name)
-        else:
-            is_here = part.receipt in known
-        if not is_here:
-            missing.append(part)
-    return missing
-
-
-def _directory_below(output_dir: Path, plan: OutputPlan, directory: Path) -> Path:
-    return output_dir / directory.relative_to(os.path.commonpath(plan.directories()))
+    return [name for name, task in finished.items() if task["container_id"] in recorded or not task["agent_address"]]
 
 
 async def _forgotten_parts(
@@ -410,7 +502,7 @@ async def _forgotten_parts(
             if record is None or record.state != "done" or f"{name}.{index}" in known:
                 continue
             task_id = group.task_id(index, record.attempt)
-            task = cast("LocatedTask", {"task_id": task_id, "state": TaskState.FINISHED})  # all that names its files
+            task = cast("LocatedTask", {"task_id": task_id, "state": TaskState.FINISHED, "updated_us": 0})
             parts += _task_parts(plan, task, _name_values(items, batch, name, index, task_id))
     return sorted(parts, key=lambda part: (part.directory, part.name))
 
@@ -450,7 +542,7 @@ async def _tasks_of(client: Client, batch: JobRow) -> list[TaskRow]:
         return await client.query("tasks", {"framework_id": batch["framework_id"], "state": "FINISHED"})
 
     tasks = await tasks_of_attempt(client, JobTarget(batch))
-    if batch.get("outcome") == "finished":
+    if batch.get("outcome") in ("finished", PART_FINISHED):
         # A host can vanish before the history has heard of a task's end. The batch would have repeated a lost task.
         for task in {instance_of(task["task_id"]): task for task in tasks}.values():
             if not task["agent_address"] and task["state"] not in TERMINAL:
@@ -493,16 +585,6 @@ def _task_parts(plan: OutputPlan, task: LocatedTask, values: Mapping[str, str]) 
         yield from declared_parts(task, plan.fetched.get(group, []), values)
 
 
-def _by_file(parts: list[AttemptOutput], receipts: set[str]) -> list[list[AttemptOutput]]:
-    """Return the parts that each file consists of."""
-    files: dict[str, list[AttemptOutput]] = {}
-    for part in parts:
-        if part.receipt in receipts or may_have_written(part.task["state"], part.task["reason"]):
-            earlier = files.get(part.name, [])
-            files[part.name] = [part] if earlier and earlier[-1].is_replaced else [*earlier, part]
-    return list(files.values())
-
-
 def _receipts(marker: Path, framework_id: str) -> set[str] | None:
     """Return the names in the marker; None unless this user has made it for this batch."""
     try:
@@ -517,14 +599,6 @@ def _ended_s(task: LocatedTask) -> float:
     return int(task["updated_us"]) / 1e6
 
 
-def _exists_since(path: Path, began_s: float) -> bool:
-    """Whether `path` exists, and is no leftover from before the batch's first task."""
-    try:
-        return path.lstat().st_mtime >= began_s - CLOCK_SLACK_S
-    except OSError:
-        return False
-
-
 def _is_newer(path: Path, ended_s: float, marker: Path) -> bool:
     """Whether a later batch has written `path`. The marker's time guards against clocks that differ."""
     try:
@@ -532,7 +606,7 @@ def _is_newer(path: Path, ended_s: float, marker: Path) -> bool:
         submitted_s = (marker / BATCH_FILE).stat().st_mtime
     except OSError:
         return False
-    return written_s > max(ended_s + 0.001, submitted_s)
+    return written_s > max(ended_s + SAME_TIME_S, submitted_s)
 
 
 async def _fetch_attempts(
@@ -596,6 +670,6 @@ async def _fetch_file(client: Client, part: AttemptOutput, path: Path, within: P
         except Unavailable:
             silent.add(task["agent_id"])
             raise
-        os.utime(path, (_ended_s(task), _ended_s(task)))  # for `_is_newer`
+        os.utime(path, (_ended_s(task), _ended_s(task)))  # for `_is_newer` and `is_here`
     if lost_bytes:
         raise MesosActorError(f"{lost_bytes:,} of its bytes exceeded the output limit, or the task's `disk`")

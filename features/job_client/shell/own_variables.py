@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ....protocol import passed_variables
@@ -31,13 +31,11 @@ _OF_THE_TASK = re.compile(
 _NOT_UTF8 = re.compile("[\ud800-\udfff]").search
 
 
-def check_repeated(cluster: Connection, framework_id: str, names: Sequence[str]) -> None:
-    """Raise InvalidInput unless `names` has all that an earlier batch was passed. They are not taken over, because
-    somebody else may have written its label, and only the user decides which variables leave this host."""
-    labels = [row["labels"] for row in cluster.query("frameworks", {"framework_id": framework_id})]
-    used = [name for label in labels if NAMES_LABEL in label for name in label[NAMES_LABEL].split("=")]
-    if missing := [f"--env {shlex.quote(name)}" if name else "--env-all" for name in used if name not in names]:
-        raise InvalidInput(f"--again: the batch's variables ended with it; to pass on yours, add: {' '.join(missing)}")
+def missing_options(labels: Mapping[str, str], names: Sequence[str]) -> list[str]:
+    """Return the options for what a batch with these labels was passed, and `names` lacks. That is not taken over,
+    because somebody else may have written the label, and only the user decides which variables leave this host."""
+    used = labels[NAMES_LABEL].split("=") if NAMES_LABEL in labels else []
+    return [f"--env {shlex.quote(name)}" if name else "--env-all" for name in used if name not in names]
 
 
 def read(names: Sequence[str]) -> bytes:

@@ -1,139 +1,292 @@
-"""Runs the unfinished part of a batch again."""
+"""Drafts another attempt of a batch. `rerun_plan` decides which instances it runs, and this module with what.
+
+The code, which is the workdir and the sent files, is the newest that was sent for the job. The other keys of an
+instance are those of its own last run, so more memory for some instances changes nothing for the others.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import hashlib
+import shlex
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.ids import Principal, id_number
-from ....protocol.messages.jobs import OUTPUT_LABEL
-from ....protocol.ownership import may_act_for
+from ....protocol.durations import duration_ms
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import id_number
+from ....protocol.validation.workdirs import WorkdirName
 from ....runtime.connection import Connection
+from ....runtime.progress import tell
 from ...jobs.batch.scheduler import with_changes
 from ...jobs.batch.state import BatchState
-from ...jobs.shell.names import job_id
-from ...jobs.specs.fields import index_texts
+from ...jobs.shell.lookup import attempts_of
+from ...jobs.specs.fields import index_texts, workdirs_in
 from ...jobs.specs.jobs import batch_spec
-from ...jobs.summary import AGAIN_LABEL
+from ...jobs.specs.placeholders import fill, values_of
+from ...jobs.summary import COMMIT_LABEL, has_ended, state_of
+from ...results.shell.sending import find_workdir
+from ..rerun_plan import NOTHING_LEFT, Attempt, RerunPlan, Selection, parse_selection, plan_rerun, selection_text
 from . import jobs, own_variables
 from .batches import Draft
 from .local_files import with_local_files
+from .output_files import lost_instances
+from .workdirs import with_workdirs
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
 
-NOTHING_LEFT = "every instance has finished; to run the batch again, submit it without --again"
+Table = dict[str, Any]
+INNER_TABLES = ("init", "sidecar")
+CODE_KEYS = ("workdir", "uris", "files", "item_files", *INNER_TABLES)
+MAX_NAMED_FILES = 20
+EMPTY_SHA256 = hashlib.sha256().hexdigest()
 
 
-def rest_of(cluster: Connection, framework_id: str, changes: dict[str, Any]) -> tuple[dict[str, Any], str]:
-    """Return the spec for the rest of a batch (see `unfinished`), and the id of the batch that it continues. If the
-    batch was already resubmitted, that is its latest run, so that repeating the command runs nothing twice."""
-    known: dict[str, JobRow] = {row["framework_id"]: row for row in cluster.query("frameworks")}
-    newest = newest_run(known, framework_id)
-    return unfinished(cluster, known, newest, changes), newest
+class _Earlier(NamedTuple):
+    """An attempt with its definition."""
+
+    attempt: Attempt
+    data: Table
+    tables: dict[str, Table]
+    """The groups in `data`, by name."""
 
 
-def newest_run(known: dict[str, JobRow], framework_id: str) -> str:
-    """Return the id of the batch's latest resubmission, or its own id. `known` has the cluster's frameworks by id."""
-    seen = set()
-    while framework_id not in seen:
-        seen.add(framework_id)
-        framework_id = _successor(known, framework_id) or framework_id
-    return framework_id
+def draft_of_rerun(
+    cluster: Connection, job: JobRow, indexes: str | None, written: Table, passed: Sequence[str]
+) -> Draft:
+    """Return the next attempt of the job that `job` is any attempt of.
 
-
-def _successor(known: dict[str, JobRow], framework_id: str) -> str:
-    owner = known[framework_id]["principal"] if framework_id in known else Principal("")
-    # Any framework can have the label, so check its principal too.
-    labelled = (name for name, row in known.items() if row["labels"].get(AGAIN_LABEL) == framework_id)
-    return next((name for name in labelled if may_act_for(owner, known[name]["principal"])), "")
-
-
-def _ended_batch(
-    cluster: Connection, framework_id: str, row: JobRow | None, has_lost_results: bool
-) -> tuple[dict[str, Any], dict[str, bytes]]:
-    """Return the spec and the records of an ended batch. `row` is None if the cluster has forgotten the batch."""
-    if not row:
-        raise NotFound(
-            f"--again {id_number(framework_id)}: the cluster knows no such batch, or it ended too long ago; submit it "
-            "without --again"
-        )
-    if (kind := row.get("job", {}).get("kind")) != "batch":
-        advice = "to change it, use: mesos-actor apply FILE" if kind else "give the job number that submit has printed"
-        raise InvalidInput(f"--again {id_number(framework_id)}: that is not a submitted batch; {advice}")
-    if row["state"] != "removed":
-        raise InvalidInput(
-            f"--again {id_number(framework_id)}: the batch has not ended; "
-            f"see: mesos-actor wait {id_number(framework_id)}"
-        )
-    if row.get("outcome") == "finished" and not has_lost_results:
-        raise InvalidInput(f"--again {id_number(framework_id)}: {NOTHING_LEFT}")
-    submission, kept = jobs.read(cluster, framework_id)
-    if submission.scheduler:
-        raise InvalidInput(
-            f"--again {id_number(framework_id)}: that is a job of sbatch or srun; submit it anew with sbatch or srun"
-        )
-    return with_changes(submission.spec, kept) | {"hold": False}, kept
-
-
-def _lost_instances(cluster: Connection, row: JobRow | None) -> set[tuple[str, int]]:
-    if row is None or row["state"] != "removed":
-        return set()
-    if OUTPUT_LABEL not in row["labels"] and row.get("outcome") != "finished":
-        return set()  # its user wants the failures repeated, and its results may be on a file server
-
-    from .output_files import lost_instances
-
-    return cluster.call(partial(lost_instances, batch=row))
-
-
-def unfinished(
-    cluster: Connection, known: dict[str, JobRow], framework_id: str, changes: dict[str, Any]
-) -> dict[str, Any]:
-    """Return the spec of a batch, with finished instances marked as done unless their files are lost.
-
-    The spec depends on the latest run of each of the original dependencies. `changes` overrides task fields; its files
-    are added, replacing those of the same name. Raises InvalidInput if there is nothing to run or the batch has not
-    ended.
+    It runs the instances `indexes`, or else all that have not finished or have lost their results. `written` has the
+    keys to change in their groups, and `passed` names the variables that the user passes on. Raises InvalidInput if
+    there is nothing to run or something must be sent again, and Unavailable.
     """
-    row = known.get(framework_id)
-    lost = _lost_instances(cluster, row)
-    data, kept = _ended_batch(cluster, framework_id, row, has_lost_results=bool(lost))
-    before = BatchState(batch_spec(data), kept)
-    again = {} if known[framework_id].get("outcome") == "finished" else before.unfinished()
-    for name, index in lost:
-        again.setdefault(name, set()).add(index)
-    if not again:
-        raise InvalidInput(f"--again {id_number(framework_id)}: {NOTHING_LEFT}")
-    groups = [
-        {**_changed(group, changes), "indexes": index_texts(again.get(group["name"], ()))} for group in data["task"]
-    ]
-    newest = [(other, newest_run(known, other.name)) for other in before.others]
-    after = [f"{name}:{other.condition}" for other, name in newest if name != other.name or not before.is_met(other)]
-    if known[framework_id].get("stopping"):  # its tasks still have their grace periods
-        after.append(f"{framework_id}:ended")
-    return {**data, "after": after, "task": groups}
+    rows = cluster.ask(partial(attempts_of, job=job))
+    try:
+        return _draft(cluster, rows, indexes, written, passed)
+    except InvalidInput as error:
+        raise type(error)(f"--again {rows[-1]['number']}: {error}") from None
 
 
-def _changed(group: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
-    files = {file["name"]: file for file in (*group.get("files", ()), *changes.get("files", ()))}
-    uris = dict.fromkeys((*group.get("uris", ()), *changes.get("uris", ())))
-    own = dict(group.get("item_files", {}))
-    for name in [file["name"] for file in changes.get("files", ())]:
-        paths = [path for path, file in own.items() if file["name"] == name]
+def _draft(
+    cluster: Connection, rows: list[JobRow], indexes: str | None, written: Table, passed: Sequence[str]
+) -> Draft:
+    job = rows[-1]
+    if (kind := job.get("job", {}).get("kind")) != "batch":
+        advice = "to change it, use: mesos-actor apply FILE" if kind else "give the job number that submit has printed"
+        raise InvalidInput(f"that is not a submitted batch; {advice}")
+    lost = cluster.call(partial(lost_instances, attempts=rows))
+    if state_of(job) == "finished" and not lost:
+        raise InvalidInput(NOTHING_LEFT)
+
+    chain = [_read_attempt(cluster, row) for row in rows]
+    newest = chain[-1]
+    if any(earlier.attempt.state.spec.row() != newest.attempt.state.spec.row() for earlier in chain[:-1]):
+        raise InvalidInput("its attempts differ in their instances; submit the batch without --again")
+    named = None if indexes is None else parse_selection(indexes, newest.attempt.state.groups)
+    plan = plan_rerun([earlier.attempt for earlier in chain], named, lost)
+
+    changes = with_local_files(written, ".")
+    data = _next_definition(chain, plan.chosen, changes, changed_groups=named or newest.tables)
+    data["after"] = _open_dependencies(cluster, rows, newest.attempt.state)
+    _check_supplied(cluster, job, data, plan.chosen, passed)
+    _tell_of_code(job, data, plan.chosen, changes)
+    _tell_of_others(job, plan)
+
+    commit = "" if "workdir" in changes else job["labels"].get(COMMIT_LABEL, "")
+    data = own_variables.with_secret(data)
+    return Draft(data, written, predecessor=job["framework_id"], leftovers=plan.leftovers(), commit=commit)
+
+
+def _read_attempt(cluster: Connection, job: JobRow) -> _Earlier:
+    submission, kept = jobs.read(cluster, job["framework_id"])
+    if submission.scheduler:
+        raise InvalidInput("that is a job of sbatch or srun; submit it anew with sbatch or srun")
+
+    data = with_changes(submission.spec, kept)
+    state = BatchState(batch_spec(data), kept)
+    attempt = Attempt(job["framework_id"], state, is_live=not has_ended(job), has_finished=state_of(job) == "finished")
+    return _Earlier(attempt, data, {table["name"]: table for table in data["task"]})
+
+
+def _open_dependencies(cluster: Connection, rows: list[JobRow], before: BatchState) -> list[str]:
+    """Return the key `after`. A dependency that was rerun counts again, so that a chain of batches keeps its order."""
+    own_ids = {row["framework_id"] for row in rows}
+    after = []
+    for other in before.others:
+        if other.name in own_ids:
+            continue
+        newest_id = other.name
+        for row in cluster.query("frameworks", {"framework_id": other.name}):
+            newest_id = cluster.ask(partial(attempts_of, job=row))[-1]["framework_id"]
+        if newest_id != other.name or not before.is_met(other):
+            after.append(f"{newest_id}:{other.condition}")
+
+    # The tasks of an attempt that has just ended may still have their grace periods.
+    return after + [f"{row['framework_id']}:ended" for row in rows if row.get("stopping")]
+
+
+# -- the definition ---------------------------------------------------------------------------------------------------
+
+
+def _next_definition(
+    chain: Sequence[_Earlier], chosen: Selection, changes: Table, changed_groups: Collection[str]
+) -> Table:
+    newest = chain[-1]
+    settings = {key: value for key, value in changes.items() if key not in CODE_KEYS}
+    groups = []
+    for name, table in newest.tables.items():
+        indexes = chosen.get(name, set())
+        code = {key: table[key] for key in CODE_KEYS if key in table}
+        group = _last_settings(chain, name, indexes) | code | {"indexes": index_texts(indexes)}
+        if name in changed_groups:
+            group |= settings
+        groups.append(_with_files(group, changes))
+
+    data = newest.data | {"task": groups, "hold": False}
+    if "service" in data:
+        data["service"] = [_with_replaced_files(table, changes.get("files", ())) for table in data["service"]]
+    if "workdir" not in changes:
+        return data
+
+    changed = [group for group in groups if group["name"] in changed_groups]
+    replaced = {group["workdir"] for group in changed if group.get("workdir")}
+    if len(replaced) > 1:
+        raise InvalidInput("--workdir: the groups have different folders; choose those of one folder with --indexes")
+    if not replaced:
+        for group in changed:
+            group["workdir"] = changes["workdir"]
+    return with_workdirs(data, dict.fromkeys(replaced, str(changes["workdir"])))
+
+
+def _last_settings(chain: Sequence[_Earlier], name: str, indexes: set[int]) -> Table:
+    """Return the group's keys as these instances last ran with them. If they did so in different attempts, the newest
+    of those counts, with the largest requests and the longest time limit of any."""
+    owners = []
+    rest = set(indexes)
+    for earlier in reversed(chain):
+        if own := rest.intersection(earlier.attempt.state.groups[name].chosen):
+            owners.append(earlier)
+            rest -= own
+    if rest or not owners:
+        owners.append(chain[0])
+
+    table = owners[0].tables[name]
+    if len(owners) == 1:
+        return table
+
+    groups = [earlier.attempt.state.groups[name] for earlier in owners]
+    longest = max(groups, key=lambda group: duration_ms(group.spec.time_limit, name) or float("inf"))
+    table = table | {"time_limit": longest.spec.time_limit}
+    for key in ("cpus", "disk", "mem"):
+        amounts = [group.spec.total_resources(name).scalar(key) for group in groups]
+        largest = groups[amounts.index(max(amounts))].spec
+        table[key] = getattr(largest, key)
+    return table
+
+
+def _with_files(group: Table, changes: Table) -> Table:
+    """Return the group with the `files` and `uris` of `changes`. A file replaces that of the same name."""
+    sent = changes.get("files", ())
+    files = {file["name"]: file for file in (*group.get("files", ()), *sent)}
+    item_files = dict(group.get("item_files", {}))
+    for name in (file["name"] for file in sent):
+        paths = [path for path, file in item_files.items() if file["name"] == name]
         if len(paths) > 1:
             raise InvalidInput(f"--uri: several items have a file {name!r}; submit the batch anew, with --indexes")
         if paths:
-            own[paths[0]] = files.pop(name)
-    if own:
-        changes = changes | {"item_files": own}
-    return {**group, **changes, "files": list(files.values()), "uris": list(uris)}
+            item_files[paths[0]] = files.pop(name)
+
+    uris = list(dict.fromkeys((*group.get("uris", ()), *changes.get("uris", ()))))
+    return _with_replaced_files(group, sent) | {"files": list(files.values()), "item_files": item_files, "uris": uris}
 
 
-def draft_of_rerun(cluster: Connection, job: str, written: dict[str, Any], passed: Sequence[str]) -> Draft:
-    """Return the rest of a batch, with the keys `written` changed. Raises InvalidInput, Unavailable."""
-    data, predecessor = rest_of(cluster, job_id(cluster, job, exact=True), with_local_files(written))
-    own_variables.check_repeated(cluster, predecessor, passed)
-    return Draft(own_variables.with_secret(data), written, predecessor=predecessor)
+def _with_replaced_files(table: Table, sent: Sequence[Table]) -> Table:
+    by_name = {file["name"]: file for file in sent}
+    changed = dict(table)
+    if "files" in table:
+        changed["files"] = [by_name.get(file["name"], file) for file in table["files"]]
+    for key in INNER_TABLES:
+        if key in table:
+            changed[key] = [_with_replaced_files(inner, sent) for inner in table[key]]
+    return changed
+
+
+# -- what was sent earlier --------------------------------------------------------------------------------------------
+
+
+def _files_in(table: Table) -> Iterator[tuple[str, Table]]:
+    yield from ((file["name"], file) for file in table.get("files", ()))
+    for key in INNER_TABLES:
+        for inner in table.get(key, ()):
+            yield from _files_in(inner)
+
+
+def _needed_files(data: Table, chosen: Selection) -> Iterator[tuple[str, Table]]:
+    """Yield each sent file that the chosen instances get, after its path as far as that is known."""
+    for table in data.get("service", ()):
+        yield from _files_in(table)
+
+    for group in data["task"]:
+        if group["name"] not in chosen:
+            continue
+        yield from _files_in(group)
+        if group["item_files"]:
+            items = (values_of(group["each"][index], index) for index in chosen[group["name"]])
+            paths = {fill(uri, values) for values in items for uri in group["uris"]}
+            yield from ((path, file) for path, file in group["item_files"].items() if path in paths)
+
+
+def _sent_workdirs(data: Table) -> set[str]:
+    return set(filter(WorkdirName.parse, workdirs_in(data)))
+
+
+def _check_supplied(cluster: Connection, job: JobRow, data: Table, chosen: Selection, passed: Sequence[str]) -> None:
+    """Raise InvalidInput that names all that the rerun needs, and that the cluster has not kept."""
+    lacking = []
+    options = []
+
+    # The digest tells an emptied file from an empty one, also after a rerun that did not need the file.
+    empty = ((path, file) for path, file in _needed_files(data, chosen) if not file.get("data"))
+    emptied = {path: file for path, file in empty if file.get("sha256", "") not in ("", EMPTY_SHA256)}
+    if emptied:
+        lacking.append(f"{len(emptied):,} of the files that were sent")
+    for path in sorted(emptied)[:MAX_NAMED_FILES]:
+        options.append("--uri " + shlex.quote(f"{path}#extract" if emptied[path].get("extract") else path))
+
+    if not all(find_workdir(cluster, data.get("role", "*"), name) for name in _sent_workdirs(data)):
+        lacking.append(f"the workdir{_commit_text(job)}")
+        options.append("--workdir DIR")
+
+    if variables := own_variables.missing_options(job["labels"], passed):
+        lacking.append("the variables that were passed on")
+        options += variables
+
+    if lacking:
+        raise InvalidInput(f"the cluster has not kept {' and '.join(lacking)}; to send yours, add: {' '.join(options)}")
+
+
+def _commit_text(job: JobRow) -> str:
+    commit, plus, changes = job["labels"].get(COMMIT_LABEL, "").partition("+")
+    return commit and f" (commit {commit[:12]}{plus}{changes})"
+
+
+def _tell_of_code(job: JobRow, data: Table, chosen: Selection, changes: Table) -> None:
+    if _sent_workdirs(data):
+        tell(f"the rerun uses the workdir as it was sent earlier{_commit_text(job)}; --workdir DIR sends a new one")
+
+    new_names = {file["name"] for file in changes.get("files", ())}
+    paths = sorted({path for path, file in _needed_files(data, chosen) if file["name"] not in new_names})
+    if paths:
+        more = f" and {len(paths) - 1:,} more" if len(paths) > 1 else ""
+        tell(f"the rerun uses {paths[0]}{more} as sent earlier; --uri FILE sends a new version")
+
+
+def _tell_of_others(job: JobRow, plan: RerunPlan) -> None:
+    if plan.passed_over:
+        tell(f"not run again, because they have finished or are being rerun: {selection_text(plan.passed_over)}")
+    if plan.running:
+        numbers = ", ".join(str(id_number(framework_id)) for framework_id in plan.running)
+        tell(f"other instances are still being rerun as job {numbers}; `wait` waits for all attempts")
+    if plan.left:
+        tell(f"{job['name']} will count as failed until these have been rerun too: {selection_text(plan.left)}")

@@ -10,6 +10,7 @@ from ....protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WorkdirName
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
 from ...jobs.specs.fields import TABLES_WITH_WORKDIRS, workdirs_in
+from ...jobs.summary import COMMIT_LABEL
 
 MAX_FOLDERS = MAX_WORKDIRS_PER_JOB // 2
 """A service that is being updated needs those of two versions."""
@@ -35,14 +36,26 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
     for path, folder in folders.items():
         tell(f"{folder.describe()}")
         names[path] = send_folder(cluster, role, folder, dry_run=dry_run)
-    return _with_names(job, names)
+    return with_workdirs(job, names)
 
 
-def _with_names(table: Table, names: Mapping[str, str]) -> Table:
+def commit_labels(job: Table, earlier_commit: str = "") -> dict[str, str]:
+    """Return the label with the git commit of a job's folders, if they agree on one. `job` names the folders as its
+    user does, and those that were sent before are of `earlier_commit`."""
+    from ...results.shell.packing import read_commit
+
+    commits = {earlier_commit if WorkdirName.parse(path) else read_commit(path) for path in set(workdirs_in(job))}
+    if "" in commits or len({commit.partition("+")[0] for commit in commits}) != 1:
+        return {}
+    return {COMMIT_LABEL: max(commits, key=len)}
+
+
+def with_workdirs(table: Table, names: Mapping[str, str]) -> Table:
+    """Return a job's keys with each `workdir` replaced that `names` has."""
     changed = dict(table)
-    if table.get("workdir"):
+    if table.get("workdir") in names:
         changed["workdir"] = names[table["workdir"]]
     for key in TABLES_WITH_WORKDIRS:
         if key in table:
-            changed[key] = [_with_names(inner, names) for inner in table[key]]
+            changed[key] = [with_workdirs(inner, names) for inner in table[key]]
     return changed

@@ -381,7 +381,8 @@ class Engine(Framework):
 
         name, index = instance
         cancelled = f"the gang {name}" if self.state.groups[name].spec.gang else f"{name}.{index}"
-        return json.dumps({"instance": cancelled, "state": self.state.instances[instance].state}).encode()
+        record = self.state.instances.get(instance)
+        return json.dumps({"instance": cancelled, "state": record.state if record else "in another attempt"}).encode()
 
 
 def _at_most(demand: Demand, count: int) -> Demand:

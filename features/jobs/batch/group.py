@@ -28,6 +28,7 @@ RESTART_COUNT = "MESOS_ACTOR_RESTART_COUNT"
 """How often the instance has run before; absent in its first run."""
 WHOLE_HOST = ("cpus", "mem", "gpus")
 """What an exclusive task gets all of."""
+_NO_INDEXES = frozenset[int]()
 TRIAL_INSTANCES = 10
 """A group without `max_failures` is given up if so many of its first instances all fail."""
 
@@ -59,6 +60,8 @@ class Group:
         self.failed = 0
         self.skipped = 0
         self.cancelled = 0
+        #: Of a rerun: the indexes that it does not run, and that are not known to have finished (order.py).
+        self.leftovers: frozenset[int] = _NO_INDEXES
         #: Of a gang: index -> end, for the ranks that have ended while others still run.
         self.rank_ends: dict[int, AttemptEnd] = {}
         #: Number of instances whose task is believed to be running.
@@ -81,7 +84,7 @@ class Group:
     @property
     def has_success(self) -> bool:
         """Whether an instance has finished. Those that `indexes` leaves out do not count."""
-        return self.remaining + self.failed + self.skipped + self.cancelled < len(self.chosen)
+        return self.remaining + self.failed + self.skipped + self.cancelled < len(self.chosen) + len(self.leftovers)
 
     @cached_property
     def command(self) -> Command:
@@ -153,7 +156,7 @@ class Group:
         (dependent,) = self.dependents
         if dependent.dependencies != ((self.spec.name, FINISHED),):
             return None
-        if dependent.running or dependent.given_up or not dependent.remaining:
+        if dependent.running or dependent.given_up or dependent.leftovers or not dependent.remaining:
             return None
         if any(group.spec.instances > 1 or group.spec.exclusive for group in (self, dependent)):
             return None

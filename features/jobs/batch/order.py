@@ -10,6 +10,10 @@ A failed instance makes the batch end as failed. What else it stops depends on i
 - Exceeding `max_failures` aborts the batch: all groups are given up but those that wait for a failure or for any end.
 
 The running tasks of a group that is given up are killed.
+
+A rerun may leave unfinished instances out. These **leftovers** count as skipped, so what needs them does not run, and
+the rerun ends as failed. Those that an earlier attempt still runs stay open until that attempt has ended, and are done
+if all of its own instances have finished. So the newest attempt finishes only if the whole job has.
 """
 
 from __future__ import annotations
@@ -17,7 +21,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from heapq import heappop, heappush
-from itertools import chain
+from itertools import chain, filterfalse
 
 from msgspec.structs import replace
 
@@ -30,13 +34,15 @@ from .attempts import AttemptEnd, InstanceRecord, after_end
 from .group import TRIAL_INSTANCES, Group
 from .observer import Observer
 from .pending import PendingQueues
-from .records import END, Instance, Records
+from .records import END, Instance, Records, read_leftovers
 
 OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 """States of an instance that is not run again."""
 
 FAILURE = "failure"
 """Record key of the first failure, which becomes the batch's outcome."""
+PART_FINISHED = "failed: the instances of this rerun have finished, but others of the job have not"
+"""Later attempts know this outcome by its text."""
 STOPPED = "stopped"
 """Key prefix of the records that say why a group was given up with instances left. The instances' records cannot tell
 that, since a task may succeed while it is being killed."""
@@ -94,6 +100,11 @@ class BatchOrder:
         #: The batches that this one depends on, and the outcomes of those that have ended.
         self.others = spec.others()
         self.ends: dict[str, str] = {}
+        #: Of a rerun: what it leaves out, and the attempts that were running some of that.
+        self.leftovers = read_leftovers(kept, self.size)
+        self._earlier_attempts = sorted({leftover.framework_id for leftover in self.leftovers} - {""})
+        for leftover in self.leftovers:
+            self.groups[leftover.group].leftovers |= frozenset(leftover.indexes())
         #: A heap with the ranks of the groups that `settle` must look at.
         self.unsettled = list(self._ranked)
         self._is_aborted = False
@@ -121,7 +132,8 @@ class BatchOrder:
 
         while self.unsettled:
             self._settle_group(self._ranked[heappop(self.unsettled)])
-        if not self.outcome and not self.is_open and self._closed == len(self.groups):
+        is_complete = self._closed == len(self.groups) and all(name in self.ends for name in self._earlier_attempts)
+        if is_complete and not self.outcome and not self.is_open:
             self.outcome = self._final_outcome()
 
     def _settle_group(self, group: Group) -> None:
@@ -150,6 +162,10 @@ class BatchOrder:
     def _final_outcome(self) -> str:
         if self.failure:
             return self._describe_failure()
+        if any(group.leftovers for group in self.groups.values()):
+            if any(self.undone_indexes(group) - group.leftovers for group in self.groups.values()):
+                return "failed: neither all instances of this rerun have finished, nor all others of the job"
+            return PART_FINISHED
         if self.ended["cancelled"]:
             return f"{CANCELLED}: {self.ended['cancelled']} of its instances"
         return FINISHED
@@ -182,7 +198,7 @@ class BatchOrder:
                 if self._resolve_same_index(group, index):
                     self._notify_followers(group, index)
         else:
-            group.ready.extend(unlaunched)
+            group.ready.extend(filterfalse(group.leftovers.__contains__, unlaunched))
         self.pending.update(group)
 
     def _close(self, group: Group, result: str) -> None:
@@ -262,13 +278,38 @@ class BatchOrder:
 
     def awaited(self) -> list[FrameworkId]:
         """The other batches whose end is not known yet."""
-        return [FrameworkId(name) for name, _ in self.others if name not in self.ends]
+        names = [name for name, _ in self.others] + self._earlier_attempts
+        return [FrameworkId(name) for name in names if name not in self.ends]
 
     def record_outcome_of(self, framework_id: FrameworkId, outcome: str) -> None:
         """Record the outcome of another batch."""
         self.ends[framework_id] = outcome
         self.changed[f"{END}/{framework_id}"] = outcome.encode()
+        self._end_leftovers()
         self.settle()
+
+    def _end_leftovers(self) -> None:
+        """Give their records to the leftovers that no attempt runs any more. Repeating this changes nothing."""
+        for leftover in self.leftovers:
+            if leftover.framework_id and leftover.framework_id not in self.ends:
+                continue
+
+            group = self.groups[leftover.group]
+            record = InstanceRecord("skipped", attempt=0, failures=0)
+            if self.ends.get(leftover.framework_id) in (FINISHED, PART_FINISHED):
+                record = InstanceRecord("done", attempt=0, failures=0)
+                group.leftovers = group.leftovers.difference(leftover.indexes())
+
+            for first, last in leftover.ranges:
+                if self.instances.get((leftover.group, first)) is None:
+                    self._end_range(group, range(first, last + 1), record)
+
+    def _end_range(self, group: Group, indexes: range, record: InstanceRecord) -> None:
+        self.instances.put((group.spec.name, indexes[0]), record, len(indexes))
+        self._count_ended(group, record.state, len(indexes))
+        if group.followers:
+            for index in indexes:
+                self._notify_followers(group, index)
 
     def must_wait(self) -> bool:
         """Whether other batches block this one. If they block it permanently, the batch ends."""
@@ -303,7 +344,7 @@ class BatchOrder:
         """Mark an instance ready once its `same-index` dependencies are done. Returns True if one of them never will
         be, so that this instance cannot run either."""
         instance = (group.spec.name, index)
-        if self.instances.get(instance) is not None or group.given_up:
+        if self.instances.get(instance) is not None or group.given_up or index in group.leftovers:
             return False
 
         fates = {self._fate_of(name, index) for name in group.same_index}
@@ -360,7 +401,7 @@ class BatchOrder:
     def _cancel_instance(self, group: Group, index: int) -> None:
         instance = (group.spec.name, index)
         record = self.instances.get(instance) or InstanceRecord("launched", attempt=0, failures=0)
-        if record.state in OVER or record.state == "cancelling":
+        if record.state in OVER or record.state == "cancelling" or index in group.leftovers:
             return
 
         task_id = group.task_id(index, record.attempt)
@@ -412,25 +453,28 @@ class BatchOrder:
         if not group.remaining:
             heappush(self.unsettled, group.rank)
 
-    def unfinished(self) -> dict[str, set[int]]:
-        """The instances that a rerun must run: those that have not finished, and those that waited
-        for the end of a group with such instances. Omits groups with nothing to run, and groups that waited for a
-        failure that did not occur."""
-        rerun: dict[str, set[int]] = {}
+    def undone_indexes(self, group: Group) -> set[int]:
+        """The group's instances that have not finished; none if the group waited for a failure that did not occur."""
+        if group.result == SKIPPED:
+            return set()
+        ranges = self.instances.ranges(group.spec.name)
+        return {index for part, record in ranges if record is None or record.state != "done" for index in part}
+
+    def with_dependents(self, instances: Mapping[str, set[int]]) -> dict[str, set[int]]:
+        """Return these indexes of each group, and all that wait for them. Omits groups without any."""
+        found: dict[str, set[int]] = {}
         for name, group in self.groups.items():
-            indexes: set[int] = set()
-            for other in group.same_index:
-                indexes.update(rerun.get(other, ()))
-
-            follows_rerun = any(other in rerun and condition != SAME_INDEX for other, condition in group.dependencies)
-            for part, record in self.instances.ranges(name):
-                is_done = record is not None and record.state == "done"
-                if follows_rerun or not (is_done or group.result == SKIPPED):
-                    indexes.update(part)
-
+            indexes = set(instances.get(name, ()))
+            for other, condition in group.dependencies:
+                if other in found:
+                    indexes.update(found[other] if condition == SAME_INDEX else group.spec.all_indexes())
             if indexes:
-                rerun[name] = indexes
-        return rerun
+                found[name] = indexes
+        return found
+
+    def unfinished(self) -> dict[str, set[int]]:
+        """The instances that have not finished, with their dependents."""
+        return self.with_dependents({name: self.undone_indexes(group) for name, group in self.groups.items()})
 
     def take_changes(self) -> Iterator[tuple[str, bytes | None]]:
         """The records changed since the last call; None: deleted. Persist them all together, before sending anything

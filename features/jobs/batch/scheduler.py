@@ -337,7 +337,7 @@ class Batch(Engine):
         if state.is_paused and not self.restore.is_held:
             return "starts later"
         awaited = self.state.awaited()
-        if awaited:
+        if awaited and not (state.running or state.waiting()):  # a rerun works beside the attempts that it awaits
             return f"waits for job {id_number(awaited[0])}"
         return ""
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from heapq import heappush
+from heapq import heappush, merge
 from itertools import islice, takewhile
 from typing import NamedTuple, TypeVar
 
@@ -127,13 +127,14 @@ class BatchState(BatchOrder):
             if group.spec.indexes is not None:
                 self._mark_unselected_done(group)
         self._restore(kept or {})
+        self._end_leftovers()
         self.settle()
 
     def _mark_unselected_done(self, group: Group) -> None:
-        """Give one record to each gap between the indexes that the spec selects."""
+        """Give one record to each gap between the indexes that the spec selects and the leftovers."""
         indexes = group.spec.all_indexes()
         gap_start = 0
-        for selected in (*group.spec.chosen(), indexes[-1] + 1):
+        for selected in (*merge(group.spec.chosen(), sorted(group.leftovers)), indexes[-1] + 1):
             gap_end = gap_start
             if gap_start < len(indexes) and indexes[gap_start] != selected:
                 gap_end = bisect_left(indexes, selected)

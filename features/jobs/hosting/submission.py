@@ -14,7 +14,6 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import OperationId
 from ....protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_SUBMITTED_CHUNKS, JobKind, SubmitJob
 from ....protocol.messages.values import FrameworkInfo
-from ..specs.former_defaults import with_former_defaults
 from .log import chunks_of
 
 SUBMISSION = "submission"
@@ -42,10 +41,14 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
         timeout_ms = max(own.failover_timeout_ms, MIN_FAILOVER_TIMEOUT_MS)
         return msgspec.structs.replace(own, labels=own.labels | self.labels, failover_timeout_ms=timeout_ms)
 
-    def message(self, operation_id: str, scheduler: Framework, numbers: int = 0) -> SubmitJob:
-        """Return the request that creates the job. Raises InvalidInput if the job is too large."""
+    def message(
+        self, operation_id: str, scheduler: Framework, numbers: int = 0, kept: Mapping[str, bytes] | None = None
+    ) -> SubmitJob:
+        """Return the request that creates the job, whose scheduler starts with the records `kept`. Raises InvalidInput
+        if the job is too large."""
         stored = msgspec.structs.replace(self, has_new_defaults=True)
-        chunks = chunks_of({SUBMISSION: msgspec.json.encode(stored)})
+        records = {USER_KEY + key: data for key, data in (kept or {}).items()}
+        chunks = chunks_of({SUBMISSION: msgspec.json.encode(stored), **records})
         if len(chunks) > MAX_SUBMITTED_CHUNKS:
             raise InvalidInput(
                 f"{self.kind} {scheduler.name}: has {sum(map(len, chunks))} bytes with its files, and at most "
@@ -74,5 +77,7 @@ def read_state(state: Mapping[str, bytes]) -> tuple[Submission, dict[str, bytes]
         raise InvalidInput(f"the job has no valid submission ({error}); submit the job again") from None
 
     if not submission.has_new_defaults and not submission.scheduler:
+        from ..specs.former_defaults import with_former_defaults  # `submit` loads this module, and reads no state
+
         submission = msgspec.structs.replace(submission, spec=with_former_defaults(submission.spec))
     return submission, {key.removeprefix(USER_KEY): data for key, data in state.items() if key.startswith(USER_KEY)}

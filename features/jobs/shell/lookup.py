@@ -79,15 +79,15 @@ async def attempts_of(client: Client, job: JobRow) -> list[JobRow]:
         return attempts
 
     named = await client.query("frameworks", {"name": job["name"]})
-    while earlier := [other for other in named if _is_rerun(attempts[0], other)]:
+    while earlier := [other for other in named if is_rerun(attempts[0], other)]:
         attempts.insert(0, earlier[0])
-    while later := [other for other in named if _is_rerun(other, attempts[-1])]:
+    while later := [other for other in named if is_rerun(other, attempts[-1])]:
         attempts.append(later[0])
     return attempts
 
 
-def _is_rerun(later: JobRow, earlier: JobRow) -> bool:
-    """Any job can have the label, so its number and its owner count too."""
+def is_rerun(later: JobRow, earlier: JobRow) -> bool:
+    """Whether `later` runs `earlier` again. Any job can have the label, so its number and its owner count too."""
     is_labelled = later["labels"].get(AGAIN_LABEL) == earlier["framework_id"]
     return is_labelled and later["number"] > earlier["number"] and may_act_for(earlier["principal"], later["principal"])
 

@@ -21,8 +21,8 @@ from ....protocol.ids import Role, id_number, qualified_name
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
 from ....runtime.connection import Connection
-from ..summary import CRON_LABEL, has_ended, instance_of, kind_of, state_of
-from .lookup import attempts_of, label, latest_run, read_history
+from ..summary import AGAIN_LABEL, CRON_LABEL, has_ended, instance_of, kind_of, state_of
+from .lookup import attempts_of, is_rerun, label, latest_run, read_history
 from .tasks import JobTarget, chosen_tasks, newest_tasks, task_from_history, tasks_of
 
 if TYPE_CHECKING:
@@ -100,6 +100,7 @@ def the_only(word: str, jobs: Sequence[JobRow], suffix: str = "") -> JobRow:
     whose choices end with `suffix`."""
     ids = {job["framework_id"] for job in jobs if not has_ended(job)}
     live = [job for job in jobs if job["framework_id"] in ids and job["labels"].get(CRON_LABEL) not in ids]
+    live = _one_attempt_each(live, jobs)
     if len(live) < 2:
         return live[0] if live else max(jobs, key=lambda job: job["number"])
     names = sorted({qualified_name(job["name"], job["roles"]) for job in live})
@@ -107,6 +108,18 @@ def the_only(word: str, jobs: Sequence[JobRow], suffix: str = "") -> JobRow:
         names = [str(job["number"]) for job in live]
     choices = [name + suffix for name in names]
     raise InvalidInput(f"{len(live)} jobs are named {word!r}; say which: {_listed(choices)}; see: mesos-actor jobs")
+
+
+def _one_attempt_each(live: Sequence[JobRow], known: Sequence[JobRow]) -> list[JobRow]:
+    """Several attempts of one job may be live. The newest stands for them."""
+    by_id: dict[str, JobRow] = {job["framework_id"]: job for job in known}
+    newest = {}
+    for job in sorted(live, key=lambda job: job["number"]):
+        first = job
+        while (earlier := by_id.get(first["labels"].get(AGAIN_LABEL, ""))) and is_rerun(first, earlier):
+            first = earlier
+        newest[first["framework_id"]] = job
+    return list(newest.values())
 
 
 async def _by_id(client: Client, word: str) -> list[JobRow]:

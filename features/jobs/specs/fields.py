@@ -61,6 +61,26 @@ MAX_INSTANCES = 1_000_000
 """The most tasks one batch may have."""
 MAX_COPIES = 100_000
 """The most tasks one service may have."""
+MAX_STEM_CHARS = 48
+"""How much of a name becomes a part of the tasks' ids."""
+CHANGEABLE_KEYS = (
+    *("cpus", "mem", "disk", "time_limit", "idle_limit", "kill_grace", "retries", "requeues", "warn_before"),
+    *("warn_signal", "max_running", "max_failures", "placement", "limits", "constraints", "uris", "workdir"),
+)
+"""The keys of a group that a rerun may change."""
+
+
+def program_name(line: str) -> str:
+    """Derive a job's name, which needs no quoting, from the program at the start of a command."""
+    program = "".join(line.split()[:1]).rstrip("/").rpartition("/")[2]
+    return plain_name(program[:MAX_STEM_CHARS], "run")
+
+
+def group_name(job_name: str, program: str) -> str:
+    """Derive the name of a batch's only group from the job's name, or else from its `program_name`."""
+    stem = plain_name(job_name[:MAX_STEM_CHARS], program)
+    # The instance 0 of a group `python3.11` would read like an attempt of the instance 11 of `python3`.
+    return re.sub(r"\.(?=\d+$)", "-", stem)
 
 
 def check_name(name: str, where: str) -> None:

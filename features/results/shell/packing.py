@@ -170,6 +170,17 @@ class Folder:
             archive.addfile(entry, content)
 
 
+def read_commit(path: str) -> str:
+    """Return the git commit of a folder, with `+changes` if the folder differs from it; empty if it has none."""
+    options = ["--porcelain=v2", "--branch", "--no-ahead-behind", "--untracked-files=normal"]
+    command = ["git", "--no-optional-locks", "-C", path, "status", *options, "--", "."]
+    lines = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False).stdout.splitlines()
+    commits = [line.split()[-1].decode() for line in lines if line.startswith(b"# branch.oid ")]
+    if commits in ([], ["(initial)"]):
+        return ""
+    return commits[0] if all(line.startswith(b"#") for line in lines) else f"{commits[0]}+changes"
+
+
 def _measure(path: Path) -> tuple[int, bool]:
     """Return the bytes of a file or a directory, and whether that is all of them."""
     files = [path]

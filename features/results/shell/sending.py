@@ -30,12 +30,18 @@ def send_folder(cluster: Connection, role: str, folder: Folder, *, dry_run: bool
         return cluster.ask(send)
 
 
-def claim_workdir(cluster: Connection, role: str, workdir: str) -> str:
-    """Like `send_folder`, for the name that an earlier job has used. Raises InvalidInput if that workdir is gone."""
+def find_workdir(cluster: Connection, role: str, workdir: str) -> str:
+    """Like `send_folder`, for the name that an earlier job has used. Returns "" if that workdir is gone."""
     stored = cluster.ask(lambda client: client.order(SendWorkdir(new_id(), role, workdir)))
-    if stored.reason == INCOMPLETE:
+    return "" if stored.reason == INCOMPLETE else stored.data.decode()
+
+
+def claim_workdir(cluster: Connection, role: str, workdir: str) -> str:
+    """Like `find_workdir`, but raises InvalidInput if the workdir is gone."""
+    name = find_workdir(cluster, role, workdir)
+    if not name:
         raise InvalidInput(f"workdir: {GONE}")
-    return stored.data.decode()
+    return name
 
 
 async def _upload(client: Client, role: str, name: WorkdirName, archive: IO[bytes]) -> None:

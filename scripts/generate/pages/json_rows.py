@@ -17,6 +17,7 @@ PRINTED: dict[str, Any] = {
     "jobs": list[jobs.ListedJob],
     "submit FILE": jobs.Applied,
     "apply FILE": list[jobs.Applied],
+    "wait JOB": list[jobs.AwaitedJob],
     "show JOB": explanations.Description,
     "tasks": list[tasks.TaskRow],
     "hosts": list[hosts.HostRow],

@@ -114,7 +114,7 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
     is_gone: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The last copy of one that was removed ends between two questions to the master."""
-    there: list[dict[str, Any]] = [row(labels={"mesos-actor/kind": "service"}, roles=["*"])]
+    there: list[dict[str, Any]] = [row(number=0, labels={"mesos-actor/kind": "service"}, roles=["*"])]
 
     def instruct(*_: Any) -> None:
         there[:] = [] if is_gone else there

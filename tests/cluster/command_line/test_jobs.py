@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.cli import work
+from mesos_actor.features.job_client.shell import cancelling
 from mesos_actor.protocol.rows.jobs import JobRow
 from mesos_actor.runtime.connection import Connection
 from tests.cluster.real_cluster import Cluster, gate, until
@@ -126,7 +127,7 @@ def test_cancel_succeeds_if_the_job_ends_just_before_its_order(
     shared: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str, told: str
 ) -> None:
     framework_id = shared.batch("racing", shell=f"until [ -e {tmp_path}/go ]; do sleep 0.05; done")
-    cancel_job = work._cancel_job
+    cancel_job = cancelling.cancel_job
 
     def end_it_first(cluster: Connection, row: JobRow) -> None:
         if first == "wait":
@@ -134,7 +135,7 @@ def test_cancel_succeeds_if_the_job_ends_just_before_its_order(
         assert shared.spawn_cli(first, framework_id).ended().status == 0
         cancel_job(cluster, row)
 
-    monkeypatch.setattr(work, "_cancel_job", end_it_first)
+    monkeypatch.setattr(work, "cancel_job", end_it_first)
 
     assert shared.ok("cancel", framework_id).endswith(f" {told}\n")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 import subprocess
@@ -70,7 +69,7 @@ def test_a_lost_result_is_told_and_made_again(bare: Cluster, disk: Path, tmp_pat
 
     again = bare.ok("submit", "--again", "big").strip()
     bare.ok("wait", again)
-    assert [task["task_id"] for task in json.loads(bare.ok("tasks", again, "--json"))] == ["big.1"]
+    assert [task["task_id"] for task in bare.rows("tasks", framework_id=bare.id_of(again))] == ["big.1"]
     assert (tmp_path / "r1").exists() == is_declared
 
 

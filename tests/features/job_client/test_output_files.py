@@ -37,14 +37,15 @@ class Cluster:
         self.answers, self.lost_bytes = True, 0
         self.plan: dict[str, Any] = {"retrying": ["t"]}
         self.labels: dict[str, str] = {}
-        self.frameworks: list[JsonObject] = []
+        self.earlier: list[Any] = []
+        self.earlier_tasks: list[JsonObject] = []
         self.marker.mkdir(parents=True)
         (self.marker / "batch").write_text("f")
         monkeypatch.setattr(output_files, "copy_files", self.copy)
 
     async def query(self, what: str, match: object = None) -> list[JsonObject]:
-        if what == "frameworks":
-            return self.frameworks
+        if match == {"framework_id": "before"}:
+            return self.earlier_tasks
         return self.tasks if what == "tasks" else [{"agent_id": "a", "address": "tcp://a:1/agent", "state": "active"}]
 
     async def ask(self, *_request: object) -> None:
@@ -69,7 +70,7 @@ class Cluster:
         plan = {"marker": ".marker", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}, **self.plan}
         batch = {"framework_id": framework_id, "state": "removed", "outcome": "finished"}
         row: Any = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan), **self.labels}}
-        return asyncio.run(output_files.fetch(cast(Client, self), row, to))
+        return asyncio.run(output_files.fetch(cast(Client, self), [*self.earlier, row], to))
 
     def files(self) -> dict[str, str]:
         return {path.name: path.read_text() for path in self.directory.iterdir() if path.is_file()}
@@ -147,8 +148,18 @@ def test_a_directory_that_the_user_names_keeps_its_files(cluster: Cluster, tmp_p
     cluster.tasks = [task("t.0"), task("t.1")]
     (tmp_path / "0").write_text("mine")
 
-    assert cluster.fetch(count=2, to=tmp_path)
+    assert not cluster.fetch(count=2, to=tmp_path), "that file is not the result"
     assert [(tmp_path / name).read_text() for name in "01"] == ["mine", "t.1"]
+
+    (tmp_path / "0").write_text("t.0")
+    assert cluster.fetch(count=2, to=tmp_path), "an equal file is"
+    assert cluster.copied.count("t.1") == 1
+
+
+def test_a_copy_with_a_gap_never_passes_for_the_whole_file(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.lost_bytes = 5
+
+    assert not cluster.fetch(to=tmp_path) and not cluster.fetch(to=tmp_path)
 
 
 def test_a_file_without_its_beginning_is_kept_and_told(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
@@ -171,15 +182,24 @@ def test_an_older_file_is_replaced_with_its_mode_and_a_newer_one_stays(cluster: 
     assert ((found := (cluster.directory / "0").stat()).st_mode & 0o777, found.st_mtime) == (0o600, END_US / 1e6)
 
 
-def test_the_batch_that_was_run_again_is_fetched_too(cluster: Cluster) -> None:
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_each_file_comes_from_the_newest_attempt_of_its_instance(cluster: Cluster, is_copy: bool) -> None:
     (cluster.directory / ".before").mkdir()
     (cluster.directory / ".before" / "batch").write_text("before")
-    plan = json.dumps({"marker": ".before", "groups": {"t": [f"{cluster.directory}/old-%a", "", 1]}})
-    cluster.frameworks = [{"framework_id": "before", "state": "removed", "labels": {OUTPUT_LABEL: plan}}]
+    plan = json.dumps({"marker": ".before", "groups": {"t": [f"{cluster.directory}/%a", "", 2]}})
+    cluster.earlier = [{"framework_id": "before", "state": "removed", "labels": {OUTPUT_LABEL: plan}}]
+    cluster.earlier_tasks = [task("t.0.7", "FAILED"), task("t.1")]
+    (cluster.directory / "0").write_text("t.0.7")
+
+    assert cluster.fetch(to=cluster.directory if is_copy else None)
+    assert cluster.files() == {"0": "t.0", "1": "t.1"}
+
+
+def test_the_files_of_a_forgotten_attempt_do_not_count_as_delivered(cluster: Cluster) -> None:
     cluster.labels = {AGAIN_LABEL: "before"}
 
-    assert cluster.fetch()
-    assert cluster.files() == {"0": "t.0", "old-0": "t.0"}
+    assert not cluster.fetch()
+    assert cluster.files() == {"0": "t.0"}
 
 
 def test_attempts_are_joined_since_the_last_failure(cluster: Cluster) -> None:

@@ -61,7 +61,9 @@ class Bench:
 @pytest.mark.parametrize("how", ["failure", "teardown", "teardown and failover"])
 def test_a_follower_waits_for_the_grace_period(how: str) -> None:
     bench = Bench(masters=3)
-    first = bench.submit(group("stubborn", kill_grace=40), group("false" if how == "failure" else "true"))
+    first = bench.submit(
+        group("stubborn", kill_grace=40), group("false" if how == "failure" else "true", max_failures=0)
+    )
     bench.submit(group("true"), after=[f"{first}:ended"])
     assert bench.launched_after(2) == 2
     if how != "failure":

@@ -1,0 +1,339 @@
+"""`Jobs` and `Job`: submit work that outlives the program, and come back to it. See docs/work/sweeps.md."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, Literal
+
+from ....protocol.errors import InvalidInput, MesosActorError
+from ....protocol.ids import id_number
+from ....protocol.rows.jobs import Applied, JobRow
+from ....runtime.client import Client
+from ....runtime.connection import Connection
+from ...jobs.report.record import JobReport
+from ...jobs.shell.lookup import latest_run
+from ...jobs.shell.names import find_job, resolve
+from ...jobs.shell.report import read_report
+from ...jobs.shell.tasks import JobTarget
+from ...jobs.specs.fields import CHANGEABLE_KEYS, group_name, program_name
+from ...jobs.specs.jobs import BatchSpec
+from .applying import apply_file, read_source
+from .batches import Conditions, Draft, start_batch, with_conditions
+from .cancelling import await_cancelled, cancel_job, live_attempts
+from .job_file import JobFile
+from .local_files import with_local_files
+from .logs import LogReader
+from .reruns import draft_of_rerun
+from .results import copy_from_job
+from .waiting import wait_for_jobs
+
+
+class Jobs:
+    """The jobs of a cluster. They go on when this program ends, and any later program can find them.
+
+    Each call blocks, and makes its own connection, so there is nothing to close. What the commands print as notices
+    becomes warnings of the logger `mesos_actor`. Any call raises `Unavailable` if no master answers.
+
+    Example:
+        job = Jobs().submit(["echo"], each=["one", "two"])
+        print(job.wait().state)
+        print(job.logs())
+
+    Args:
+        masters: The masters' addresses, as `HOST:PORT`. None: the cluster that the command line uses.
+        key_dir: The directory with this program's key. None: the command line's.
+        insecure: Connect without keys or encryption, to a cluster that runs that way.
+        timeout_s: For how many seconds a request waits for a leading master.
+    """
+
+    def __init__(
+        self,
+        masters: str | Sequence[str] | None = None,
+        *,
+        key_dir: str | Path | None = None,
+        insecure: bool = False,
+        timeout_s: float = 30.0,
+    ) -> None:
+        self._cluster = Connection(masters, key_dir, insecure, timeout_s)
+
+    def submit(
+        self,
+        command: str | Sequence[str | Path],
+        *,
+        name: str = "",
+        each: Iterable[object] | None = None,
+        cpus: float = 1,
+        mem: int | str | None = None,
+        time_limit: float | str | None = None,
+        workdir: str | Path | None = None,
+        after: Iterable[Job | int | str] = (),
+        pass_env: Iterable[str] = (),
+        **keys: object,
+    ) -> Job:
+        """Start a batch with one group of tasks, as `mesos-actor submit` does, and return at once.
+
+        Args:
+            command: The program and its arguments, or one line for `/bin/sh`.
+            name: The job's name. By default it is the program's.
+            each: Run one instance for each item. The item's text replaces `{}`, or else is the last argument.
+            cpus: The cores of each task.
+            mem: The memory of each task, in MB or with a unit: `"4GiB"`. None: its cpus' share of a host.
+            time_limit: End a task after this long, in seconds or with a unit: `"2h"`.
+            workdir: Send this folder, without what git ignores, and start each task in a copy.
+            after: Jobs that must have finished first. A name or number may end in `:failed` or `:ended`.
+            pass_env: The names of this program's variables that the tasks get, as a secret.
+            keys: Other keys of a batch file or its `[[task]]`, such as `instances`, `uris`, `retries` or `role`.
+
+        Raises:
+            InvalidInput: A key or a value is invalid, or the cluster refuses the batch.
+        """
+        is_line = isinstance(command, str)
+        if "task" in keys or "shell" in keys:
+            raise InvalidInput("submit takes one command, as a list or a line; for several groups, use apply")
+        program = program_name(command if isinstance(command, str) else " ".join(map(str, command)))
+
+        group = {key: value for key, value in keys.items() if key not in BatchSpec.__struct_fields__}
+        group |= {"name": group_name(name, program), "shell" if is_line else "command": command}
+        group |= {"cpus": cpus, "mem": mem, "time_limit": time_limit, "workdir": workdir}
+        if each is not None:
+            group["each"] = _texts(each, "each")
+            if not group["each"]:
+                raise InvalidInput("each: there is no item, so there is nothing to run")
+
+        batch = {key: value for key, value in keys.items() if key not in group}
+        written = _plain(batch | {"name": name or program, "task": [_plain(group)]})
+        conditions = Conditions(after=_texts(after, "after"), parent=str(written.pop("parent", "")))
+        draft = with_conditions(self._cluster, Draft(with_local_files(written), written), conditions)
+        return _job_of(self._cluster, start_batch(self._cluster, draft, _variable_names(pass_env)))
+
+    def apply(
+        self, definition: str | Path | Mapping[str, object], *, role: str = "*", wait: bool = False, force: bool = False
+    ) -> list[Job]:
+        """Start or change what a file describes, as `mesos-actor apply` does.
+
+        Args:
+            definition: The path of a TOML or JSON file, or its keys: a batch, services, a cron job, a pool or teams.
+            role: The role to use if the definition names none. `*`: your default role.
+            wait: For services: return when every copy runs.
+            force: For teams: go on although members are dropped, or jobs or quotas do not fit.
+
+        Returns:
+            The jobs of the definition. A pool and teams have none.
+
+        Raises:
+            InvalidInput: The definition is invalid, or the cluster refuses it.
+            MesosActorError: A service has not come up, or the change of teams needs `force`.
+        """
+        if isinstance(definition, Mapping):
+            source = JobFile(Path("<definition>"), json.dumps(_plain(definition)).encode())
+        else:
+            source = read_source(Path(definition))
+
+        done = apply_file(self._cluster, source, role, wait=wait, dry_run=False, force=force)
+        return [_job_of(self._cluster, applied) for applied in done if "framework_id" in applied]
+
+    def find(self, job: int | str) -> Job:
+        """Return a job, live or ended. Among the jobs of one name, your own and the newest come first.
+
+        Args:
+            job: The job's number, its id, or its whole name.
+
+        Raises:
+            InvalidInput: There is no such job, or several live jobs have that name.
+        """
+        row = self._cluster.ask(partial(find_job, word=str(job), exact=True))
+        return Job(self._cluster, row["framework_id"], row["name"])
+
+
+class Job:
+    """A job with all its reruns, as `Jobs` returns it. A notebook shows its report.
+
+    For a cron job, every method but `cancel` is about its latest run.
+
+    Example:
+        job = Jobs().submit("test {} != b", each=["a", "b"])
+        for failure in job.wait().failures:
+            print(failure.indexes, failure.cause)
+    """
+
+    def __init__(self, cluster: Connection, framework_id: str, name: str) -> None:
+        self._cluster = cluster
+        self.id: str = framework_id
+        """The job's id."""
+        self.number: int = id_number(framework_id)
+        """The job's number, which the commands take."""
+        self.name: str = name
+        """The job's name."""
+
+    def __repr__(self) -> str:
+        return f"<Job {self.number} {self.name!r}>"
+
+    def _repr_html_(self) -> str:
+        return self.report()._repr_html_()
+
+    def report(self) -> JobReport:
+        """Return how the job stands now: its state, its failures by cause, and what its tasks have used."""
+        return self._cluster.call(partial(read_report, job=self._read_row()))
+
+    def wait(self, timeout_s: float | None = None, *, output_dir: str | Path | None = None) -> JobReport:
+        """Wait until the job and its reruns have ended, and fetch the files of `stdout`, `stderr` and `output_files`.
+
+        Args:
+            timeout_s: Wait at most this many seconds. None: no limit.
+            output_dir: Fetch the files into this directory, for example on another host than the submitting one.
+
+        Returns:
+            The job's report. A job that has failed raises nothing, so look at the report's `state`.
+
+        Raises:
+            TimeoutError: The time is over. The job goes on.
+            MesosActorError: The job has finished, but output files are not in their place.
+        """
+        run = self._read_latest_run()
+        limit_s = math.inf if timeout_s is None else timeout_s
+        directory = None if output_dir is None else Path(output_dir)
+        end = next(wait_for_jobs(self._cluster, [run["framework_id"]], limit_s=limit_s, output_dir=directory), None)
+        if end is None:
+            raise TimeoutError(f"{self.name} ({self.number}) has not ended after {limit_s:g} s")
+
+        report = self._cluster.call(partial(read_report, job=end.job))
+        if report.state == "finished" and not end.has_all_output:
+            raise MesosActorError(f"{self.name} ({self.number}) has finished, but lacks output files; see the warnings")
+        return report
+
+    def cancel(self) -> None:
+        """End the job and its reruns for good, and wait up to 30 seconds for their tasks to stop.
+
+        Raises:
+            InvalidInput: You may not cancel this job.
+        """
+        attempts = live_attempts(self._cluster, self._read_row())
+        for attempt in attempts:
+            cancel_job(self._cluster, attempt)
+        await_cancelled(self._cluster, attempts)
+
+    def rerun(
+        self, indexes: str | Iterable[int | str] | None = None, *, pass_env: Iterable[str] = (), **changes: object
+    ) -> Job:
+        """Run the instances of a batch again that have not finished, as `mesos-actor submit --again` does.
+
+        The rerun uses the code that was sent earlier, unless `changes` has a new `workdir` or `uris`.
+
+        Args:
+            indexes: Only these instances: `[7, 11]`, `"7,15-19"`, or `"map.3-5"` in a batch with several groups.
+            pass_env: The names of the variables to pass on. The cluster does not keep those of earlier attempts.
+            changes: New values for keys such as `mem`, `cpus`, `time_limit`, `retries`, `workdir` and `uris`.
+
+        Returns:
+            The same job, under the number of its new attempt.
+
+        Raises:
+            InvalidInput: Nothing is left to run, a key cannot be changed, or something must be sent again.
+        """
+        if fixed := changes.keys() - set(CHANGEABLE_KEYS):
+            raise InvalidInput(
+                f"{min(fixed)} cannot be changed in a rerun; you can change: {', '.join(CHANGEABLE_KEYS)}"
+            )
+        if indexes is not None and not isinstance(indexes, str):
+            indexes = ",".join(map(str, indexes))
+
+        passed = _variable_names(pass_env)
+        draft = draft_of_rerun(self._cluster, self._read_latest_run(), indexes, _plain(changes), passed)
+        return _job_of(self._cluster, start_batch(self._cluster, draft, passed))
+
+    def logs(
+        self,
+        instance: int | str | None = None,
+        *,
+        stream: Literal["stdout", "stderr"] = "stdout",
+        failed: bool = False,
+        tail: int | None = None,
+    ) -> str:
+        """Return what the newest attempt of each instance has written, as `mesos-actor logs` prints it.
+
+        With several tasks, each line begins with its task's id, and a warning names any log that cannot be read.
+
+        Args:
+            instance: Only this one: an index, or a name such as `"map.3"`.
+            stream: Which of the two streams to read.
+            failed: Read the attempts that have failed instead, including those that were retried.
+            tail: Only so many lines from the end of each log.
+
+        Raises:
+            MesosActorError: No task has started, or the only log cannot be read.
+        """
+        pieces: list[bytes] = []
+
+        async def read(client: Client) -> None:
+            target = await self._find_target(client, instance)
+            reader = LogReader(client, target, [stream], lambda _path, data: pieces.append(data), failed)
+            await reader.read_once(tail)
+
+        self._cluster.call(read)
+        return b"".join(pieces).decode(errors="replace")
+
+    def fetch(self, path: str, directory: str | Path, *, instance: int | str | None = None) -> dict[str, Path]:
+        """Copy a file or a folder from the newest attempt of each instance, as `mesos-actor files cp` does.
+
+        Args:
+            path: What to copy, relative to the sandbox.
+            directory: Each instance gets a folder of its name in here. Existing files are replaced.
+            instance: Only this one: an index, or a name such as `"map.3"`.
+
+        Returns:
+            The path of each copy, by the instance's name.
+
+        Raises:
+            MesosActorError: Some instances lack the file. Those of the others have been copied.
+        """
+
+        async def copy(client: Client) -> dict[str, Path]:
+            return await copy_from_job(client, await self._find_target(client, instance), path, str(directory))
+
+        return self._cluster.call(copy)
+
+    def _read_row(self) -> JobRow:
+        return self._cluster.ask(partial(find_job, word=self.id, exact=True))
+
+    def _read_latest_run(self) -> JobRow:
+        return self._cluster.ask(partial(latest_run, job=self._read_row()))
+
+    async def _find_target(self, client: Client, instance: int | str | None) -> JobTarget:
+        if str(instance).isdecimal():
+            return await resolve(client, f"{self.id}.{instance}")
+        return await resolve(client, "" if instance is None else str(instance), self.id)
+
+
+def _job_of(cluster: Connection, applied: Applied) -> Job:
+    assert "framework_id" in applied
+    return Job(cluster, applied["framework_id"], applied["name"])
+
+
+def _texts(values: Iterable[object], parameter: str) -> list[str]:
+    if isinstance(values, str | bytes):  # each character would be taken for a value
+        raise InvalidInput(f"{parameter}: give a list, such as [{values!r}]")
+    return [value.id if isinstance(value, Job) else str(value) for value in values]
+
+
+def _variable_names(names: Iterable[str]) -> list[str]:
+    texts = _texts(names, "pass_env")
+    if "" in texts:  # it would stand for all variables
+        raise InvalidInput("pass_env: a name is empty; leave it out")
+    return texts
+
+
+def _plain(keys: Mapping[str, object]) -> dict[str, Any]:
+    """Return the keys as a parsed file has them: with lists for tuples, texts for paths, and nothing for None."""
+    plain = {}
+    for key, value in keys.items():
+        if value is not None:
+            try:
+                plain[key] = json.loads(json.dumps(value, default=os.fspath))
+            except (TypeError, ValueError):
+                raise InvalidInput(f"{key}: use only texts, paths, numbers, lists and dictionaries") from None
+    return plain

@@ -1,0 +1,151 @@
+"""Reads the output of a task, or of all tasks of a job, straight from their hosts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from ....protocol.errors import MesosActorError, Unavailable
+from ....protocol.messages.history import REQUEUED
+from ....protocol.resources.text import printable_text
+from ....protocol.task_state import TERMINAL, TaskState
+from ....runtime.agent_client import SandboxClient, not_started_text
+from ....runtime.client import Client
+from ....runtime.progress import tell
+from ...jobs.shell.names import find_job
+from ...jobs.shell.tasks import JobTarget, chosen_tasks, latest_attempts, newest_tasks, tasks_of
+from ...jobs.summary import has_ended, instance_of, kind_of
+from .copying import read_pieces
+
+if TYPE_CHECKING:
+    from ....protocol.rows.tasks import TaskRow
+
+
+MAX_FOLLOWED = 100
+"""Tasks that are followed at once. Further ones wait for their turn."""
+MAX_LINE_BYTES = 64 << 10
+"""A longer line is broken, so that a task without newlines cannot fill the memory."""
+LOOK_AGAIN_S = 0.5
+FAILURES = ("FAILED", "ERROR")
+
+
+def _key_of(task: TaskRow) -> tuple[str, str]:
+    """A rerun uses the ids of the tasks before it again."""
+    return task["framework_id"], task["task_id"]
+
+
+class LogReader:
+    """Reads the files `paths` in the target's sandboxes, and passes each piece to `on_data` after its path. With
+    several tasks, each line begins with its task's id."""
+
+    def __init__(
+        self,
+        client: Client,
+        target: JobTarget,
+        paths: Sequence[str],
+        on_data: Callable[[str, bytes], None],
+        only_failed: bool,
+    ) -> None:
+        self._client = client
+        self._target = target
+        self._only_failed = only_failed
+        self._paths = paths
+        self._on_data = on_data
+        self._has_prefixes = False
+        #: The hosts that do not answer, so that each is waited for once.
+        self._silent: set[str] = set()
+        self.has_output = False
+        self.is_complete = True
+
+    def _wanted(self, tasks: Sequence[TaskRow]) -> list[TaskRow]:
+        started = [task for task in tasks if task["container_id"]]
+        if not self._only_failed:
+            return started
+        return [task for task in started if task["state"] in FAILURES and task["reason"] != REQUEUED]
+
+    async def read_once(self, tail: int | None) -> None:
+        """Read what there is, task after task. Raises NotFound if no task has started."""
+        tasks = await (tasks_of if self._only_failed else newest_tasks)(self._client, self._target)
+        if not tasks:
+            await chosen_tasks(self._client, self._target)
+        latest = latest_attempts(tasks)
+        if latest and all(task["state"] == TaskState.STAGING and not task["container_id"] for task in latest):
+            tell(not_started_text(latest[0]["task_id"]))
+
+        tasks = self._wanted(tasks if self._only_failed else latest)
+        self._has_prefixes = len(tasks) > 1 or (self._only_failed and not self._target.part)
+        for task in tasks:
+            for path in self._paths:
+                await self._read(task, path, tail, follow=False)
+
+    async def follow(self, tail: int | None) -> None:
+        """Read what there is, and then all that the target's tasks write, also those that start later."""
+        client = self._client
+        target = self._target
+        job = self._target.job
+        tasks = await tasks_of(client, target)
+        is_one_task = target.part != instance_of(target.part)
+        instances = max(len({instance_of(task["task_id"]) for task in tasks}), job.get("progress", {}).get("wanted", 2))
+        self._has_prefixes = not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
+        wanted = tasks if self._only_failed else latest_attempts(tasks)
+        seen = set(map(_key_of, tasks)) - set(map(_key_of, wanted))
+        turns = asyncio.Semaphore(MAX_FOLLOWED)
+        is_last = has_ended(job)
+
+        async def follow_task(task: TaskRow, tail: int | None) -> None:
+            async with turns:
+                await asyncio.gather(*(self._read(task, path, tail, follow=True) for path in self._paths))
+
+        following: set[asyncio.Task[None]] = set()
+        while True:
+            for task in self._wanted(tasks):
+                if _key_of(task) not in seen:
+                    seen.add(_key_of(task))
+                    following.add(asyncio.create_task(follow_task(task, tail)))
+            is_over = bool(target.part and tasks) and all(task["state"] in TERMINAL for task in tasks)
+            if is_over and tasks[-1]["framework_id"] != job["framework_id"]:  # the rerun may have yet to start it
+                is_over = tasks[-1]["state"] == TaskState.FINISHED
+            if is_last or (is_over and (is_one_task or kind_of(job) != "service")):
+                await asyncio.gather(*following)
+                return
+            await asyncio.sleep(LOOK_AGAIN_S)
+            done = {follower for follower in following if follower.done()}
+            following -= done
+            await asyncio.gather(*done)
+            is_last = has_ended(await find_job(client, job["framework_id"]))
+            tasks = await tasks_of(client, target, 0 if is_last else None)
+            tail = None
+
+    async def _read(self, task: TaskRow, path: str, tail: int | None, follow: bool) -> None:
+        """Read one file. If that fails, say why, and go on with the others."""
+        if task["agent_id"] in self._silent:
+            return
+        prefix = f"[{printable_text(task['task_id'])}] ".encode() if self._has_prefixes else b""
+        rest = b""
+        try:
+            sandbox = SandboxClient(self._client, task)
+            if follow:
+                await sandbox.await_start()
+            start = 0 if tail is None else await sandbox.start_of_last(path, tail)
+            async for piece in read_pieces(sandbox, path, start, follow):
+                if prefix:
+                    *lines, rest = (rest + piece).split(b"\n")
+                    if len(rest) > MAX_LINE_BYTES:
+                        lines.append(rest)
+                        rest = b""
+                    piece = b"".join(prefix + line + b"\n" for line in lines)
+                self._write(path, piece)
+        except MesosActorError as error:
+            if not prefix and not follow:
+                raise
+            if isinstance(error, Unavailable):
+                self._silent.add(task["agent_id"])
+            self.is_complete = False
+            tell(str(error))
+        if rest:
+            self._write(path, prefix + rest + b"\n")
+
+    def _write(self, path: str, data: bytes) -> None:
+        self._on_data(path, data)
+        self.has_output |= bool(data)

@@ -1,0 +1,52 @@
+"""Copies a file from the newest attempt of each instance of a job."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ....protocol.errors import MesosActorError
+from ....protocol.ids import id_error
+from ....runtime.agent_client import SandboxClient, check_path
+from ....runtime.client import Client
+from ....runtime.progress import tell
+from ...jobs.shell.results import find_result_tasks
+from ...jobs.shell.tasks import JobTarget
+from .copying import copy_out
+
+
+async def copy_from_job(
+    client: Client, target: JobTarget, path: str, destination: str, *, is_single_direct: bool = False
+) -> dict[str, Path]:
+    """Copy `path` of each instance into a folder of that instance's name in `destination`, and return the copies.
+
+    With `is_single_direct`, the file of an only instance goes to `destination` itself, as with `cp`. Raises
+    MesosActorError if files are missing, after the others are copied.
+    """
+    check_path(path, "path")
+    tasks, is_single, gap = await find_result_tasks(client, target)
+    copies = {}
+    for instance, task in tasks.items():
+        sandbox = SandboxClient(client, task)
+        if is_single and is_single_direct:
+            copies[instance] = await copy_out(sandbox, path, destination)
+            continue
+        try:
+            if problem := id_error(instance):  # the name comes from a peer, and becomes a path here
+                raise MesosActorError(problem)
+            folder = Path(destination, instance)
+            folder.mkdir(parents=True, exist_ok=True)
+            copies[instance] = await copy_out(sandbox, path, f"{folder}/")
+        except OSError as error:
+            raise MesosActorError(f"cannot write to {destination!r}: {error.strerror}") from None
+        except MesosActorError as error:
+            tell(str(error))
+
+    if missing := len(tasks) - len(copies):
+        if gap:
+            tell(gap)
+        raise MesosActorError(
+            f"{path!r} of {missing} of the {len(tasks)} tasks could not be copied; the others are in {destination!r}"
+        )
+    if gap:
+        raise MesosActorError(f"the copy in {destination!r} is not known to be whole: {gap}")
+    return copies

@@ -1,0 +1,121 @@
+"""Waits until jobs have ended with all their attempts, and fetches their output files meanwhile."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from ....protocol.durations import FAILOVER_TIMEOUT_S
+from ....protocol.messages.jobs import OUTPUT_LABEL
+from ....runtime.client import Client
+from ....runtime.connection import Connection
+from ....runtime.progress import tell
+from ...jobs.shell.lookup import attempts_of
+from ...jobs.shell.names import find_job
+from ...jobs.summary import away_s, away_text, is_over, state_of
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import JobRow
+
+FETCH_S = 10.0
+"""How often the output files of a batch that still runs are fetched."""
+LOOK_S = 1.0
+"""How often the progress is looked at. The leader tells at once when the first of the jobs ends."""
+REPORT_AWAY_S = 5.0
+"""Delay before a disconnected scheduler is reported: after a leader change it reconnects within 1 to 2 s."""
+
+
+class JobEnd(NamedTuple):
+    """The end of a job that was waited for."""
+
+    asked_id: str
+    job: JobRow
+    """The attempt whose outcome is that of the whole job."""
+    has_all_output: bool
+    """False if output files are not in their place. A notice has said which."""
+
+
+async def when_over(client: Client, framework_id: str, limit_s: float) -> JobRow:
+    """Return one attempt as soon as it is over, or as it is after `limit_s`. Raises NotFound, Unavailable."""
+    return await client.wait_for(framework_id, "over", limit_s) or await find_job(client, framework_id)
+
+
+def wait_for_jobs(
+    cluster: Connection,
+    framework_ids: Sequence[str],
+    *,
+    limit_s: float = math.inf,
+    output_dir: Path | None = None,
+    failover_timeout_s: float = FAILOVER_TIMEOUT_S,
+    on_progress: Callable[[JobRow, int], None] | None = None,
+) -> Iterator[JobEnd]:
+    """Yield each job when it has ended, and stop after `limit_s` without the others.
+
+    `on_progress` gets the first job that is still awaited, and the number of the others. Raises NotFound, and
+    Unavailable after `failover_timeout_s` without contact.
+    """
+    deadline_s = time.monotonic() + limit_s
+    watchers = [_JobWatcher(framework_id, output_dir) for framework_id in framework_ids]
+    hold_s = 0.0
+    while watchers:
+        for watcher in list(watchers):
+            left_s = max(0.0, deadline_s - time.monotonic())
+            cluster = cluster._replace(failover_timeout_s=min(failover_timeout_s, left_s))
+            found = watcher.look(cluster, hold_s)
+            hold_s = 0.0  # the others are only looked at
+
+            if isinstance(found, JobEnd):
+                watchers.remove(watcher)
+                yield found
+            elif on_progress is not None and watcher is watchers[0]:
+                on_progress(found, len(watchers) - 1)
+
+        hold_s = min(LOOK_S, deadline_s - time.monotonic())
+        if hold_s <= 0:
+            return
+
+
+class _JobWatcher:
+    """Follows one job from attempt to attempt."""
+
+    def __init__(self, framework_id: str, output_dir: Path | None) -> None:
+        self._asked_id = framework_id
+        self._watched_id = framework_id
+        self._output_dir = output_dir
+        self._fetched_s = time.monotonic()
+        self._has_reported_absence = False
+
+    def look(self, cluster: Connection, hold_s: float) -> JobEnd | JobRow:
+        """Return the job's end, or after `hold_s` an attempt that is not over."""
+        attempts = cluster.ask(partial(self._read_attempts, hold_s=hold_s))
+        live = next((attempt for attempt in attempts if not is_over(attempt)), None)
+        if live is None:
+            # A rerun that was skipped has mended nothing.
+            deciding = [attempt for attempt in attempts if state_of(attempt) != "skipped"] or attempts
+            return JobEnd(self._asked_id, deciding[-1], self._fetch(cluster, attempts))
+
+        self._watched_id = live["framework_id"]
+        if time.monotonic() - self._fetched_s > FETCH_S:
+            self._fetch(cluster, [live])
+            self._fetched_s = time.monotonic()
+
+        is_away = away_s(live) >= REPORT_AWAY_S
+        if is_away and not self._has_reported_absence:
+            tell(away_text(live))
+        self._has_reported_absence = is_away
+        return live
+
+    async def _read_attempts(self, client: Client, hold_s: float) -> list[JobRow]:
+        watched = await when_over(client, self._watched_id, hold_s)
+        return await attempts_of(client, watched) if is_over(watched) else [watched]
+
+    def _fetch(self, cluster: Connection, attempts: list[JobRow]) -> bool:
+        if OUTPUT_LABEL not in attempts[-1]["labels"]:
+            return True
+        from .output_files import fetch
+
+        return cluster.call(partial(fetch, attempts=attempts, output_dir=self._output_dir))

@@ -28,6 +28,9 @@ LOST = frozenset(
     {TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR, TaskState.UNKNOWN, TaskState.UNREACHABLE}
 )
 """States that are not the task's fault."""
+REFUSED = "error: "
+"""Begins the description of a task that has ended as ERROR."""
+MAX_REFUSAL_CHARS = 200
 MAX_LOSSES = 50
 """Limit on consecutive losses of one instance; more fail the batch. Retrying does not fix such a problem, and a batch
 that never ends would hide it."""
@@ -74,7 +77,7 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     end: AttemptEnd | None = None
     """Set while a rank that has ended waits for the rest of its gang."""
     why: str = ""
-    """Describes that end, if the rank was the first to end so."""
+    """Describes that end, if the rank was the first to end so. Of a failed instance: why its launch was refused."""
     is_chained: bool = False
     """Whether this attempt was queued behind its dependency, which is not known to have finished."""
     cut_offs: int = 0
@@ -142,6 +145,14 @@ def after_end(record: InstanceRecord, end: AttemptEnd, spec: TaskSpec) -> Instan
 
     state = "launched" if runs_again else "failed"
     return replace(record, state=state, awaits_retry=runs_again, end=None, why="", is_chained=False)
+
+
+def with_refusal(record: InstanceRecord, task_id: str, why: str) -> InstanceRecord:
+    """Add `why` to a failed instance's record if its launch was refused, which neither a host nor the history hears of.
+    The text lacks the task's id, so that neighbours still share one record."""
+    if not why.startswith(REFUSED):
+        return record
+    return replace(record, why=why.replace(task_id, "...")[:MAX_REFUSAL_CHARS])
 
 
 def has_lost_too_many_agents(record: InstanceRecord, spec: TaskSpec) -> bool:

@@ -36,7 +36,17 @@ from ..scoring import Placement, Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
 from ..summary import instance_of
-from .attempts import AttemptEnd, InstanceRecord, after_end, counts_as_loss, end_of, end_of_gang, failure_text
+from .attempts import (
+    REFUSED,
+    AttemptEnd,
+    InstanceRecord,
+    after_end,
+    counts_as_loss,
+    end_of,
+    end_of_gang,
+    failure_text,
+    with_refusal,
+)
 from .group import TRIAL_INSTANCES, Group
 from .order import FAILURE, OVER, STOPPED, BatchOrder
 from .output_names import output_files, result_pattern
@@ -403,7 +413,8 @@ class BatchState(BatchOrder):
         self.pending.update(group)
 
         why = f"{self.named(instance)} error: {too_long('its task', size_bytes)}"
-        self._end_instance(instance, InstanceRecord("failed", record.attempt, record.failures + 1), why)
+        failed = InstanceRecord("failed", record.attempt, record.failures + 1, why=f"{REFUSED}the task is too large")
+        self._end_instance(instance, failed, why)
         self.settle()
 
     def _make_task(self, group: Group, index: int, record: InstanceRecord, bundle: Resources, *, queued: bool) -> Task:
@@ -548,6 +559,7 @@ class BatchState(BatchOrder):
             record = InstanceRecord("skipped", record.attempt, record.failures)
 
         if record.state == "failed":
+            record = with_refusal(record, group.task_id(index, record.attempt), why)
             self._end_instance(instance, record, failure_text(self.named(instance), record, why))
         elif record.state in OVER:
             self._end_instance(instance, record)

@@ -1,8 +1,8 @@
 """Builds the report of a job from three sources, any of which may lack something.
 
-- A batch's records say how each instance stands, and which task was its last.
+- A batch's records say how each instance stands, and which task was its last, or why its launch was refused.
 - The history has how the tasks ended and what they used. It hears of an end a second late, and may be full or off.
-- The leader has the newest tasks, also those that never reached a host.
+- The leader has the newest tasks, at once.
 
 A cause is taken only from the very task that the records name. Without records, the report speaks of tasks and not of
 instances, because a failed task may have been retried.
@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple, get_args
 
 from ....protocol.messages.history import REQUEUED
 from ....protocol.task_state import TERMINAL, TaskState
+from ..batch.attempts import REFUSED, InstanceRecord
 from ..summary import AGAIN_LABEL, COMMIT_LABEL, has_ended, kind_of, outcome_text, state_of
 from .failures import NOT_READ, AlikeTasks, Cause, FailedTask, Sample, TaskKey, cause_of, choose_samples, group_failures
 from .instances import BatchLog, InstanceRange, InstanceState, newest_instances
@@ -86,23 +87,23 @@ class ReportBuilder:
             causes |= dict.fromkeys(_keys_of(ending), cause_of(ending))
 
         for part in self._in_state("failed"):
-            is_lost = part.record is not None and part.record.losses > 0
-            unknown = Cause("lost too often, as with a host" if is_lost else "the cause is not known")
+            recorded = _recorded_cause(part.record)
             for index in part.indexes:
                 key = TaskKey(part.job["framework_id"], part.task_id(index))
-                yield FailedTask(key, part.name(index), causes.get(key, unknown), _item_of(part, index))
+                yield FailedTask(key, part.name(index), causes.get(key, recorded), _item_of(part, index))
 
     def count_missing_tasks(self) -> int:
         """Return how many ended tasks the history lacks, at least."""
         sums = self._sources.sums
         finished = sum(len(part.indexes) for part in self._in_state("finished") if not part.group.gang)
         concluded = sum(len(part.indexes) for part in self._in_state("finished", "failed"))
+        concluded -= sum(not task.cause.has_task for task in self._failed)
         on_hosts = sum(bool(task["container_id"]) for task in self._ended_recently())
 
         named = {key for ending in sums.endings for key in _keys_of(ending)}
         unnamed = 0
         if len(named) >= sums.totals.failed:  # otherwise the history has more than its answer could name
-            unnamed = sum(task.key not in named for task in self._failed)
+            unnamed = sum(task.key not in named for task in self._failed if task.cause.has_task)
         return max(max(0, finished - sums.totals.finished) + unnamed, max(concluded, on_hosts) - sums.totals.ended)
 
     def wanted_samples(self) -> list[FailedTask]:
@@ -139,9 +140,11 @@ class ReportBuilder:
 
     def _decisive_attempt(self) -> JobRow:
         """A rerun of some of the failures may finish, while the job as a whole has still failed."""
+        if live := [job for job in self._sources.attempts if not has_ended(job)]:
+            return max(live, key=lambda job: (state_of(job) == "running", job["number"]))
         if state_of(self._job) != "finished":
             return self._job
-        unfinished = (part.job for part in self._in_state("open", "failed", *_UNFINISHED))
+        unfinished = (part.job for part in self._in_state("failed", *_UNFINISHED))
         return max(unfinished, key=lambda job: job["number"], default=self._job)
 
     def _count_instances(self) -> dict[str, int]:
@@ -150,7 +153,8 @@ class ReportBuilder:
             counts[part.state] += len(part.indexes)
 
         still_open = counts.pop("open")
-        counts["running"] = min(still_open, self._job["progress"]["running"] if "progress" in self._job else 0)
+        running = sum(job["progress"]["running"] for job in self._sources.attempts if "progress" in job)
+        counts["running"] = min(still_open, running)
         counts["waiting"] = still_open - counts["running"]
         return {state: count for state, count in counts.items() if count}
 
@@ -208,6 +212,17 @@ class ReportBuilder:
             yield f"The errors of only some failed tasks were read; for all, see: {logs}"
         if self._may_rerun and failures and (note := self._origin.rerun_note()):
             yield note
+
+
+def _recorded_cause(record: InstanceRecord | None) -> Cause:
+    """Return what a batch itself knows about an instance whose last task has no row."""
+    if record is not None and record.why.startswith(REFUSED):
+        return Cause(f"the launch was refused: {record.why.removeprefix(REFUSED)}", has_task=False)
+    if record is not None and record.losses:
+        return Cause("its tasks or their hosts were lost too often")
+    if record is not None and record.why:
+        return Cause(record.why)  # the state and the exit code of a job of Slurm
+    return Cause("the cause is not known")
 
 
 def _ending_of(task: TaskRow) -> Ending:

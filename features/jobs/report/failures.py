@@ -53,6 +53,8 @@ class Cause(NamedTuple):
     needs_line: bool = False
     """Whether the task's own output tells more."""
     limits: NewLimits = NewLimits()
+    has_task: bool = True
+    """False for a launch that no host has seen."""
 
 
 class FailedTask(NamedTuple):

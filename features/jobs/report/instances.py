@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from ..batch.attempts import InstanceRecord
 from ..batch.records import Records
-from ..specs.dependencies import FAILED
+from ..batch.state import BatchState
+from ..specs.dependencies import FAILED, SKIPPED, verdict
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..summary import has_ended, state_of, task_id_of
 
@@ -77,19 +78,31 @@ def newest_instances(logs: Sequence[BatchLog]) -> list[InstanceRange]:
 def _chosen_instances(log: BatchLog) -> Iterator[InstanceRange]:
     """A batch records the instances that it is not to run as done, so those are left out."""
     records = Records(log.spec.row(), log.kept)
-    awaits_failure = any(other.condition == FAILED for others in log.spec.dependencies().values() for other in others)
+    needless = _needless_groups(log)
     for group in log.spec.task:
         chosen = None if group.indexes is None else set(group.chosen())
         for indexes, record in records.ranges(group.name):
             own = indexes if chosen is None else [index for index in indexes if index in chosen]
-            state = _state_of_instance(log.job, record, is_optional=awaits_failure and bool(group.after))
+            state = "not needed" if group.name in needless else _state_of_instance(log.job, record)
             yield InstanceRange(log.job, group, own, state, record)
 
 
-def _state_of_instance(job: JobRow, record: InstanceRecord | None, *, is_optional: bool) -> InstanceState:
+def _needless_groups(log: BatchLog) -> set[str]:
+    """Return the groups that have waited for a failure that did not occur, and those that depend on them."""
+    if not any(other.condition == FAILED for others in log.spec.dependencies().values() for other in others):
+        return set()  # the whole state of a large batch takes long to build
+
+    groups = BatchState(log.spec, log.kept).groups
+    results = {name: group.result for name, group in groups.items()}
+    if state_of(log.job) == "finished":  # it may have no records, and every group that could run has finished
+        for name, group in groups.items():
+            results[name] = verdict(group.dependencies, results)
+    return {name for name, result in results.items() if result == SKIPPED}
+
+
+def _state_of_instance(job: JobRow, record: InstanceRecord | None) -> InstanceState:
     if state_of(job) == "finished":  # of such a batch, 0.4.0 has kept no records
-        has_run = record is not None and record.state != "skipped"
-        return "not needed" if is_optional and not has_run else "finished"
+        return "finished"
     if record is not None and record.state in _STATE_OF_RECORD:
         return _STATE_OF_RECORD[record.state]
     if not has_ended(job):

@@ -65,6 +65,16 @@ def test_why_names_each_cause_with_its_items(bare: Cluster, tmp_path: Path, sett
         assert ("4 tasks used" in printed, "keeps no history" in printed) == (has_history, not has_history)
 
 
+def test_a_launch_that_no_host_has_seen_has_its_cause(shared: Cluster) -> None:
+    job = shared.batch("refused", shell="true", instances=2, secrets=["never-set"])
+    shared.cli("wait", job)
+
+    report = report_of(shared, job)
+
+    (group,) = report["failures"]
+    assert (group["count"], "never-set" in group["cause"], report["notes"]) == (2, True, [])
+
+
 def test_errors_are_found_in_the_file_to_which_they_were_sent(shared: Cluster, tmp_path: Path) -> None:
     job = submit_sweep(shared, tmp_path, "lr=2", "lr=0", options=("--stderr", f"{tmp_path}/%a.err"))
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.records import Records
@@ -81,6 +82,17 @@ def test_a_rerun_names_groups_and_doubles_the_limit_that_was_reached() -> None:
 
     options = [group.rerun.partition("--indexes ")[2] for group in report.failures]
     assert options == ["a.1-2,b.0 --mem 1GiB", "b.1 --time-limit 1m30s"]
+
+
+@pytest.mark.parametrize(("outcome", "other"), [("failed", "x"), ("finished", "+")])
+def test_a_group_that_awaited_a_failure_in_vain_is_not_unfinished(outcome: str, other: str) -> None:
+    batch = log(1, outcome, {"work": "+", "other": other, "alarm": "."})
+    *groups, alarm = batch.spec.task
+    spec = replace(batch.spec, task=(*groups, replace(alarm, after=("work:failed",))))
+
+    report = builder([batch._replace(spec=spec)]).build({})
+
+    assert report.instances["not needed"] == 1 and "alarm.0" not in str(report)
 
 
 def test_a_gang_is_rerun_whole_and_a_live_job_not_at_all() -> None:

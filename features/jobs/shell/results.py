@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from ....protocol.errors import InvalidInput
 from ....runtime.client import Client
 from ..report.instances import InstanceRange, newest_instances
-from ..summary import AGAIN_LABEL, instance_of
+from ..summary import AGAIN_LABEL, instance_of, kind_of, state_of
 from .lookup import attempts_of, latest_run
 from .report import LAG_PAUSES_S, read_batch_logs
 from .tasks import JobTarget, chosen_tasks
@@ -46,6 +46,8 @@ async def find_result_tasks(client: Client, target: JobTarget) -> ResultTasks:
         tasks = await _by_instance(client, target)
         wanted = max(len(tasks), job["progress"]["wanted"] if "progress" in job else 0)
         gap = f"only {len(tasks):,} of {wanted:,} have a task" if wanted > len(tasks) else ""
+        if kind_of(job) == "batch" and "progress" not in job and state_of(job) != "finished":  # a job of `run`
+            gap = f"the job has not finished, so some instances may not have run; for one, name it: {min(tasks)}"
         return ResultTasks(tasks, wanted == 1, gap)
 
     parts = [part for part in newest_instances(logs) if part.state != "not needed"]

@@ -48,7 +48,8 @@ def test_services_rise_from_zero_stay_without_a_number_and_fall(bare: Cluster) -
     until(lambda: "'-1' is not a number" in bare.ok("show", "by-http"), "show gives the cause")
     shown = bare.ok("show", "by-http")
     assert "25, read" in shown and "from 0 to 3," in shown
-    assert "[scale]" in shown and "instances =" not in shown
+    definition = bare.ok("show", "--definition", "by-http")
+    assert "[scale]" in definition and "instances =" not in definition
     assert "2 wanted" in bare.ok("service", "retire", "by-http.1")
 
     bare.ok("exec", "queue", "--", "sh", "-c", "echo '[0]' >length")

@@ -122,6 +122,15 @@ def test_a_copy_keeps_its_shape_and_fails_if_only_one_instance_has_run(shared: C
     assert "there is no task of t.1, t.2" in ended.err
 
 
+def test_a_copy_from_a_failed_run_does_not_pass_for_whole(shared: Cluster, tmp_path: Path) -> None:
+    options = ("--name", "cut", *SMALL, "--instances", "3", "--max-running", "1", "--max-failures", "0")
+    shared.cli("run", *options, "--", "false")
+
+    ended = shared.cli("files", "cp", "cut", "stdout", str(tmp_path))
+
+    assert (ended.status, "may not have run" in ended.err) == (1, True)
+
+
 def test_the_crashes_of_a_service_and_the_last_run_of_a_cron_job_are_explained(shared: Cluster) -> None:
     task = 'shell = "echo no database >&2; exit 4"\ncpus = 0.1\nmem = 16\n'
     shared.ok("apply", shared.write_file("s.toml", f'name = "crasher"\nbackoff = "1h"\nbackoff_max = "1h"\n{task}'))

@@ -26,6 +26,7 @@ Event = Literal[
     "term_ended",
     "framework_loaded",
     "framework_changed",
+    "link_lost",
     "agent_started",
     "recovered",
     "registered",
@@ -41,6 +42,7 @@ Event = Literal[
     term_ended      none
     framework_loaded   each live `FrameworkEntry`, oldest first, after `term_began`
     framework_changed  the `FrameworkEntry`, after the handler in which it has subscribed, ended, or been woken
+    link_lost       the `Node` of a process that is no longer connected to the leader
     agent_started   none; before the agent reads its records
     recovered       the agent's records by key, after its workload is restored and before any task can end
     registered      the master's `Registered`

@@ -227,6 +227,7 @@ class LeaderTerm:
         self.registry.pending.forget_node(node)
         self.portions.link_lost(node)
         self.held.link_lost(ctx, node)
+        self.extensions.emit("link_lost", ctx, node)
         self.registration_parts.link_lost(node)
         self.failures.disconnect_node(ctx, node)
         self.frameworks.disconnect_node(ctx, node)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from .history.ended_jobs import EndedJobs
 from .history.recorder import Recorder
 from .jobs.hosting.dormancy import DormantJobs
 from .jobs.hosting.parents import Parents
@@ -29,6 +30,7 @@ def _master_extensions() -> tuple[type, ...]:
         ResultsAccess,
         Workdirs,
         Recorder,
+        EndedJobs,
     ]
     if has_feature("slurm"):
         from .slurm.query import JobQuery

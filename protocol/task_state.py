@@ -216,6 +216,10 @@ CANCELLED = "cancelled"
 """The outcome of a job that somebody ended, or its beginning: `cancelled: interrupted`."""
 
 
+ENDED_JOB_STATES: tuple[JobState, ...] = ("finished", "failed", "cancelled", "skipped")
+"""The history's indexes hold positions in this list."""
+
+
 def state_of_outcome(outcome: str) -> JobState:
     """Return the state of a job that has ended. A teardown through Mesos' API gives no outcome."""
     if outcome == "finished":

@@ -1,7 +1,8 @@
 """Tracks the registry space used by each principal's frameworks, so that one client cannot fill the registry.
 
 Accounts are derived from the records, so they are equal on every replica. Records of removed frameworks stay for a
-while. When space is needed they are evicted first, oldest removal first, from the principal that has the most.
+while. When space is needed they are evicted first, oldest removal first, from the principal that has the most. A record
+that the history has yet to take is *unarchived*, and is never evicted.
 """
 
 from __future__ import annotations
@@ -41,10 +42,11 @@ class RegistryUsage(Struct, eq=False):
     removed: list[tuple[int, FrameworkId]] = []
     """(removal time, framework), oldest first."""
     removed_bytes: int = 0
+    unarchived_bytes: int = 0
 
     @property
     def size_bytes(self) -> int:
-        return self.live_bytes + self.removed_bytes
+        return self.live_bytes + self.removed_bytes + self.unarchived_bytes
 
 
 class Accounts:
@@ -55,11 +57,13 @@ class Accounts:
         self.batches = 0
         self.live_bytes = 0
         self.removed_bytes = 0
+        self.unarchived = 0
+        self.unarchived_bytes = 0
 
     @property
     def size_bytes(self) -> int:
         """The total size of all framework records."""
-        return self.live_bytes + self.removed_bytes
+        return self.live_bytes + self.removed_bytes + self.unarchived_bytes
 
     def add(self, record: FrameworkRecord) -> int:
         """Charge a record to its principal, and return its size."""
@@ -67,7 +71,11 @@ class Accounts:
         account = self.of.get(record.info.principal)
         if account is None:
             account = self.of[record.info.principal] = RegistryUsage()
-        if record.removed:
+        if record.awaits_history:
+            account.unarchived_bytes += size
+            self.unarchived += 1
+            self.unarchived_bytes += size
+        elif record.removed:
             insort(account.removed, (record.since_us, record.framework_id))
             account.removed_bytes += size
             self.removed_bytes += size
@@ -83,7 +91,11 @@ class Accounts:
         """Remove a record from its principal's account, and return its size."""
         size = size_of(record)
         account = self.of[record.info.principal]
-        if record.removed:
+        if record.awaits_history:
+            account.unarchived_bytes -= size
+            self.unarchived -= 1
+            self.unarchived_bytes -= size
+        elif record.removed:
             del account.removed[bisect_left(account.removed, (record.since_us, record.framework_id))]
             account.removed_bytes -= size
             self.removed_bytes -= size
@@ -93,7 +105,7 @@ class Accounts:
             self.batches -= is_batch(record.job)
             account.live_bytes -= size
             self.live_bytes -= size
-        if not account.live and not account.removed:
+        if not account.size_bytes:
             del self.of[record.info.principal]
         return size
 

@@ -44,7 +44,7 @@ from ..protocol.passed_variables import is_passed
 from ..protocol.validation.access import make_teams
 from .accounts import Accounts, RegistryUsage, size_of
 
-VERSION = 8
+VERSION = 9
 """The version of the rules for applying commands; all masters apply a command with the same version.
 
 The rules below BASE_VERSION serve only to replay a log of 0.4.0, which began at version 1 again after each restore.

@@ -20,7 +20,7 @@ from ..protocol.messages.access import MAX_SECRET_BYTES
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ..protocol.messages.events import EVENT_KINDS, newest_events
 from ..protocol.messages.hosts import Maintenance
-from ..protocol.messages.jobs import OUTPUT_LABEL, Job, is_batch
+from ..protocol.messages.jobs import Job, is_batch
 from ..protocol.messages.registry import (
     AccessRecord,
     AddHttpSecrets,
@@ -33,6 +33,7 @@ from ..protocol.messages.registry import (
     AppendAudit,
     AppendEvents,
     AppendToJob,
+    ArchiveFrameworks,
     AuditRecord,
     BanKey,
     ChangeMembers,
@@ -348,6 +349,13 @@ def _bound_error(state: RegistryState, new: FrameworkRecord, command: AdmitFrame
             f"{holder} has {others} jobs besides batches; the bound is {bound} (max_frameworks_per_principal): "
             "cancel some"
         )
+
+    unarchived_bytes = sum(account.unarchived_bytes for account in accounts)
+    if 0 < command.max_bytes < unarchived_bytes or state.accounts.unarchived_bytes > state.max_bytes // 4:
+        return (
+            "The registry is full of ended jobs that the masters' history has not taken yet; if that lasts, an "
+            "operator finds the cause with: mesos-actor status"
+        )
     return state.account_error(new, command.max_bytes)
 
 
@@ -379,17 +387,35 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
     if record.removed:
         return Applied((record,))
     outcome = command.outcome.encode("utf-8", "replace")[:MAX_OUTCOME_BYTES].decode("utf-8", "ignore")
-    may_lose_results = state.version >= 7 and OUTPUT_LABEL in record.info.labels
-    job = job_after_removal(record.job, outcome, may_lose_results)
-    changed = replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome, job=job)
+    changed = replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome)
+    if state.version >= 9 and command.awaits_history:
+        changed = replace(changed, awaits_history=True)
+    changed = replace(changed, job=job_after_removal(changed, state.version))
     state.put(changed)
-    surplus = len(state.frameworks) - state.live_frameworks - MAX_REMOVED_FRAMEWORKS
+    return Applied((changed,), _evict_surplus(state))
+
+
+def _archive_frameworks(state: RegistryState, _cluster: ClusterRecord, command: ArchiveFrameworks) -> Applied:
+    archived = []
+    for record in filter(None, map(state.frameworks.get, command.framework_ids)):
+        if record.awaits_history:
+            changed = replace(record, awaits_history=False)
+            changed = replace(changed, job=job_after_removal(changed, state.version))
+            state.put(changed)
+            archived.append(changed)
+
+    evicted = _evict_surplus(state)
+    return Applied(tuple(record for record in archived if record.framework_id in state.frameworks), evicted)
+
+
+def _evict_surplus(state: RegistryState) -> tuple[str, ...]:
+    """Evict the removed frameworks beyond MAX_REMOVED_FRAMEWORKS, and return their keys."""
+    surplus = len(state.frameworks) - state.live_frameworks - state.accounts.unarchived - MAX_REMOVED_FRAMEWORKS
     if surplus <= 0:
-        return Applied((changed,))
+        return ()
     if state.version == 1:
-        dropped = _oldest((r for r in state.frameworks.values() if r.removed), surplus)
-        return Applied((changed,), tuple(state.drop(r) for r in dropped))
-    return Applied((changed,), tuple(state.evict_removed(by_bytes=False) for _ in range(surplus)))
+        return tuple(map(state.drop, _oldest((r for r in state.frameworks.values() if r.removed), surplus)))
+    return tuple(state.evict_removed(by_bytes=False) for _ in range(surplus))
 
 
 # -- hosts and events -----------------------------------------------------------------------------------------------
@@ -728,7 +754,7 @@ def _collect(state: RegistryState, _cluster: ClusterRecord, command: CollectReco
     before = command.before_us
     # An agent with volumes stays: once forgotten it cannot return, and a service would start on an empty volume.
     agents = [r for r in state.agents.values() if r.state == "unreachable" and r.since_us < before and r.volumes == ()]
-    frameworks = [r for r in state.frameworks.values() if r.removed and r.since_us < before]
+    frameworks = [r for r in state.frameworks.values() if r.removed and not r.awaits_history and r.since_us < before]
     invitations = [invitation for _, invitation in sorted(state.invitations.items()) if invitation.expires_us < before]
     return Applied((), (*map(state.drop, agents), *map(state.drop, frameworks), *map(state.drop, invitations)))
 
@@ -744,6 +770,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     AdmitFramework: _admit_framework,
     UpdateFramework: _update_framework,
     RemoveFramework: _remove_framework,
+    ArchiveFrameworks: _archive_frameworks,
     CreateJob: _create_job,
     AppendToJob: _append_to_job,
     TransferJob: _transfer_job,

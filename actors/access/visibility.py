@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property, partial
+from heapq import merge
 from operator import attrgetter
 from typing import Any
 
@@ -38,7 +39,12 @@ class Viewer:
     @cached_property
     def top_roles(self) -> tuple[str, ...] | None:
         """Every visible role is one of these, or below one. None if all roles are visible."""
-        return None if self.sees_all else (*dict.fromkeys(role.partition("/")[0] for role in self._roles), DEFAULT_ROLE)
+        return None if self.team_roles is None else (*self.team_roles, DEFAULT_ROLE)
+
+    @cached_property
+    def team_roles(self) -> tuple[str, ...] | None:
+        """Like `top_roles`, for the roles in which other owners' frameworks are visible."""
+        return None if self.sees_all else tuple(dict.fromkeys(role.partition("/")[0] for role in self._roles))
 
     @cached_property
     def _ids(self) -> dict[FrameworkId, None]:
@@ -50,25 +56,33 @@ class Viewer:
             return self._cluster.frameworks.values()
         return sorted(filter(None, map(self._cluster.frameworks.get, self._ids)), key=attrgetter("number"))
 
-    def removed(self) -> Collection[FrameworkRecord]:
-        """The records of the visible removed frameworks."""
-        if self.sees_all:
-            return self._cluster.removed.values()
-        return list(filter(None, map(self._cluster.removed.get, self._ids)))
+    def ended(self, name: str = "", *, is_own: bool = False) -> Iterator[FrameworkRecord]:
+        """The visible removed frameworks that the registry has, the last to end first."""
+        roles = () if is_own else self.team_roles
+        ids = self._cluster.framework_index.find_ended(self.principal, roles, name)
+        return (self._cluster.removed[framework_id] for framework_id in ids if self.sees(framework_id))
 
     def numbered_after(
-        self, number: int, among: Iterable[FrameworkId | None] | None = None
+        self,
+        number: int,
+        among: Iterable[FrameworkId | None] | None = None,
+        ended: Iterable[FrameworkRecord] = (),
     ) -> Iterator[FrameworkEntry | FrameworkRecord]:
-        """The visible frameworks, live or removed, with a higher number, in order. `among` may hold any ids."""
+        """The visible frameworks with a higher number, in order: those `among` any ids, or else all live ones; and the
+        `ended` ones."""
         cluster = self._cluster
-        ids: Iterable[FrameworkId]
+        chosen = {record.framework_id for record in ended}
+        in_order: Iterable[FrameworkId] = ()
         if among is None and self.sees_all:
-            ids = cluster.framework_index.after(number)
+            in_order = cluster.framework_index.after(number)
         else:
-            chosen = self._ids if among is None else set(filter(None, among))
-            known = (name for name in chosen if name in cluster.frameworks or name in cluster.removed)
-            ids = sorted((name for name in known if self.sees(name) and id_number(name) > number), key=id_number)
-        return (cluster.frameworks.get(name) or cluster.removed[name] for name in ids)
+            chosen.update(self._ids if among is None else filter(None, among))
+
+        known = (name for name in chosen if name in cluster.frameworks or name in cluster.removed)
+        others = sorted((name for name in known if self.sees(name) and id_number(name) > number), key=id_number)
+        return (
+            cluster.frameworks.get(name) or cluster.removed[name] for name in merge(in_order, others, key=id_number)
+        )
 
     def live_frameworks(self, framework_id: str | None) -> Collection[FrameworkEntry]:
         """Like `frameworks`, but with an id at most that one."""
@@ -85,8 +99,7 @@ class Viewer:
         """`events` without those of hidden frameworks, which is much faster than `visible` for their rows."""
         if self.sees_all:
             return events
-        ids = self._ids
-        return [event for event in events if not event.framework_id or event.framework_id in ids]
+        return [event for event in events if not event.framework_id or self.sees(event.framework_id)]
 
     def sees(self, framework_id: str) -> bool:
         """Whether the framework is visible. One whose record is gone is visible only to those who see everything."""

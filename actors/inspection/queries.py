@@ -14,6 +14,7 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
@@ -52,6 +53,8 @@ if TYPE_CHECKING:
 
 MAX_SCAN = 10_000
 """Limit on candidates scanned for one page."""
+MAX_ENDED = 50
+"""Ended jobs in a list of the query `frameworks`. The query `jobs/ended` has all."""
 MAX_PAGE_BYTES = 1 << 20
 MAX_ROW_BYTES = 1 << 20
 """A longer row is shown without its labels: old ones may have any length."""
@@ -140,10 +143,15 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
         last = position
         scanned += work
         row = view.viewer.visible(build()) if build is not None else None
-        if row is not None and all(_text(row.get(key)) == value for key, value in fields.items()):
+        if row is not None and has_fields(row, fields):
             rows.append(_encoded(row_by_wall_clock(row, query.what, view.wall_clock) if is_converted else row))
             size += len(rows[-1])
     return QueryResult(query.operation_id, tuple(rows))
+
+
+def has_fields(row: Mapping[str, Any], fields: Mapping[str, str]) -> bool:
+    """Whether the row has the values of a query's `match`."""
+    return all(_text(row.get(key)) == value for key, value in fields.items())
 
 
 def _encoded(row: Mapping[str, Any]) -> str:
@@ -316,7 +324,9 @@ def _condition_row(condition: Condition) -> HostCondition:
 
 
 def _frameworks(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
+    """The framework with an id or a number; else the live ones, and the last MAX_ENDED that have ended."""
     index = view.cluster.framework_index
+    ended: list[FrameworkRecord] = []
     among: Iterable[FrameworkId | None] | None = None
     if "framework_id" in match:
         among = [FrameworkId(match["framework_id"])]
@@ -324,8 +334,12 @@ def _frameworks(view: View, match: Mapping[str, str], after: int) -> Iterator[Ca
         among = [index.at_or_before(int(match["number"]))]
     elif "name" in match:
         among = index.named(dns_name(match["name"]))
+        ended += islice(view.viewer.ended(match["name"]), MAX_ENDED)
+        ended += islice(view.viewer.ended(match["name"], is_own=True), 1)  # which a name means before colleagues' jobs
+    else:
+        ended += islice(view.viewer.ended(), MAX_ENDED)
 
-    for framework in view.viewer.numbered_after(after, among):
+    for framework in view.viewer.numbered_after(after, among, ended):
         number = id_number(framework.framework_id)
         work = 1 + len(framework.tasks) // TASKS_PER_CANDIDATE if isinstance(framework, FrameworkEntry) else 1
         yield str(number), partial(framework_row, view, framework), work
@@ -372,6 +386,7 @@ def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
         row["left_ms"] = max(0, framework.deadline_us - view.now_us) // 1_000
     if framework.origin:
         row["origin"] = framework.origin
+    row["admitted_us"] = framework.admitted_us
     row["suppressed_roles"] = list(framework.suppressed)
     row["tasks"] = len(framework.tasks)
 

@@ -531,7 +531,7 @@ class ClusterState:
         self.changed_frameworks[entry] = None
         _discard(self.frameworks_of, entry.info.principal, entry)
         self.removed[entry.framework_id] = record
-        self.framework_index.put(entry.framework_id, record.info)
+        self.framework_index.put_ended(record)
         entry.unregistered_us = record.since_us
         entry.job = None
         if len(self.completed) == self.completed.maxlen and self.completed:

@@ -37,7 +37,7 @@ def contradictions(cluster: ClusterState, offers: OfferTable) -> list[str]:
     for framework_id in cluster.frameworks.keys() & cluster.removed.keys():
         found.append(f"framework {framework_id} is both present and removed")
     infos = {name: entry.info for table in (cluster.frameworks, cluster.removed) for name, entry in table.items()}
-    if not cluster.framework_index.is_index_of(infos):
+    if not cluster.framework_index.is_index_of(infos, cluster.removed):
         found.append("the index of frameworks by owner and role is out of date")
     if not cluster.host_kinds.is_index_of({name: agent.info for name, agent in cluster.agents.items()}):
         found.append("the index of hosts by kind is out of date")

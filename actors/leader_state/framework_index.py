@@ -4,55 +4,96 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from heapq import merge
+from itertools import groupby
 
 from ...protocol.ids import FrameworkId, dns_name, id_number, qualified_name
+from ...protocol.messages.registry import FrameworkRecord
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.passed_variables import SECRET_LABEL
 
 Key = tuple[str, str]
+End = tuple[int, FrameworkId]
+"""When a framework was removed, and its id."""
+_ALL: Key = ("all", "")
 
 
 class FrameworkIndex:
-    """The ids of the live and the removed frameworks. It does not depend on the access table."""
+    """The ids of the live and the removed frameworks. It does not depend on the access table.
+
+    Removed frameworks have lists of their own, so a question about live ones costs the same on an old cluster.
+    """
 
     def __init__(self) -> None:
         self._ids: dict[Key, dict[FrameworkId, None]] = {}
-        self._keys: dict[FrameworkId, tuple[Key, ...]] = {}
+        self._infos: dict[FrameworkId, FrameworkInfo] = {}
         self._by_number: list[tuple[int, FrameworkId]] = []
+        self._live_by_number: list[tuple[int, FrameworkId]] = []
+        self._end_of: dict[FrameworkId, End] = {}
+        #: a key, and a name or "" for any -> ends in their order
+        self._ends: dict[tuple[Key, str], list[End]] = {}
 
     def put(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
-        """Enter a framework, or its new info."""
+        """Enter a live framework, or its new info."""
+        self._enter(framework_id, info, _live_keys(info))
+        insort(self._live_by_number, (id_number(framework_id), framework_id))
+
+    def put_ended(self, record: FrameworkRecord) -> None:
+        """Enter a removed framework."""
+        self._enter(record.framework_id, record.info, _lasting_keys(record.info))
+        end = self._end_of[record.framework_id] = (record.since_us, record.framework_id)
+        for key in _ended_keys(record.info):
+            insort(self._ends.setdefault(key, []), end)
+
+    def _enter(self, framework_id: FrameworkId, info: FrameworkInfo, keys: Iterable[Key]) -> None:
         self.drop(framework_id)
         insort(self._by_number, (id_number(framework_id), framework_id))
-        self._keys[framework_id] = _keys_of(info)
-        for key in self._keys[framework_id]:
+        self._infos[framework_id] = info
+        for key in keys:
             self._ids.setdefault(key, {})[framework_id] = None
 
     def drop(self, framework_id: FrameworkId) -> None:
         """Remove a framework, if it is known."""
-        if framework_id not in self._keys:
+        info = self._infos.pop(framework_id, None)
+        if info is None:
             return
 
-        del self._by_number[bisect_left(self._by_number, (id_number(framework_id), framework_id))]
-        for key in self._keys.pop(framework_id):
+        numbered = (id_number(framework_id), framework_id)
+        _remove_sorted(self._by_number, numbered)
+        end = self._end_of.pop(framework_id, None)
+        if end is None:
+            _remove_sorted(self._live_by_number, numbered)
+        else:
+            for ended_key in _ended_keys(info):
+                _remove_sorted(self._ends[ended_key], end)
+                if not self._ends[ended_key]:
+                    del self._ends[ended_key]
+
+        for key in _live_keys(info) if end is None else _lasting_keys(info):
             del self._ids[key][framework_id]
             if not self._ids[key]:
                 del self._ids[key]
 
-    def is_index_of(self, infos: Mapping[FrameworkId, FrameworkInfo]) -> bool:
+    def is_index_of(self, infos: Mapping[FrameworkId, FrameworkInfo], removed: Collection[FrameworkId]) -> bool:
         """Whether exactly these frameworks are entered, with these infos. Slow; for the master's self-check."""
-        return self._keys == {name: _keys_of(info) for name, info in infos.items()}
+        return self._infos == infos and self._end_of.keys() == set(removed)
+
+    def find_ended(self, principal: str, roles: Iterable[str] | None, name: str = "") -> Iterator[FrameworkId]:
+        """Like `find` for removed frameworks, the last to end first. `roles` None: all frameworks."""
+        keys = (_ALL,) if roles is None else _keys(principal, roles)
+        ends = merge(*(reversed(self._ends.get((key, name), ())) for key in keys), reverse=True)
+        return (framework_id for (_, framework_id), _ in groupby(ends))
 
     def find(self, principal: str, roles: Iterable[str]) -> list[FrameworkId]:
-        """Return the frameworks that `principal` owns, or that have the same top-level role as one of `roles`."""
+        """Return the live frameworks that `principal` owns, or that have the same top-level role as one of `roles`."""
         return list(
             dict.fromkeys(framework_id for key in _keys(principal, roles) for framework_id in self._ids.get(key, ()))
         )
 
     def after(self, number: int) -> Iterator[FrameworkId]:
-        """Yield the frameworks with a higher number, in order."""
-        for position in range(bisect_left(self._by_number, (number + 1,)), len(self._by_number)):
-            _, framework_id = self._by_number[position]
+        """Yield the live frameworks with a higher number, in order."""
+        for position in range(bisect_left(self._live_by_number, (number + 1,)), len(self._live_by_number)):
+            _, framework_id = self._live_by_number[position]
             yield framework_id
 
     def at_or_before(self, number: int) -> FrameworkId | None:
@@ -68,11 +109,11 @@ class FrameworkIndex:
         return self._ids.get(("variables", secret_name), ())
 
     def named(self, name: str) -> Collection[FrameworkId]:
-        """Return the frameworks whose `dns_name` is `name`."""
+        """Return the live frameworks whose `dns_name` is `name`."""
         return self._ids.get(("name", name), ())
 
     def with_ending(self, ending: str) -> Collection[FrameworkId]:
-        """Return the frameworks whose `ending_of` is `ending`."""
+        """Return the live frameworks whose `ending_of` is `ending`."""
         return self._ids.get(("ending", ending), ())
 
 
@@ -81,11 +122,22 @@ def ending_of(roles: Sequence[str]) -> str:
     return dns_name(qualified_name("", roles))
 
 
-def _keys_of(info: FrameworkInfo) -> tuple[Key, ...]:
-    keys = [*_keys(info.principal, info.roles), ("name", dns_name(info.name)), ("ending", ending_of(info.roles))]
-    if SECRET_LABEL in info.labels:
-        keys.append(("variables", info.labels[SECRET_LABEL]))
-    return tuple(keys)
+def _remove_sorted(items: list[tuple[int, FrameworkId]], item: tuple[int, FrameworkId]) -> None:
+    del items[bisect_left(items, item)]
+
+
+def _lasting_keys(info: FrameworkInfo) -> list[Key]:
+    return [("variables", info.labels[SECRET_LABEL])] if SECRET_LABEL in info.labels else []
+
+
+def _live_keys(info: FrameworkInfo) -> list[Key]:
+    names = [("name", dns_name(info.name)), ("ending", ending_of(info.roles))]
+    return [*_keys(info.principal, info.roles), *names, *_lasting_keys(info)]
+
+
+def _ended_keys(info: FrameworkInfo) -> list[tuple[Key, str]]:
+    names = dict.fromkeys(("", info.name))
+    return [(key, name) for key in (_ALL, *_keys(info.principal, info.roles)) for name in names]
 
 
 def _keys(principal: str, roles: Iterable[str]) -> tuple[Key, ...]:

@@ -27,6 +27,7 @@ from ...protocol.messages.registry import (
     KeyRecord,
     ProposalRefused,
     Propose,
+    RemoveFramework,
     read_key,
 )
 from ...protocol.messages.scheduler import OperationResult, Teardown
@@ -243,6 +244,10 @@ class RegistryClient(TermPart):
         if request is not None:
             self.pending.join(operation, request)
         return True
+
+    def removal_of(self, ctx: Context, framework_id: FrameworkId, outcome: str) -> RemoveFramework:
+        """Return the command that ends a framework now."""
+        return RemoveFramework(framework_id, ctx.now_us, outcome, awaits_history=self.term.keeps_history)
 
     def _send_proposal(self, ctx: Context, operation: Operation) -> None:
         message = Propose(

@@ -91,7 +91,7 @@ class Frameworks(TermPart):
         expired timeout starts again: either there was no leader when it expired, or a clock is wrong."""
         if record.removed:
             self.cluster.removed[record.framework_id] = record
-            self.cluster.framework_index.put(record.framework_id, record.info)
+            self.cluster.framework_index.put_ended(record)
             return
         entry = self.cluster.admit_framework(record)
         if entry.deadline_us == 0:
@@ -453,7 +453,7 @@ class Frameworks(TermPart):
             return
         subject = ("framework", framework.framework_id)
         if self.registry.pending.about(subject) is None:
-            self.registry.propose(ctx, subject, RemoveFramework(framework.framework_id, ctx.now_us, TIMED_OUT))
+            self.registry.propose(ctx, subject, self.registry.removal_of(ctx, framework.framework_id, TIMED_OUT))
         self.timers.arm(ctx, f"failover:{rest}", RETRY_US)  # until it is removed or reconnects
 
     # -- removal
@@ -478,7 +478,7 @@ class Frameworks(TermPart):
             self._refuse_removed(ctx, request)
             return
         # The registry decides whether a framework is unknown; see Agents._register_absent.
-        command = RemoveFramework(message.framework_id, ctx.now_us, message.outcome[:MAX_OUTCOME_BYTES])
+        command = self.registry.removal_of(ctx, message.framework_id, message.outcome[:MAX_OUTCOME_BYTES])
         known = message.framework_id in self.cluster.frameworks
         subject = ("framework", message.framework_id) if known else _unknown_subject(request, message.framework_id)
         self.registry.propose(ctx, subject, command, request)

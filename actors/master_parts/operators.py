@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from ...protocol.ids import Address, FrameworkId, OperationId, id_number
 from ...protocol.messages.clients import Instruct, Query, QueryResult, SetRoleWeight
 from ...protocol.messages.containers import ReportCondition
@@ -51,6 +53,8 @@ class Operators(TermPart):
         self.held = HeldQueries(tables, self._answer, self.forecast_queries)
         #: The queries. A feature may add some as `FEATURE/NAME`, which read their `match` themselves.
         self.sources = dict(explanations.SOURCES)
+        #: A query's name -> a feature's function that gets the query first, and returns whether it will answer.
+        self.takers: dict[str, Callable[[Context, Address, Query], bool]] = {}
         self.supply: HostSupply | None = None
 
     @handles(SetRoleWeight, sender=Sender.OPERATOR)
@@ -194,7 +198,9 @@ class Operators(TermPart):
 
     @handles(Query, sender=Sender.ANYBODY)
     def on_query(self, ctx: Context, sender: Address, message: Query) -> None:
-        self.held.handle(ctx, sender, message)
+        taker = self.takers.get(message.what)
+        if taker is None or not taker(ctx, sender, message):
+            self.held.handle(ctx, sender, message)
 
     def _answer(self, ctx: Context, principal: str, query: Query) -> QueryResult | str:
         return queries.answer(self.view(ctx, principal), query, self.sources)

@@ -2,13 +2,12 @@
 
 import sys
 from collections.abc import Sequence
-from itertools import filterfalse
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from typer import Argument, BadParameter, Option
 
-from ...features.jobs.shell.lookup import attempts_of
+from ...features.jobs.shell.lookup import attempts_of, describe_horizon, read_forgotten
 from ...features.jobs.shell.names import agents_named, find_job, job_id, resolve
 from ...features.jobs.shell.tasks import JobTarget, tasks_of, without_rerun
 from ...features.jobs.summary import AGAIN_LABEL, has_ended, kind_of, state_of
@@ -70,26 +69,66 @@ def agents(
 
 @listing
 def jobs(
+    mine: Annotated[bool, Option("--mine", help="Only your own jobs.")] = False,
+    owner: Annotated[str, Option(metavar="NAME", help="Only this user's jobs.")] = "",
     state: Annotated[str, _state_option(JOB_STATES)] = "",
+    since: Annotated[
+        str, Option(metavar="TIME", help="Every job that had not ended by then: 12h, 18:00 or 2030-01-31T18:00.")
+    ] = "",
+    until: Annotated[str, Option(metavar="TIME", help="Only jobs that had ended by then.")] = "",
     in_full: Annotated[
         bool, Option("--all", "-a", help=f"List all ended jobs, not only the last {MAX_ENDED}.")
     ] = False,
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """List waiting, running and recently ended jobs. Every command takes the number under JOB, or the name.
+    """List waiting, running and ended jobs. Every command takes the number under JOB, or the name.
 
-    Older jobs are in: mesos-actor history jobs
+    Of a cron job's ended runs, only the last that matches is listed; `show` of the cron job has more.
+
+    Example: mesos-actor jobs --mine --state failed --since 12h
     """
+    from ...features.jobs.shell.listing import JobSelection, list_jobs
     from .views.job_view import JOBS, with_history
 
-    rows = [job for job in cluster.query("frameworks") if state in ("", state_of(job))]
-    ended = sorted(filter(has_ended, rows), key=lambda job: -job.get("since_us", 0))
-    shown = [*filterfalse(has_ended, rows), *ended[: None if in_full or as_json else MAX_ENDED]]
-    empty = _empty(_match(state=state), "jobs", "no jobs; try: mesos-actor run -- echo hello")
-    print_rows(cluster.ask(lambda client: with_history(client, shown)), JOBS, as_json, empty)
-    if len(shown) < len(rows):
-        note(f"{len(rows) - len(shown):,} more have ended; --all lists them")
+    if mine and owner:
+        raise BadParameter("--mine and --owner both choose the owner; leave one out")
+    if mine:
+        owner = cluster.query("access")[0]["asker"]
+
+    selection = JobSelection(owner, state, *_period_us(since, until))
+    wants_all = bool(in_full or since)
+    found = cluster.ask(lambda client: list_jobs(client, selection, 0 if wants_all else MAX_ENDED))
+    rows = cluster.ask(lambda client: with_history(client, found.jobs, sums_live_jobs=as_json))
+    for row in rows:
+        if row["framework_id"] in found.reruns:
+            row["rerun_as"] = found.reruns[row["framework_id"]]
+
+    filters = _match(owner=owner, state=state, since=since, until=until)
+    print_rows(rows, JOBS, as_json, _empty(filters, "jobs", "no jobs; try: mesos-actor run -- echo hello"))
+    if found.has_more:
+        note("more jobs have ended; --since 7d or --all lists them")
+    elif wants_all or until:
+        _note_forgotten(cluster, selection.since_us)
+
+
+def _period_us(since: str, until: str) -> tuple[int, int]:
+    """As `events.period_us`, with 0 for a period without an end."""
+    if not since and not until:
+        return 0, 0
+
+    from datetime import datetime
+
+    from .events import period_us
+
+    since_us, until_us = period_us(since, until, datetime.now())
+    return max(0, since_us), max(1, round(until_us)) if until else 0
+
+
+def _note_forgotten(cluster: Connection, since_us: int) -> None:
+    forgotten = cluster.ask(read_forgotten)
+    if forgotten["until_us"] > since_us:
+        note(describe_horizon(forgotten))
 
 
 @watchable

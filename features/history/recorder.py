@@ -1,70 +1,69 @@
 """The leader's recorder: passes agents' reports and clients' queries to the history port, and adds the frameworks.
 
-The frameworks' rows need no durability of their own: each new leader writes them again from the registry's records.
+The recorder persists nothing. The registry holds an ended job until a majority's histories have it, and each new leader
+writes the registry's jobs again.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
 
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context, handles
-from ...actors.composition import on_event, timer
-from ...actors.leader_state.entries import AgentEntry
+from ...actors.composition import after_commit, on_event, timer
+from ...actors.leader_state.entries import AgentEntry, FrameworkEntry
+from ...actors.leader_state.registry_client import Operation
 from ...actors.leader_term import LeaderTerm
-from ...protocol.ids import Address, AgentId, local
-from ...protocol.messages.bounds import MAX_ID_CHARS
+from ...protocol.ids import Address, FrameworkId, Node, local
 from ...protocol.messages.clients import QueryResult
+from ...protocol.messages.ended_jobs import CancelReads, StoreJobs
 from ...protocol.messages.history import (
-    MAX_ROWS,
-    FrameworkHistory,
     HistoryConfirmed,
     HistoryRead,
     HistoryReplicated,
-    HistoryRows,
     QueryHistory,
     ReadHistory,
     ReportHistory,
     StoreHistory,
 )
-from ...protocol.messages.jobs import KIND_LABEL
 from ...protocol.messages.registry import (
     AdmitFramework,
+    ArchiveFrameworks,
     ClusterRecords,
     Command,
+    Committed,
     CreateJob,
     FrameworkRecord,
-    RemoveFramework,
 )
 from ...protocol.messages.scheduler import Refused
 from ...protocol.senders import Sender
-from .usage import MAX_MESSAGE_CHARS, MAX_NAME_CHARS
+from .job_filter import log_bytes
 
 HISTORY = local("history")
 TIMER = "recorder"
+ARCHIVE_TIMER = "recorder-archive"
 COLLECT_US = 100_000
+ARCHIVE_US = 250_000
+"""So long stored jobs are collected for one write to the registry."""
 RETRY_US = 10 * SECOND_US
 MIN_PAUSE_MS = 500
 PAUSE_PER_AGENT_MS = 5
 """The pause between an agent's reports limits the leader's load to 200 reports a second."""
 MAX_WAITING = 100_000
-"""Limit on frameworks that wait for the history port. The next leader writes older ones."""
+"""Limit on jobs that wait for the history port, besides those that the registry holds for it. The next leader writes
+the others."""
+MAX_WRITTEN_JOBS = 500
+MAX_WRITTEN_BYTES = 8 << 20
+"""A write ends with the job whose log takes it beyond this."""
 OFF = "This cluster keeps no history; set history_max_age above 0 on its masters"
 
 
-def framework_row(record: FrameworkRecord) -> FrameworkHistory:
-    """Return the row of a framework's admission, or of its removal."""
-    info = record.info
-    return FrameworkHistory(
-        record.framework_id,
-        info.name[:MAX_NAME_CHARS],
-        info.labels.get(KIND_LABEL, "")[:MAX_NAME_CHARS],
-        info.principal,
-        " ".join(info.roles)[:MAX_ID_CHARS],
-        record.outcome[:MAX_MESSAGE_CHARS],
-        *((0, record.since_us) if record.removed else (record.since_us, 0)),
-    )
+def by_wall_clock(ctx: Context, record: FrameworkRecord) -> FrameworkRecord:
+    """Return the record with its time as the history has it."""
+    return replace(record, since_us=ctx.wall_clock().to_wall_us(record.since_us))
 
 
 class Recorder:
@@ -76,33 +75,85 @@ class Recorder:
         self._cluster = tables.cluster
         self._timers = tables.timers
         self._replies = tables.replies
-        self._waiting: deque[FrameworkRecord] = deque(maxlen=MAX_WAITING)
-        self._sent: StoreHistory | None = None
+        self._registry = term.registry
+        self._waiting: deque[FrameworkRecord] = deque()
+        #: The records of the write in flight, and its number.
+        self._sent: list[FrameworkRecord] = []
+        self._number = 0
+        #: Ended jobs that a majority has stored, and that the registry still holds for the history.
+        self._stored: dict[FrameworkId, None] = {}
         term.registry.commit_listeners.append(self._committed)
 
-    def _committed(self, ctx: Context, command: Command, records: ClusterRecords) -> None:
-        if isinstance(command, AdmitFramework | CreateJob | RemoveFramework):
-            self.add_frameworks(ctx, records)
+    def unstored_ends(self) -> Iterator[FrameworkRecord]:
+        """Yield the ended jobs that the history may lack."""
+        return (record for record in chain(self._sent, self._waiting) if record.removed)
 
     @on_event("term_began")
-    def add_frameworks(self, ctx: Context, records: ClusterRecords) -> None:
-        """Schedule a write of the frameworks among `records`."""
-        if self._enabled:
-            self._waiting.extend(record for record in records if isinstance(record, FrameworkRecord))
-            if self._waiting:
-                self._timers.arm(ctx, TIMER, COLLECT_US)
+    def add_registry(self, ctx: Context, records: ClusterRecords) -> None:
+        """Write all jobs again, which also fills a history that was lost or is newly switched on."""
+        for record in records:
+            if isinstance(record, FrameworkRecord):
+                self._add(ctx, record)
+
+    def _committed(self, ctx: Context, command: Command, records: ClusterRecords) -> None:
+        if isinstance(command, AdmitFramework | CreateJob):
+            self.add_registry(ctx, records)
+
+    @on_event("framework_changed")
+    def add_end(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """Write the framework if it has ended."""
+        if record := self._cluster.removed.get(framework.framework_id):
+            self._add(ctx, record)
+
+    def _add(self, ctx: Context, record: FrameworkRecord) -> None:
+        if not self._enabled:
+            self._release(ctx, [record])
+        elif record.awaits_history or len(self._waiting) < MAX_WAITING:
+            self._waiting.append(record if record.removed else replace(record, job=None))
+            self._timers.arm(ctx, TIMER, COLLECT_US)
 
     @timer(TIMER)
     def write_frameworks(self, ctx: Context, _rest: str) -> None:
-        if self._sent is None:
-            clock = ctx.wall_clock()
-            records = [self._waiting.popleft() for _ in range(min(MAX_ROWS, len(self._waiting)))]
-            rows = tuple(
-                framework_row(replace(record, since_us=clock.to_wall_us(record.since_us))) for record in records
-            )
-            self._sent = StoreHistory(AgentId(""), ctx.now_us, HistoryRows(frameworks=rows))
-        ctx.send(HISTORY, self._sent)
+        if not self._sent:
+            self._number = ctx.now_us
+            size_bytes = 0
+            while self._waiting and len(self._sent) < MAX_WRITTEN_JOBS and size_bytes < MAX_WRITTEN_BYTES:
+                self._sent.append(self._waiting.popleft())
+                size_bytes += log_bytes(self._sent[-1])
+
+        ctx.send(HISTORY, StoreJobs(self._number, tuple(by_wall_clock(ctx, record) for record in self._sent)))
         self._timers.arm(ctx, TIMER, RETRY_US)
+
+    def _release(self, ctx: Context, records: Iterable[FrameworkRecord]) -> None:
+        """Tell the registry soon that it need not hold these jobs any longer."""
+        self._stored |= {record.framework_id: None for record in records if record.awaits_history}
+        if self._stored:
+            self._timers.arm(ctx, ARCHIVE_TIMER, ARCHIVE_US)
+
+    @timer(ARCHIVE_TIMER)
+    def archive(self, ctx: Context, _rest: str) -> None:
+        """Propose the next jobs. The timer repeats a proposal that was refused."""
+        if self._stored:
+            self._registry.propose(ctx, "archive", ArchiveFrameworks(tuple(islice(self._stored, MAX_WRITTEN_JOBS))))
+            self._timers.arm(ctx, ARCHIVE_TIMER, RETRY_US)
+
+    @after_commit(ArchiveFrameworks)
+    def archived(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        assert isinstance(operation.command, ArchiveFrameworks)
+        for framework_id in operation.command.framework_ids:
+            self._stored.pop(framework_id, None)
+        for record in committed.records:
+            if isinstance(record, FrameworkRecord) and record.framework_id in self._cluster.removed:
+                self._cluster.removed[record.framework_id] = record
+
+        self._timers.cancel(ctx, ARCHIVE_TIMER)
+        self._release(ctx, ())
+
+    @on_event("link_lost")
+    def cancel_reads(self, ctx: Context, node: Node) -> None:
+        """All users share one reading thread, which must not work for a client that has left."""
+        if self._enabled:
+            ctx.send(HISTORY, CancelReads(node))
 
     @handles(ReportHistory, sender=Sender.AGENT)
     def on_report(self, ctx: Context, agent: AgentEntry, message: ReportHistory) -> None:
@@ -119,10 +170,12 @@ class Recorder:
         if agent is not None and agent.connected:
             pause_ms = max(MIN_PAUSE_MS, PAUSE_PER_AGENT_MS * len(self._cluster.agents))
             ctx.send(agent.address, HistoryConfirmed(message.number, pause_ms))
-        elif not message.author and self._sent is not None and self._sent.number == message.number:
-            self._sent = None
+        elif not message.author and self._sent and self._number == message.number:
+            self._release(ctx, self._sent)
+            self._sent = []
             self._timers.cancel(ctx, TIMER)
-            self.add_frameworks(ctx, ())
+            if self._waiting:
+                self._timers.arm(ctx, TIMER, COLLECT_US)
 
     @handles(QueryHistory, sender=Sender.ANYBODY)
     def on_query(self, ctx: Context, sender: Address, message: QueryHistory) -> None:

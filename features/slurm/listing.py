@@ -29,6 +29,9 @@ from .hostlist import split_items
 from .request import MAX_ARRAY_TASKS, NO_INDEX, Request, array_text, runs_of
 
 QUERY = "slurm/jobs"
+ENDED_QUERY = "slurm/ended"
+UNDESCRIBED = "undescribed"
+"""The only key in the row of a batch that 0.4.0 has put into the history without its labels. It has the number."""
 TRIAL_QUERY = "slurm/trial"
 RELEASED = "failed: salloc's command exited with "
 """With a status, the outcome of such a job."""
@@ -313,7 +316,7 @@ class Job:
                 yield entry
 
     def _entry(self, indexes: Sequence[int], record: InstanceRecord | None) -> ListingEntry:
-        if self._row.outcome == "finished":  # the log is gone
+        if self._row.outcome == "finished":  # the log may be gone
             return ListingEntry(self, indexes, COMPLETED, has_started=True)
 
         # An instance without a record has not been launched, and is listed like one that awaits a retry.

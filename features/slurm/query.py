@@ -3,14 +3,17 @@
 The leader reads neither request nor log, which come from users; `listing` does that in the client. The keys of `match`:
 `ids`, raw ids with commas; `age_s`, how long ago a job may have ended; `ended_tasks`, present to list those too;
 `queue`, present to add the places of waiting jobs; `no_tasks`, present to list no tasks; `sandboxes`, present to add
-where the tasks' sandboxes are; `own`, present to list only the asker's jobs unless `ids` are given.
+where the tasks' sandboxes are; `own`, present to list only the asker's jobs unless `ids` are given; `number`,
+in place of `ids`, one job that may have ended at any time.
+
+`slurm/ended` has the same rows for the history's jobs, which its `match` selects as that of `jobs/ended` does.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING
 
 from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_position
@@ -20,8 +23,10 @@ from ...actors.leader_state.entries import FrameworkEntry, TaskEntry
 from ...actors.leader_term import LeaderTerm
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
+from ...protocol.messages.jobs import KIND_LABEL
 from ...protocol.messages.registry import FrameworkRecord
-from .listing import QUERY, TaskAttempt
+from ..history.ended_jobs import EndedJobs, JobRows
+from .listing import ENDED_QUERY, QUERY, UNDESCRIBED, TaskAttempt
 from .request import LABEL
 
 if TYPE_CHECKING:
@@ -38,6 +43,19 @@ class JobQuery:
 
     def __init__(self, term: LeaderTerm) -> None:
         term.operators.sources[QUERY] = (_jobs, number_position)
+        ended_jobs = term.extensions.get(EndedJobs)
+        ended_jobs.add_lookup(QUERY, JobRows(_ended_row, needs_logs=True))
+        ended_jobs.add_listing(ENDED_QUERY, JobRows(_ended_row, needs_logs=True))
+
+
+def _ended_row(view: View, job: FrameworkRecord, match: Mapping[str, str]) -> JsonObject | None:
+    if job.job is None and job.info.labels == {KIND_LABEL: "batch"} and not job.info.failover_timeout_ms:
+        return {UNDESCRIBED: id_number(job.framework_id)}
+    if not _is_listed(job, since_us=0):
+        return None
+
+    framework = next((known for known in view.cluster.completed if known.framework_id == job.framework_id), None)
+    return _row(view, job, tasks_of(framework, with_ended="ended_tasks" in match), match)
 
 
 def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
@@ -46,17 +64,22 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
     try:
         if "ids" in match:
             raw_ids = [int(word) for word in match["ids"].split(",")]
+        if "number" in match:
+            raw_ids = [int(match["number"])]
         if "age_s" in match:
             since_us = view.now_us - int(match["age_s"]) * 1_000_000
     except ValueError:
-        raise InvalidInput("ids and age_s must be whole numbers") from None
+        raise InvalidInput("ids, number and age_s must be whole numbers") from None
 
     among: Iterable[FrameworkId | None] | None = None
+    ended: Iterable[FrameworkRecord] = ()
     if raw_ids is not None:
         # An array's tasks have the numbers that follow its own, so an id belongs to the last job at or before it.
         among = map(view.cluster.framework_index.at_or_before, raw_ids)
-    elif "own" in match:
-        among = view.cluster.framework_index.find(view.viewer.principal, ())
+    else:
+        ended = takewhile(lambda job: job.since_us >= since_us, view.viewer.ended(is_own="own" in match))
+        if "own" in match:
+            among = view.cluster.framework_index.find(view.viewer.principal, ())
 
     completed = {framework.framework_id: framework for framework in view.cluster.completed}
 
@@ -67,7 +90,7 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
         cost = 1 + len(tasks) // TASKS_PER_CANDIDATE
         return str(number), partial(_row, view, job, tasks, match), cost
 
-    return (candidate(job) for job in view.viewer.numbered_after(after, among) if _is_listed(job, since_us))
+    return (candidate(job) for job in view.viewer.numbered_after(after, among, ended) if _is_listed(job, since_us))
 
 
 def _is_listed(framework: FrameworkEntry | FrameworkRecord, since_us: int) -> bool:

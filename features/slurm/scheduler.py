@@ -294,7 +294,7 @@ class SlurmJob(Batch):
         detail = "ended_tasks" if needs_starts else "no_tasks"
         polled = self.state.polled()
         for number in polled:
-            self.query(QUERY, {"ids": str(number), detail: ""}, operation_id=f"{POLL}{number}")
+            self.query(QUERY, {"number": str(number), detail: ""}, operation_id=f"{POLL}{number}")
 
         if polled:
             self.set_timer(POLL, self._poll_s)

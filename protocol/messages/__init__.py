@@ -38,6 +38,7 @@ def __getattr__(name: str) -> Any:
         agents,
         clients,
         containers,
+        ended_jobs,
         events,
         exec_sessions,
         executors,
@@ -61,7 +62,7 @@ def __getattr__(name: str) -> Any:
 
     modules = (
         *(scheduler, agents, executors, containers, registry, raft, questions, clients, hosts, quotas, access),
-        *(events, operations, watching, history, jobs, lane, records, http, exec_sessions, reload, health),
+        *(events, operations, watching, history, ended_jobs, jobs, lane, records, http, exec_sessions, reload, health),
         *(values.tasks, values.commands, values.containers, values.statuses, values.offers),
     )
     root = Message if name == "MESSAGES" else Record

@@ -20,6 +20,11 @@ from .bounds import Few, Id, Many, Match, Text
 
 MAX_ROWS = 2_500
 """Rows of one table in one message."""
+MAX_RECORD_BYTES = 2 << 20
+"""Of one ended job, deflated. A larger job is kept without its definition."""
+ENDED_JOBS = "jobs/ended"
+FORGOTTEN_JOBS = "jobs/forgotten"
+"""Two queries; see features/history/ended_jobs.py."""
 REQUEUED = "REQUEUED"
 """The `reason` of a task that has ended in order to run again. No sum counts it as failed."""
 DAY_US = 86_400 * 1_000_000
@@ -108,7 +113,7 @@ class UsageHistory(Value, frozen=True, array_like=True, omit_defaults=False):
 
 
 class FrameworkHistory(Value, frozen=True, array_like=True, omit_defaults=False):
-    """A batch, service or other framework, written by the leader from the registry. The larger value wins."""
+    """A batch, service or other framework, written by the leader from the registry. The later end wins."""
 
     framework_id: Id[str]
     name: Id[str] = ""
@@ -119,17 +124,32 @@ class FrameworkHistory(Value, frozen=True, array_like=True, omit_defaults=False)
     outcome: Id[str] = ""
     submitted_us: int = 0
     ended_us: int = 0
+    cron_id: Id[str] = ""
+    """The cron job whose run it claims to be."""
+    rerun_of: Id[str] = ""
+    """The batch that it claims to run again."""
+    record: Annotated[bytes, Meta(max_length=MAX_RECORD_BYTES)] = b""
+    """After its end: its labels, definition and instances' outcomes; see features/history/job_rows.py."""
+
+
+class Horizon(Value, frozen=True, array_like=True, omit_defaults=False):
+    """The latest end and the highest number among the jobs that any master has deleted. The larger value wins."""
+
+    name: Id[str] = "frameworks"
+    ended_us: int = 0
+    number: int = -1
 
 
 class HistoryRows(Value, frozen=True):
-    """Rows of the three tables."""
+    """Rows of the tables."""
 
     tasks: Annotated[tuple[TaskHistory, ...], Meta(max_length=MAX_ROWS)] = ()
     usage: Annotated[tuple[UsageHistory, ...], Meta(max_length=MAX_ROWS)] = ()
     frameworks: Annotated[tuple[FrameworkHistory, ...], Meta(max_length=MAX_ROWS)] = ()
+    horizons: Few[Horizon] = ()
 
     def __len__(self) -> int:
-        return len(self.tasks) + len(self.usage) + len(self.frameworks)
+        return len(self.tasks) + len(self.usage) + len(self.frameworks) + len(self.horizons)
 
 
 class AccountingState(Value, frozen=True):
@@ -192,13 +212,13 @@ class StoreHistory(Message, frozen=True):
     """Merges rows into the history. Answer: HistoryReplicated, or none if they cannot be stored now."""
 
     author: AgentId
-    """Empty: the master itself. Only an author's latest request is answered."""
+    """Only an author's latest request is answered."""
     number: int
     rows: HistoryRows
 
 
 class HistoryReplicated(Message, frozen=True):
-    """A majority of the masters has stored the rows of a StoreHistory."""
+    """A majority of the masters has stored the rows of a StoreHistory or, without an `author`, of a StoreJobs."""
 
     author: AgentId
     number: int

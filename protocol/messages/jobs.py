@@ -47,7 +47,7 @@ class KindProperties(Struct, frozen=True, kw_only=True):
     """How the kernel treats a kind of job; it never compares a kind's name. The defaults are for a user's framework.
 
     Only the name is sent and stored. So no client chooses properties, and a replica applies an old log as its writer
-    did. The registry reads the first four: to change one of those takes a new version of its rules.
+    did. The registry reads the first five: to change one of those takes a new version of its rules.
     """
 
     registry_version: int = 1
@@ -58,6 +58,8 @@ class KindProperties(Struct, frozen=True, kw_only=True):
     """Its work is known from its submission on. So its end can be estimated, and its log is kept for another try."""
     has_copies: bool = False
     """It keeps numbered copies running under a name in DNS, and binds them to their volumes."""
+    has_definition: bool = True
+    """Its log holds a job file, which the history keeps, and not its user's data."""
     runs_until_stopped: bool = False
     """Waiting for its tasks to end makes no room for others."""
     declares_batch_demand: bool = False
@@ -84,6 +86,7 @@ KINDS = {
     "actors": KindProperties(
         registry_version=4,
         name_unique_in="principal",
+        has_definition=False,
         runs_until_stopped=True,
         polled_instruction="locate",
         unit=("actor", "actors"),

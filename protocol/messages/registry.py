@@ -103,6 +103,8 @@ class FrameworkRecord(Record, frozen=True):
     """The outcome that the framework reported, set on removal."""
     job: Job | None = None
     """Set if the cluster runs the framework's scheduler."""
+    awaits_history: bool = False
+    """It is removed, and stays with its whole log until ArchiveFrameworks."""
 
 
 class WeightRecord(Record, frozen=True):
@@ -461,6 +463,14 @@ class RemoveFramework(Message, frozen=True):
     framework_id: FrameworkId
     now_us: int
     outcome: str = ""
+    awaits_history: bool = False
+    """Whether the masters keep a history. Before version 9 this has no effect."""
+
+
+class ArchiveFrameworks(Message, frozen=True):
+    """A majority's histories have these removed frameworks, so their records may shrink, and be evicted."""
+
+    framework_ids: tuple[FrameworkId, ...]
 
 
 class CreateJob(Message, frozen=True):
@@ -700,6 +710,7 @@ Command = (
     | AdmitFramework
     | UpdateFramework
     | RemoveFramework
+    | ArchiveFrameworks
     | CreateJob
     | AppendToJob
     | SetJobWait
@@ -731,7 +742,7 @@ Command = (
 )
 BASE_VERSION = 8
 """The previous release's version of the rules. Every master can read this version, so no leader writes an older one."""
-FIRST_VERSION: dict[type[Message], int] = {}
+FIRST_VERSION: dict[type[Message], int] = {ArchiveFrameworks: 9}
 """The version that introduced each command since then. A leader refuses the command until all masters can read it."""
 NEW_WORK = (
     AdmitAgent,

@@ -111,6 +111,8 @@ class JobRow(JobStanding):
     """When that time is over, if it is disconnected."""
     job: NotRequired[HostedJob]
     """Present if the cluster runs its scheduler."""
+    admitted_us: NotRequired[int]
+    """Until its end: when it was submitted."""
     since_us: NotRequired[int]
     """After its end: when it ended."""
     left_ms: NotRequired[int]
@@ -133,6 +135,8 @@ class JobRow(JobStanding):
     """Why a batch starts nothing by its own wish: `held`, `starts later`, `waits for job 7`."""
     start_us: NotRequired[int]
     """With `paused`: its start time, or 0."""
+    rerun_as: NotRequired[int]
+    """In `jobs`: the number of the batch that has run it again."""
     queue: NotRequired[QueueRow]
     """In `jobs`, `show` and `why`, while it has tasks that wait for a host."""
 
@@ -226,3 +230,14 @@ class ListedJob(JobRow, JobAccounting):
 
     job_state: str
     """`waiting`, `running`, `idle`, `finished`, `failed`, `cancelled` or `skipped`."""
+
+
+class ForgottenJobs(TypedDict):
+    """The row of the query `jobs/forgotten`: which jobs may have existed although the cluster does not know them."""
+
+    until_us: int
+    """Those that ended up to this time."""
+    last_number: int
+    """Their highest number; -1 if none is forgotten."""
+    lost_in_restores: list[list[int]]
+    """For each restore, the first and the last number that its backup may lack."""

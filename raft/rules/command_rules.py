@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from ...protocol.access import ORDER_RIGHTS
 from ...protocol.ids import Principal, dns_name, id_number, qualified_name
 from ...protocol.keys import PAGE_KINDS
-from ...protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
+from ...protocol.messages.jobs import MAX_CHUNKS, OUTPUT_LABEL, Job, is_batch
 from ...protocol.messages.registry import (
     BASE_VERSION,
     FIRST_VERSION,
@@ -240,18 +240,27 @@ def job_with_chunk(job: Job, command: AppendToJob) -> Job | str:
     return replace(job, chunks=chunks, next_index=job.next_index + 1, wait=None)
 
 
-def job_after_removal(job: Job | None, outcome: str, may_lose_results: bool = False) -> Job | None:
-    """Return the job of a removed framework. A batch keeps its log for `submit --again` if it is unfinished or has
-    output files. Another keeps its submission, for `show`, if that is small."""
-    if job is None:
+def job_after_removal(record: FrameworkRecord, version: int) -> Job | None:
+    """Return the job of a removed framework, by this version of the rules.
+
+    The history takes no files' contents. So a batch keeps its log, with the files for `submit --again`, if the batch is
+    unfinished, has output files, or is small.
+    """
+    if record.job is None:
         return None
 
-    job = replace(job, wait=None)
-    if job.properties.runs_to_completion and (outcome != "finished" or may_lose_results):
+    job = replace(record.job, wait=None)
+    if record.awaits_history and job.properties.has_definition:
         return job
-    if job.properties.runs_to_completion and job.chunks and len(job.chunks[0]) <= MAX_KEPT_SUBMISSION_BYTES:
-        return replace(job, chunks=job.chunks[:1])
-    return replace(job, chunks=())
+    if not job.properties.runs_to_completion:
+        return replace(job, chunks=())
+
+    may_lose_results = version >= 7 and OUTPUT_LABEL in record.info.labels
+    if record.outcome != "finished" or may_lose_results:
+        return job
+    if not job.chunks or len(job.chunks[0]) > MAX_KEPT_SUBMISSION_BYTES:
+        return replace(job, chunks=())
+    return job if version >= 9 else replace(job, chunks=job.chunks[:1])
 
 
 # -- the keys of hosts that are gone ----------------------------------------------------------------------------------

@@ -8,10 +8,12 @@ from ...actors.leader_state.entries import TaskEntry
 from ...actors.master import Master
 from ...actors.master_parts.membership.history import SAME_CLOCK_US
 from ...features.history.shell.store import TASKS
+from ...features.history.usage import MAX_MESSAGE_CHARS
 from ...protocol.ids import ContainerId, FrameworkId, TaskId
 from ...protocol.messages.agents import AcknowledgeUpdate, Pong, RegisterAgent
 from ...protocol.messages.containers import ContainersRecovered
 from ...protocol.messages.history import HistoryConfirmed, HistoryRows, ReportHistory, TaskHistory
+from ...protocol.messages.registry import Committed, FrameworkRecord, key_of
 from ...protocol.messages.scheduler import Update
 from ...protocol.messages.values import TaskReport
 from ...protocol.task_state import TERMINAL
@@ -88,6 +90,39 @@ class UsageIsCountedOnce(ClusterInvariant):
 def _has(master: SimMaster, row: TaskHistory) -> bool:
     sql = "SELECT 1 FROM tasks WHERE run_id = ? AND agent_id = ? AND ended_us >= ?"
     return bool(master.read_history(sql, row.run_id, row.agent_id, row.ended_us))
+
+
+class EndedJobsAreKept(ClusterInvariant):
+    """With a history, the registry lets go of an ended job only when a majority of the masters has its outcome."""
+
+    name = "ended-jobs-are-kept"
+    looks_at = (Committed,)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: The jobs that the registry holds for the history, by their keys.
+        self._held: dict[str, FrameworkRecord] = {}
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        assert isinstance(message, Committed)
+        released = list(message.removed)
+        for record in message.records:
+            if isinstance(record, FrameworkRecord) and record.awaits_history:
+                self._held[key_of(record)] = record
+            elif isinstance(record, FrameworkRecord) and record.removed:
+                released.append(key_of(record))
+
+        for key in released:
+            if key in self._held:
+                self._judge(self._held.pop(key))
+
+    def _judge(self, job: FrameworkRecord) -> None:
+        sql = "SELECT 1 FROM frameworks WHERE framework_id = ? AND outcome = ? AND length(record) > 0"
+        values = (job.framework_id, job.outcome[:MAX_MESSAGE_CHARS])
+        copies = sum(master.wipes > 0 or bool(master.read_history(sql, *values)) for master in self.sim.masters)
+        if 2 * copies <= len(self.sim.masters):
+            self.fail(f"the registry has let go of {job.info.name}, and only {copies} masters' histories have its end")
 
 
 class EndsAreRemembered(ClusterInvariant):

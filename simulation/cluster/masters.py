@@ -84,6 +84,9 @@ class SimDatabase:
 
         outlet.call_later(WORK_US, do)
 
+    def interrupt(self) -> None:
+        """Do nothing: simulated work is one step."""
+
     def close(self) -> None:
         """Keep the data."""
 

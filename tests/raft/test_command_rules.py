@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.jobs import Job, JobKind
-from mesos_actor.protocol.messages.registry import BASE_VERSION, AdmitFramework, AppendToJob, CreateJob
+from mesos_actor.protocol.messages.registry import BASE_VERSION, AdmitFramework, AppendToJob, CreateJob, FrameworkRecord
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.raft.accounts import size_of
 from mesos_actor.raft.registry_state import apply
@@ -53,9 +53,11 @@ def test_what_is_kept_of_a_removed_job(kind: JobKind, outcome: str, first_bytes:
     """The size is part of the rules: replicas of all releases must agree on it."""
     job = Job(kind, "d", 1, (bytes(first_bytes), b"log"), 2)
 
-    after = job_after_removal(job, outcome)
+    record = FrameworkRecord(FrameworkId("f"), FrameworkInfo("f"), removed=True, outcome=outcome, job=job)
 
-    assert after is not None and after.chunks == job.chunks[:kept]
+    assert job_after_removal(record, version=8) == replace(job, chunks=job.chunks[:kept])
+    assert job_after_removal(record, version=9) == (job if kept else replace(job, chunks=()))
+    assert job_after_removal(replace(record, awaits_history=True), version=9) == job
 
 
 def test_new_jobs_may_fill_three_quarters_of_a_principals_space() -> None:

@@ -73,6 +73,7 @@ COMMANDS = (
     "SetJobWait",
     "TransferJob",
     "EndRestoreHold",
+    "ArchiveFrameworks",
     "RedeemInvitation",
     "RemoveKeys",
     "AddHttpSecrets",

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from ....features.jobs.shell.lookup import attempts_of, label, read_history, runs_of
 from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, is_live, locate_tasks, newest_tasks
-from ....features.jobs.summary import count_waiting, has_ended, instance_of, kind_of, outcome_text, state_of
+from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, instance_of, kind_of, outcome_text, state_of
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
@@ -64,10 +64,14 @@ def _took(job: ListedJob) -> str:
     return duration(max(0, ended_us - submitted_us) / 1e6)
 
 
+def _cause(job: ListedJob) -> str:
+    return f"rerun as job {job['rerun_as']}" if "rerun_as" in job else outcome_text(job)
+
+
 JOBS: Sequence[Column[ListedJob]] = [
     Column("JOB", lambda job: job["number"], right=True),
     Column("NAME", lambda job: job["name"]),
-    Column("KIND", kind_of, optional=1),
+    Column("KIND", lambda job: "cron run" if CRON_LABEL in job["labels"] else kind_of(job), optional=1),
     Column("STATE", state_of),
     Column("PLACE", lambda job: job["queue"]["place"] if "queue" in job else "", right=True, optional=1),
     Column("REASON", lambda job: job["queue"]["reason"] if "queue" in job else "", optional=1),
@@ -80,7 +84,7 @@ JOBS: Sequence[Column[ListedJob]] = [
     Column("OWNER", lambda job: job["principal"], optional=4),
     *resource_columns(lambda job: job.get("used"), rank=4),
     Column("JOB ID", lambda job: job["framework_id"], optional=WIDE),
-    Column("CAUSE", outcome_text, prose=True),
+    Column("CAUSE", _cause, prose=True),
 ]
 
 
@@ -104,16 +108,19 @@ TASKS: Sequence[Column[TaskRow]] = [
 ]
 
 
-async def with_history(client: Client, jobs: Sequence[JobRow]) -> list[ListedJob]:
+async def with_history(client: Client, jobs: Sequence[JobRow], *, sums_live_jobs: bool = True) -> list[ListedJob]:
     """Return the jobs with their times and their tasks' counts from the history, `job_state` and `queue`."""
     past: dict[str, PastJob] = {}
-    for at in range(0, len(jobs), MAX_IDS - 1):
-        ids = ",".join(job["framework_id"] for job in jobs[at : at + MAX_IDS - 1])
+    summed = [job for job in jobs if sums_live_jobs or has_ended(job)]  # a service may have had a year of crashes
+    for at in range(0, len(summed), MAX_IDS - 1):
+        ids = ",".join(job["framework_id"] for job in summed[at : at + MAX_IDS - 1])
         past |= {row["framework_id"]: row for row in await read_history(client, "frameworks", {"framework_id": ids})}
 
     listed: list[ListedJob] = []
     for job in jobs:
         accounting: JobAccounting = past.get(job["framework_id"]) or {}
+        if "admitted_us" in job:
+            accounting["submitted_us"] = job["admitted_us"]
         if has_ended(job) and not accounting.get("ended_us"):
             # The history learns of an end a moment after the leader, and so after `wait` has returned.
             accounting["ended_us"] = job.get("since_us", 0)

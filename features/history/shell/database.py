@@ -33,6 +33,7 @@ class FileDatabase:
         self._directory = directory
         self._low_bytes = low_bytes
         self._is_closed = False
+        self._is_interrupted = False
         self._deadline_s = 0.0
         loop = asyncio.get_running_loop()
         self._threads = {reading: Threads(1, "history", loop) for reading in (False, True)}
@@ -56,7 +57,7 @@ class FileDatabase:
         return self._connections[reading]
 
     def _is_overdue(self) -> bool:
-        return self._is_closed or time.monotonic() > self._deadline_s
+        return self._is_closed or self._is_interrupted or time.monotonic() > self._deadline_s
 
     def check_room(self) -> None:
         disk = os.statvfs(self._directory.parent)
@@ -66,7 +67,12 @@ class FileDatabase:
             raise OSError(errno.ENOSPC, "the disk is nearly full")
 
     def run(self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:
+        if reading:
+            self._is_interrupted = False
         self._threads[reading].run(work, then)
+
+    def interrupt(self) -> None:
+        self._is_interrupted = True
 
     def close(self) -> None:
         self._is_closed = True

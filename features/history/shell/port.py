@@ -17,9 +17,10 @@ from typing import NamedTuple, Protocol, TypeVar
 from msgspec import Struct
 
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import Address, AgentId, OperationId, Principal, local
+from ....protocol.ids import Address, AgentId, Node, OperationId, Principal, local, node_of
 from ....protocol.messages.base import Message
 from ....protocol.messages.containers import ReportCondition
+from ....protocol.messages.ended_jobs import CancelReads, FindJobs, JobsFound, StoreJobs
 from ....protocol.messages.history import (
     ExportedHistory,
     ExportHistory,
@@ -35,14 +36,20 @@ from ....protocol.messages.history import (
 from ....protocol.messages.scheduler import Refused
 from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
+from ..job_rows import to_row
+from ..usage import MAX_MESSAGE_CHARS
 from . import store as queries
+from .ended_jobs import find_jobs
 from .store import HistoryStore, ReplicationCursor
 
 T = TypeVar("T")
 
 ACCEPTS: dict[type[Message], Sender] = {
     StoreHistory: Sender.PORT,
+    StoreJobs: Sender.PORT,
     ReadHistory: Sender.PORT,
+    FindJobs: Sender.PORT,
+    CancelReads: Sender.PORT,
     ExportHistory: Sender.KEY_HOLDER,
     PullHistory: Sender.KEY_HOLDER,
     PulledHistory: Sender.KEY_HOLDER,
@@ -58,8 +65,10 @@ CATCH_UP_US = 4 * TICK_US
 MAX_QUEUED_ROWS = 50_000
 """Limit on rows that wait for a write. Further reports are dropped, and their agents repeat them."""
 MAX_PROBLEM_CHARS = 200
-MAX_QUERIES = 32
-MAX_QUERIES_PER_PRINCIPAL = 4
+MAX_EXPORTS = 32
+MAX_QUERIES = 1_024
+MAX_QUERIES_PER_PRINCIPAL = 64
+"""Principals take turns, so one with many queries delays another by one query."""
 
 
 class Database(Protocol):
@@ -74,6 +83,9 @@ class Database(Protocol):
 
     def run(self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:
         """Call `work`, which does not raise, after earlier work with the same `reading`; then `then` on the loop."""
+
+    def interrupt(self) -> None:
+        """Make the reading work that was last given to `run` fail soon."""
 
     def close(self) -> None:
         """Stop the work and close the connections."""
@@ -105,7 +117,7 @@ class _Peer:
 class _Query(Struct, eq=False):
     """A query that waits for a majority's answers to the pull `number`, or is running."""
 
-    request: ReadHistory
+    request: ReadHistory | FindJobs
     number: int
     since_us: int
 
@@ -152,6 +164,7 @@ class HistoryPort:
         self.problem = ""
         """Why the last use of the store failed; empty after a write that succeeded."""
         self._queued: list[StoreHistory] = []
+        self._queued_jobs: StoreJobs | None = None
         self._queued_rows = 0
         #: author -> the position that a majority must reach, and the number of its request
         self.unreplicated: dict[AgentId, tuple[int, int]] = {}
@@ -173,12 +186,16 @@ class HistoryPort:
         self._follow_members()
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
-        elif isinstance(message, ReadHistory):
+        elif isinstance(message, ReadHistory | FindJobs):
             self._on_read(message)
+        elif isinstance(message, CancelReads):
+            self._cancel_reads(message.node)
         elif isinstance(message, ExportHistory):
             self._on_export(sender, message)
         elif self.store is None and not self._is_opening:
             return
+        elif isinstance(message, StoreJobs):
+            self._queued_jobs = message
         elif isinstance(message, StoreHistory) and self._queued_rows < MAX_QUEUED_ROWS:
             self._queued.append(message)
             self._queued_rows += len(message.rows)
@@ -261,16 +278,20 @@ class HistoryPort:
     def _write(self) -> None:
         """Write all queued rows in one transaction, unless a write is in progress."""
         store = self.store
-        if self._is_writing or not self._queued or store is None:
+        if self._is_writing or not (self._queued or self._queued_jobs) or store is None:
             return
         requests = self._queued
+        jobs = self._queued_jobs
         self._queued = []
+        self._queued_jobs = None
         self._queued_rows = 0
         self._is_writing = True
 
         def work() -> int:
             before = store.position
             self._database.check_room()
+            if jobs is not None:
+                requests.append(StoreHistory(AgentId(""), jobs.number, _new_rows(store, jobs)))
             store.merge([request.rows for request in requests])
             if self._on_ended is not None:
                 self._on_ended(store.ended_tasks(before))
@@ -433,7 +454,7 @@ class HistoryPort:
         store = self.store
         if store is None and self.problem:
             refuse()
-        if store is None or self._exports >= MAX_QUERIES:
+        if store is None or self._exports >= MAX_EXPORTS:
             return  # the client asks again
 
         pull = request.pull or self._pulls + 1
@@ -458,7 +479,7 @@ class HistoryPort:
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
-    def _on_read(self, request: ReadHistory) -> None:
+    def _on_read(self, request: ReadHistory | FindJobs) -> None:
         key = (request.client, request.query.operation_id)
         if key in self._queries:
             return  # a client repeats its query until it has an answer
@@ -472,6 +493,13 @@ class HistoryPort:
         self._pull_all()
         self._serve_queries()
 
+    def _cancel_reads(self, node: Node) -> None:
+        for key, query in list(self._queries.items()):
+            if node_of(query.request.client) == node:
+                del self._queries[key]
+                if query is self._running:
+                    self._database.interrupt()
+
     def _serve_queries(self) -> None:
         """Start the next query for which this store has caught up, and refuse those that have waited too long."""
         now_us = self._outlet.now_us()
@@ -484,27 +512,43 @@ class HistoryPort:
                     self.problem
                     or "this master has not caught up with a majority of the masters; see `mesos-actor masters`"
                 )
-                self._answer(HistoryRead(*key, reason="unavailable", text=f"The history may be incomplete: {why}"))
+                del self._queries[key]
+                text = f"The history may be incomplete: {why}"
+                self._outlet.send(MASTER, HistoryRead(*key, reason="unavailable", text=text))
         if ready and self._running is None:
             self._running = query = ready[0]
-            wall_us = now_us + query.request.ahead_us
-            self._database.run(reading=True, work=partial(self._read, query.request, wall_us), then=self._on_answer)
+            work = partial(self._read, query.request, now_us)
+            self._database.run(reading=True, work=work, then=partial(self._on_answer, query))
 
-    def _on_answer(self, result: HistoryRead) -> None:
+    def _on_answer(self, query: _Query, result: HistoryRead | JobsFound) -> None:
         self._running = None
-        self._answer(result)
+        request = query.request
+        key = (request.client, request.query.operation_id)
+        if self._queries.get(key) is query:  # else its client has left
+            del self._queries[key]
+            self._outlet.send(MASTER, result)
+
+        # The same principal's other queries go to the back.
+        for own in [key for key, other in self._queries.items() if other.request.principal == request.principal]:
+            self._queries[own] = self._queries.pop(own)
         self._serve_queries()
 
-    def _read(self, request: ReadHistory, now_us: int) -> HistoryRead:
+    def _read(self, request: ReadHistory | FindJobs, now_us: int) -> HistoryRead | JobsFound:
         key = (request.client, request.query.operation_id)
         try:
-            return HistoryRead(*key, *queries.answer(self._database.connect(reading=True), request, now_us))
+            db = self._database.connect(reading=True)
+            if isinstance(request, FindJobs):
+                return find_jobs(db, request)
+            return HistoryRead(*key, *queries.answer(db, request, now_us + request.ahead_us))
         except InvalidInput as error:
             return HistoryRead(*key, reason="invalid", text=str(error))
         except Exception as error:  # noqa: BLE001 - a thread has nobody to raise to
             fix = "; the query took too long, so narrow it" if str(error) == "interrupted" else ""
             return HistoryRead(*key, reason="unavailable", text=f"The history cannot be read: {error}{fix}")
 
-    def _answer(self, result: HistoryRead) -> None:
-        del self._queries[result.client, result.operation_id]
-        self._outlet.send(MASTER, result)
+
+def _new_rows(store: HistoryStore, jobs: StoreJobs) -> HistoryRows:
+    """Return the jobs' rows, without the ends that a new leader merely repeats: packing 10,000 would take seconds."""
+    stored = store.find_stored_ends([record.framework_id for record in jobs.records if not record.awaits_history])
+    new = (record for record in jobs.records if stored.get(record.framework_id) != record.outcome[:MAX_MESSAGE_CHARS])
+    return HistoryRows(frameworks=tuple(map(to_row, new)))

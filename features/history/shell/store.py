@@ -6,10 +6,11 @@ per statement: a thread needs the interpreter's lock for each step of a statemen
 
 from __future__ import annotations
 
+import base64
 import json
 import sqlite3
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, get_args
 
 import msgspec
 
@@ -21,6 +22,7 @@ from ....protocol.messages.history import (
     REQUEUED,
     FrameworkHistory,
     HistoryRows,
+    Horizon,
     QueryHistory,
     ReadHistory,
     TaskHistory,
@@ -34,29 +36,41 @@ PAGE_ROWS = 1_000
 """Rows of one table in one answer to another master."""
 PRUNE_ROWS = 5_000
 """Rows of one table that one transaction deletes."""
+PAGE_BYTES = 4 << 20
+"""Of the ended jobs' records in one answer to another master."""
 
 
 class Table:
     """A table with one column for each field of `row`, of which the first `key_fields` identify a row. A row replaces
-    the stored one if the condition `newer` holds; without it, each column keeps its largest value."""
+    the stored one if the condition `newer` holds. The columns `largest` keep their largest value instead, as all do
+    without a condition."""
 
-    def __init__(self, name: str, row: type[Value], key_fields: int, age: str, newer: str = "") -> None:
+    def __init__(
+        self, name: str, row: type[Value], key_fields: int, age: str, newer: str = "", largest: Sequence[str] = ()
+    ) -> None:
         self.name = name
         self.row = row
         self.fields = msgspec.structs.fields(row)
         self.columns = row.__struct_fields__
         self.key = self.columns[:key_fields]
         self.age = age
-        """The indexed expression by which the oldest rows are found."""
-        values = self.columns[key_fields:]
-        if newer:
-            changes = [*(f"{value} = excluded.{value}" for value in values), "source = excluded.source"]
-        else:  # the result may be new to the row's source too
-            changes = [*(f"{value} = max({value}, excluded.{value})" for value in values), "source = ''"]
-            newer = " OR ".join(f"excluded.{value} > {value}" for value in values)
-        items = (
-            f"CAST(json_extract(value, '$[{at}]') AS {_sql_type(field.type)})" for at, field in enumerate(self.fields)
+        """The indexed expression by which rows are listed."""
+        self.as_json = ", ".join(
+            f"to_base64({field.name})" if _sql_type(field.type) == "BLOB" else field.name for field in self.fields
         )
+
+        values = self.columns[key_fields:]
+        if newer and not largest:
+            changes = [*(f"{value} = excluded.{value}" for value in values), "source = excluded.source"]
+        else:
+            largest = largest or values
+            changes = [f"{value} = max({value}, excluded.{value})" for value in largest]
+            replaced = (value for value in values if value not in largest)
+            changes += (f"{value} = CASE WHEN {newer} THEN excluded.{value} ELSE {value} END" for value in replaced)
+            changes.append("source = ''")  # the result may be new to the row's source too
+            newer = " OR ".join([newer or "false", *(f"excluded.{value} > {value}" for value in largest)])
+
+        items = (_from_json(at, field.type) for at, field in enumerate(self.fields))
         # The OFFSET keeps SQLite from flattening the subquery, which would render `value` again for every column.
         rows = "(SELECT key, value FROM json_each(:rows) LIMIT -1 OFFSET 0)"
         self.merge = (
@@ -68,29 +82,72 @@ class Table:
 
 
 def is_integer(kind: object) -> bool:
-    """Whether a field of this type is an integer. All other fields of rows are strings."""
+    """Whether a field of this type is an integer. All other fields that queries show are strings."""
     return kind in (int, int | None)
 
 
 def _sql_type(kind: object) -> str:
+    if get_args(kind)[:1] == (bytes,):
+        return "BLOB"
     return "INTEGER" if is_integer(kind) else "TEXT"
+
+
+def _from_json(at: int, kind: object) -> str:
+    item = f"json_extract(value, '$[{at}]')"
+    return f"from_base64({item})" if _sql_type(kind) == "BLOB" else f"CAST({item} AS {_sql_type(kind)})"
 
 
 TASKS = Table(
     "tasks", TaskHistory, 2, "launched_us", "(excluded.ended_us > 0, excluded.seen_us) > (ended_us > 0, seen_us)"
 )
 USAGE = Table("usage", UsageHistory, 4, "day")
-FRAMEWORKS = Table("frameworks", FrameworkHistory, 1, "max(submitted_us, ended_us)")
-TABLES = (TASKS, USAGE, FRAMEWORKS)
+FRAMEWORKS = Table(
+    "frameworks",
+    FrameworkHistory,
+    1,
+    "max(submitted_us, ended_us)",
+    # Of one end, the longer record was made before the registry dropped the job's log.
+    newer="(excluded.ended_us, length(excluded.record), excluded.principal) > (ended_us, length(record), principal)",
+    largest=("submitted_us",),
+)
+HORIZONS = Table("horizons", Horizon, 1, "name")
+TABLES = (TASKS, USAGE, FRAMEWORKS, HORIZONS)
 """In the order of the fields of HistoryRows."""
+
+JOB_NUMBER = "CAST(substr(framework_id, instr(framework_id, '-') + 1) AS INTEGER)"
+"""As `ids.id_number`."""
+JOB_STATE = (
+    "(CASE WHEN outcome = 'finished' THEN 0 WHEN outcome GLOB 'skipped: *' THEN 3 "
+    "WHEN outcome IN ('', 'removed') OR outcome GLOB 'cancelled*' THEN 2 ELSE 1 END)"
+)
+"""The position of `state_of_outcome` in ENDED_JOB_STATES."""
+TOP_ROLE = "substr(role, 1, instr(replace(role, ' ', '/') || '/', '/') - 1)"
+"""Of a job's first role."""
+IS_LISTED = "cron_id = ''"
+INDEXES = {
+    "tasks_by_framework": "tasks (framework_id, launched_us)",
+    "tasks_by_id": "tasks (task_id, launched_us)",
+    "tasks_by_name": "tasks (framework_name, launched_us)",
+    "tasks_by_end": "tasks (ended_us)",
+    "frameworks_unended": "frameworks (ended_us) WHERE ended_us = 0",
+    "frameworks_by_number": f"frameworks ({JOB_NUMBER})",
+    "frameworks_by_name": "frameworks (name, ended_us)",
+    "frameworks_by_rerun": "frameworks (rerun_of, ended_us) WHERE rerun_of != ''",
+    "frameworks_by_cron": f"frameworks (cron_id, {JOB_STATE}, ended_us) WHERE cron_id != ''",
+    "frameworks_by_state": f"frameworks ({JOB_STATE}, ended_us) WHERE {IS_LISTED}",
+    "frameworks_by_owner": f"frameworks (principal, {JOB_STATE}, ended_us) WHERE {IS_LISTED}",
+    "frameworks_by_role": f"frameworks ({TOP_ROLE}, {JOB_STATE}, ended_us) WHERE {IS_LISTED}",
+}
+
 EXPIRED = {
     TASKS: "launched_us < :before_us AND seen_us < :before_us",
     FRAMEWORKS: "max(submitted_us, ended_us) < :before_us",
     USAGE: f"day < :before_us / {DAY_US}",
 }
 """The condition of rows that are too old."""
-EVICTABLE = {TASKS: "ended_us > 0", FRAMEWORKS: "ended_us > 0", USAGE: "true"}
-"""The condition of rows that a full store may delete, in the order in which it does."""
+ENDS = {TASKS: "ended_us", FRAMEWORKS: FRAMEWORKS.age}
+"""The indexed expression of an ended row's end."""
+_WEIGHTS = {TASKS: "1", FRAMEWORKS: "1 + length(record) / 500"}
 
 
 class ReplicationCursor(NamedTuple):
@@ -106,13 +163,16 @@ class HistoryStore:
     def __init__(self, connection: sqlite3.Connection, new_id: str, now_us: int) -> None:
         """Create what is missing in a database in autocommit mode. An empty one gets the id `new_id`."""
         self._db = db = connection
+        db.create_function("from_base64", 1, base64.b64decode)
+        db.create_function("to_base64", 1, lambda data: base64.b64encode(data).decode())
         with db:
             db.execute("BEGIN IMMEDIATE")
             db.execute("CREATE TABLE IF NOT EXISTS cursors (member TEXT PRIMARY KEY, store TEXT, position INTEGER)")
             db.execute("INSERT OR IGNORE INTO cursors VALUES ('', ?, 0)", (new_id,))
             for table in TABLES:
                 self._create(table)
-            db.execute("CREATE INDEX IF NOT EXISTS tasks_by_framework ON tasks (framework_id, launched_us)")
+            for name, index in INDEXES.items():
+                db.execute(f"CREATE INDEX IF NOT EXISTS {name} ON {index}")
             # A file that was restored from a backup must not reuse positions that others have already passed.
             db.execute("UPDATE cursors SET position = max(position, ?) WHERE member = ''", (now_us,))
         self.cursors = {member: ReplicationCursor(*rest) for member, *rest in db.execute("SELECT * FROM cursors")}
@@ -130,7 +190,7 @@ class HistoryStore:
         present = {row[1] for row in self._db.execute(f"PRAGMA table_info({table.name})")}
         for field in table.fields:
             if field.name not in present:
-                default = "NULL" if field.default is None else repr(field.default)
+                default = {None: "NULL", b"": "x''"}.get(field.default) or repr(field.default)
                 column = f"{field.name} {_sql_type(field.type)} DEFAULT {default}"
                 self._db.execute(f"ALTER TABLE {table.name} ADD COLUMN {column}")
         if table.age != table.key[0]:
@@ -162,41 +222,84 @@ class HistoryStore:
     def changes(self, after: int, reader: str | None = None) -> tuple[HistoryRows, int]:
         """Return a page of the rows that changed after a position, and the position up to which it is complete. Rows
         that came from the store `reader` are left out."""
-        position = self.position
+        position = self._end_of_page(after)
+        is_new = "position > ? AND position <= ? AND source IS NOT ?"
         found = {}
         for table in TABLES:
-            found[table.name], last = self._select(
-                table, "position > ? AND source IS NOT ?", (after, reader), PAGE_ROWS
-            )
+            found[table.name], last = self._select(table, is_new, (after, position, reader), PAGE_ROWS)
             if len(found[table.name]) == PAGE_ROWS:
                 position = min(position, last)
         return HistoryRows(**found), position
 
+    def _end_of_page(self, after: int) -> int:
+        """Return the position up to which the jobs' records fit into PAGE_BYTES."""
+        jobs = (
+            f"SELECT position, length(record) AS size FROM frameworks WHERE position > ? ORDER BY 1 LIMIT {PAGE_ROWS}"
+        )
+        sums = f"SELECT position, sum(size) OVER (ORDER BY position) AS total FROM ({jobs})"
+        fitting = f"SELECT count(*), max(position), min(CASE WHEN total > {PAGE_BYTES} THEN position END) FROM ({sums})"
+        count, last, first_beyond = self._db.execute(fitting, (after,)).fetchone()
+        if first_beyond is not None:
+            return int(first_beyond) - 1
+        return int(last) if count == PAGE_ROWS else self.position
+
+    def find_stored_ends(self, framework_ids: Sequence[str]) -> dict[str, str]:
+        """Return the outcomes of those among the jobs whose records are stored, by their ids."""
+        stored = "length(record) > 0 AND framework_id IN (SELECT value FROM json_each(?))"
+        sql = f"SELECT json_group_object(framework_id, outcome) FROM frameworks WHERE {stored}"
+        (text,) = self._db.execute(sql, (json.dumps(framework_ids),)).fetchone()
+        return msgspec.json.decode(text, type=dict[str, str])
+
     def ended_tasks(self, after: int) -> tuple[TaskHistory, ...]:
         """Return the ended tasks that changed after a position."""
-        return self._select(TASKS, "position > ? AND ended_us > 0", (after,), -1)[0]
+        return self._select(TASKS, "position > ? AND +ended_us > 0", (after,), -1)[0]
 
     def _select(self, table: Table, where: str, values: Sequence[object], limit: int) -> tuple[tuple[Any, ...], int]:
         text, last = self._db.execute(
-            f"SELECT json_group_array(json_array({', '.join(table.columns)})), max(position) "
+            f"SELECT json_group_array(json_array({table.as_json})), max(position) "
             f"FROM (SELECT * FROM {table.name} WHERE {where} ORDER BY position LIMIT {limit})",
             values,
         ).fetchone()
         return msgspec.json.decode(text, type=tuple[table.row, ...]), last  # type: ignore[name-defined]
 
     def prune(self, before_us: int, max_bytes: int) -> int:
-        """Delete some rows that are older than `before_us`, or else, above `max_bytes`, the oldest of `EVICTABLE`.
-        Returns the number of deleted rows."""
-        deleted = sum(self._delete(table, where, {"before_us": before_us}) for table, where in EXPIRED.items())
+        """Delete some rows that are older than `before_us`. If there are none, and the store is above `max_bytes`,
+        delete some of the tasks and jobs that ended first, or else the oldest usage. Returns how many rows went."""
+        deleted = 0
+        for table, is_expired in EXPIRED.items():
+            oldest = f"SELECT position FROM {table.name} WHERE {is_expired} ORDER BY {table.age} LIMIT {PRUNE_ROWS}"
+            deleted += self._delete(table, oldest, {"before_us": before_us})
+
         if not deleted and self._size_bytes() > max_bytes:
-            deleted = next(filter(None, (self._delete(*item, {}, max_bytes) for item in EVICTABLE.items())), 0)
+            limit = min(PRUNE_ROWS, 1 + max_bytes // 10_000)  # a few per cent of a full store
+            oldest_usage = f"SELECT position FROM usage ORDER BY day LIMIT {limit}"
+            deleted = self._delete_first_ended(limit) or self._delete(USAGE, oldest_usage, {})
         self.size_bytes = self._size_bytes()
         return deleted
 
-    def _delete(self, table: Table, where: str, values: Mapping[str, object], max_bytes: int = 0) -> int:
-        limit = min(PRUNE_ROWS, 1 + max_bytes // 10_000) if max_bytes else PRUNE_ROWS  # a few per cent of a full store
-        oldest = f"SELECT position FROM {table.name} WHERE {where} ORDER BY {table.age} LIMIT {limit}"
-        return self._db.execute(f"DELETE FROM {table.name} WHERE position IN ({oldest})", values).rowcount
+    def _delete_first_ended(self, limit: int) -> int:
+        """Delete up to `limit` rows. A job with a large record counts as several."""
+        candidates = " UNION ALL ".join(
+            f"SELECT * FROM (SELECT position, {end} AS end_us, {_WEIGHTS[table]} AS weight FROM {table.name} "
+            f"WHERE ended_us > 0 ORDER BY {end} LIMIT {limit})"
+            for table, end in ENDS.items()
+        )
+        earlier = (
+            f"SELECT position, sum(weight) OVER (ORDER BY end_us, position) - weight AS earlier FROM ({candidates})"
+        )
+        chosen = f"SELECT json_group_array(position) FROM ({earlier}) WHERE earlier < {limit}"
+        (positions,) = self._db.execute(chosen).fetchone()
+
+        # No two rows have one position, even in different tables.
+        return sum(self._delete(table, "SELECT value FROM json_each(:all)", {"all": positions}) for table in ENDS)
+
+    def _delete(self, table: Table, positions: str, values: Mapping[str, object]) -> int:
+        rows = f"FROM {table.name} WHERE position IN ({positions})"
+        if table is FRAMEWORKS:
+            ended_us, number = self._db.execute(f"SELECT max(ended_us), max({JOB_NUMBER}) {rows}", values).fetchone()
+            if number is not None:  # first, so that no crash leaves a job missing without a trace
+                self.merge([HistoryRows(horizons=(Horizon(ended_us=ended_us, number=number),))])
+        return self._db.execute(f"DELETE {rows}", values).rowcount
 
     def _size_bytes(self) -> int:
         used = (
@@ -213,6 +316,7 @@ class HistoryStore:
 # | `usage` | as grouped by day, principal and role | USAGE_SUMS |
 
 MAX_INTEGER = (1 << 63) - 1
+MAX_RECENT_ROWS = 20_000
 MAX_FILTER_VALUES = 100
 """Limit on the values of one filter. Each row is compared with all roles of a filter."""
 _IS_LIVE = "(ended_us = 0 AND agent_id IN (SELECT value FROM json_each(:agents)))"
@@ -252,8 +356,7 @@ def _calendar(seconds: str) -> dict[str, str]:
 
 
 _TASK_NAMES = ("task_id", "name", "framework_id", "framework_name", "principal", "role", "user", "hostname", "reason")
-_NUMBER = "CAST(CAST(substr(framework_id, instr(framework_id, '-') + 1) AS INTEGER) AS TEXT)"
-"""As `ids.id_number`."""
+_SHOWN_JOB_COLUMNS = [name for name in FRAMEWORKS.columns if name not in ("cron_id", "rerun_of", "record")]
 DIMENSIONS: dict[str, dict[str, str]] = {
     "tasks": {
         **{name: name for name in _TASK_NAMES},
@@ -261,7 +364,7 @@ DIMENSIONS: dict[str, dict[str, str]] = {
         "state": _STATE,
         **_calendar("launched_us / 1000000"),
     },
-    "frameworks": {**{name: name for name in ("framework_id", "name", "kind", "principal", "role")}, "number": _NUMBER},
+    "frameworks": {name: name for name in ("framework_id", "name", "kind", "principal", "role")},
     "usage": {**{name: name for name in ("principal", "role", "hostname")}, **_calendar("day * 86400")},
 }
 """Table -> the names by which it can be filtered and grouped, and their expressions."""
@@ -282,7 +385,7 @@ def answer(db: sqlite3.Connection, request: ReadHistory, now_us: int) -> tuple[t
         "until_us": min(query.until_us or MAX_INTEGER, MAX_INTEGER),
     }
     values["viewer"] = request.principal
-    where = " AND ".join(_conditions(request, values))
+    where = " AND ".join([*_conditions(request, values), *_narrow_to_period(db, query, values)])
     if query.view and (query.table != "tasks" or "framework_id" not in query.match or query.group_by):
         raise InvalidInput(f"view: {query.view!r} is for the tasks of a job; match a framework_id, and do not group")
     if query.view == "sums":
@@ -302,6 +405,19 @@ def answer(db: sqlite3.Connection, request: ReadHistory, now_us: int) -> tuple[t
         rows = _objects(db, *(_tasks(where, may_read) if query.table == "tasks" else _frameworks(where)), values)
         following = _position(json.loads(rows[-1])) if rows else []
     return rows, json.dumps(following) if len(rows) == limit else ""
+
+
+def _narrow_to_period(db: sqlite3.Connection, query: QueryHistory, values: dict[str, Any]) -> list[str]:
+    """Return a condition that names the rows of a recent period, if they are few. Rows are listed by their beginning,
+    and any old one might reach into the period, so SQLite would otherwise visit all."""
+    table = next((table for table in ENDS if table.name == query.table), None)
+    if table is None or not query.since_us:
+        return []
+
+    select = f"SELECT position FROM {table.name} WHERE"
+    recent = f"{select} ended_us = 0 UNION ALL {select} {ENDS[table]} >= :since_us"
+    (count,) = db.execute(f"SELECT count(*) FROM ({recent} LIMIT {MAX_RECENT_ROWS})", values).fetchone()
+    return [f"position IN ({recent})"] if count < MAX_RECENT_ROWS else []
 
 
 def _position(row: dict[str, Any]) -> list[Any]:
@@ -365,13 +481,15 @@ def _tasks(where: str, may_read: str) -> tuple[dict[str, str], str]:
 
 
 def _frameworks(where: str) -> tuple[dict[str, str], str]:
-    columns = {name: name for name in FRAMEWORKS.columns}
-    for name, total in TASK_SUMS.items():
-        columns[name] = f"(SELECT {total} FROM tasks WHERE tasks.framework_id = frameworks.framework_id)"
+    columns = {name: name for name in _SHOWN_JOB_COLUMNS}
+    columns |= {name: f"json_extract(sums, '$[{at}]')" for at, name in enumerate(TASK_SUMS)}
+    sums = f"SELECT json_array({', '.join(TASK_SUMS.values())}) FROM tasks WHERE tasks.framework_id = page.framework_id"
+
     order = f"ORDER BY {FRAMEWORKS.age} DESC, framework_id DESC LIMIT :limit"
     after = f"{FRAMEWORKS.age} <= :time_us AND ({FRAMEWORKS.age}, framework_id) < (:time_us, :key)"  # the first seeks
-    page = f"SELECT * FROM frameworks WHERE {where} AND {after} {order}"
-    return columns, f"FROM ({page}) AS frameworks {order}"
+    page = f"SELECT {', '.join(_SHOWN_JOB_COLUMNS)} FROM frameworks WHERE {where} AND {after} {order}"
+    # The OFFSET keeps SQLite from flattening the subquery, which would visit the tasks again for every sum.
+    return columns, f"FROM (SELECT *, ({sums}) AS sums FROM ({page}) AS page LIMIT -1 OFFSET 0) {order}"
 
 
 def _sums(table: str, names: tuple[str, ...], where: str) -> tuple[dict[str, str], str]:
@@ -398,8 +516,9 @@ def column_types(query: QueryHistory) -> dict[str, type]:
     totals: dict[str, type] = {name: float if name.endswith(("_hours", "_s")) else int for name in sums}
     if groups := _groups(query):
         return dict.fromkeys(groups, str) | totals
-    table, more = (TASKS, {"elapsed_us": int}) if query.table == "tasks" else (FRAMEWORKS, totals)
-    return {**{field.name: int if is_integer(field.type) else str for field in table.fields}, **more}
+    if query.table == "tasks":
+        return {**{field.name: int if is_integer(field.type) else str for field in TASKS.fields}, "elapsed_us": int}
+    return {name: int if name.endswith("_us") else str for name in _SHOWN_JOB_COLUMNS} | totals
 
 
 def _groups(query: QueryHistory) -> tuple[str, ...]:

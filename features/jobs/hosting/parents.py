@@ -68,7 +68,7 @@ class Parents:
         subject = ("framework", child.framework_id)
         if registry.pending.about(subject) is None and registry.pending.count(RemoveFramework) < MAX_REMOVALS:
             outcome = f"{CANCELLED}: job {id_number(parent_id)} has ended"
-            registry.propose(ctx, subject, RemoveFramework(child.framework_id, ctx.now_us, outcome))
+            registry.propose(ctx, subject, registry.removal_of(ctx, child.framework_id, outcome))
 
     def _follow_driver(self, ctx: Context, state: SchedulingState, driver: FrameworkEntry) -> None:
         agents = {task.agent_id for task in driver.tasks.values() if task.held}

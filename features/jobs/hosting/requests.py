@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgspec
 
 from ....actors.actor import Context, handles
 from ....actors.composition import after_commit
+from ....actors.leader_state.entries import FrameworkEntry
 from ....actors.leader_state.registry_client import Operation, PendingRequest, request_of
 from ....actors.leader_term import LeaderTerm
 from ....protocol.ids import Address, Principal, id_number
@@ -40,6 +43,8 @@ class Jobs:
         self.registry = term.registry
         self.frameworks = term.frameworks
         self.processes = term.extensions.get(SchedulerProcesses)
+        #: Gets a request for a log that the registry lacks, and returns whether it will call `answer_read`.
+        self.read_elsewhere: Callable[[Context, Address, ReadJob], bool] = lambda *_: False
 
     @handles(SubmitJob, sender=Sender.ANYBODY)
     def on_submit(self, ctx: Context, sender: Address, message: SubmitJob) -> None:
@@ -182,12 +187,26 @@ class Jobs:
     def on_read(self, ctx: Context, sender: Address, message: ReadJob) -> None:
         framework_id = message.framework_id
         framework = self.cluster.frameworks.get(framework_id) or self.cluster.removed.get(framework_id)
+        lacks_log = framework is None or (framework.job is not None and not framework.job.chunks)
+        if not lacks_log or not self.read_elsewhere(ctx, sender, message):
+            self.answer_read(ctx, sender, ctx.principal, message, framework)
+
+    def answer_read(
+        self,
+        ctx: Context,
+        sender: Address,
+        principal: str,
+        message: ReadJob,
+        framework: FrameworkEntry | FrameworkRecord | None,
+    ) -> None:
+        """Send a page of the framework's log, or a refusal."""
+        framework_id = message.framework_id
         if framework is None or framework.job is None:
             self.replies.refuse(
                 ctx, sender, message, "unknown-framework", f"The cluster has no job {id_number(framework_id)}"
             )
-        elif not self.cluster.access.may_read(ctx.principal, framework.info):
-            text = self.cluster.access.refusal_text(ctx.principal, framework.info, "exec")
+        elif not self.cluster.access.may_read(principal, framework.info):
+            text = self.cluster.access.refusal_text(principal, framework.info, "exec")
             self.replies.refuse(ctx, sender, message, "unauthorized", text)
         elif self.registry.pending.about(("job", framework_id)) is not None:
             # A new scheduler must see the last write of its predecessor.

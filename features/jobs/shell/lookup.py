@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+import time
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 import msgspec
 
-from ....protocol.errors import InvalidInput, NotFound, Unavailable
+from ....protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
 from ....protocol.ids import FrameworkId
-from ....protocol.messages.history import QueryHistory
-from ....protocol.messages.jobs import JobPage, ReadJob
+from ....protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, QueryHistory
+from ....protocol.messages.questions import MAX_PAGE, Query
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Client, new_id
-from ....runtime.progress import tell_once
+from ....runtime.progress import activity, tell_once
 from ..summary import AGAIN_LABEL, CRON_LABEL, kind_of
 
 if TYPE_CHECKING:
-    from ....protocol.rows.jobs import JobRow, PastJob
+    from ....protocol.rows.jobs import ForgottenJobs, JobRow, PastJob
     from ....protocol.rows.tasks import PastTask
     from ..hosting.submission import Submission
+
+
+MAX_RUNS = 10
 
 
 def label(job: JobRow) -> str:
@@ -50,21 +55,83 @@ async def read_history(
     except InvalidInput:
         return []
     except Unavailable as error:
-        tell_once(f"older jobs and tasks are left out, because the history cannot be read: {error}")
+        _tell_of_gap(error)
     return found
 
 
-async def runs_of(client: Client, cron_job: JobRow) -> list[JobRow]:
-    """Return the batches that a cron job has started, oldest first."""
+async def read_ended_jobs(client: Client, match: dict[str, str], most: int = 0) -> list[JobRow]:
+    """Return the `most` jobs (0: all) that ended last among those that match, the last first.
+
+    `match` has fields of `JobFilter`. While the history cannot be read, the registry answers, and the user is told.
+    Raises Unavailable if no leader answers.
+    """
+    try:
+        return await _read_pages(client, match, most)
+    except Unanswered:
+        raise
+    except Unavailable as error:
+        _tell_of_gap(error)
+        return await _read_pages(client, match | {"without_history": ""}, most)
+
+
+async def _read_pages(client: Client, match: dict[str, str], most: int) -> list[JobRow]:
+    found: list[JobRow] = []
+    after = ""
+    with activity("reading ended jobs") as reading:
+        while True:
+            limit = most - len(found) if most else MAX_PAGE
+            rows, after = await client.page(Query(new_id(), ENDED_JOBS, match, after, limit))
+            found += rows
+            reading.text = f"reading ended jobs: {len(found):,} so far"
+            if not after or 0 < most <= len(found):
+                return found
+
+
+def _tell_of_gap(error: Unavailable) -> None:
+    tell_once(f"older jobs and tasks are left out, because the history cannot be read: {error}")
+
+
+async def read_forgotten(client: Client) -> ForgottenJobs:
+    """Return which jobs the cluster may have forgotten. Raises Unavailable."""
+    rows: list[ForgottenJobs] = await client.query(FORGOTTEN_JOBS)
+    return rows[0]
+
+
+def explain_forgotten(forgotten: ForgottenJobs, number: int) -> str:
+    """Say why the cluster does not know the job with this number, if it may once have known it; else return ""."""
+    if any(first <= number <= last for first, last in forgotten["lost_in_restores"]):
+        return f"the outcome of job {number} is unknown, because the cluster was restored from an older backup"
+    if number <= forgotten["last_number"]:
+        return f"the outcome of job {number} is unknown, because {describe_horizon(forgotten)}"
+    return ""
+
+
+def describe_horizon(forgotten: ForgottenJobs) -> str:
+    """Say up to when jobs are forgotten."""
+    until = time.strftime("%Y-%m-%d %H:%M", time.localtime(forgotten["until_us"] / 1e6))
+    return f"the cluster has forgotten jobs that ended up to {until} (see history_max_age and history_max_bytes)"
+
+
+async def runs_of(client: Client, cron_job: JobRow, most: int = MAX_RUNS) -> list[JobRow]:
+    """Return the batches of a cron job that are live, and at least the `most` that ended last; oldest first."""
+    cron_id = cron_job["framework_id"]
     named = await client.query("frameworks", {"name": cron_job["name"]})
-    return [job for job in named if job["labels"].get(CRON_LABEL) == cron_job["framework_id"]]
+    runs = [job for job in named if job["labels"].get(CRON_LABEL) == cron_id]
+    if len(runs) < most:
+        runs += await read_ended_jobs(client, {"cron_ids": cron_id}, most)
+    return sorted(distinct(runs), key=lambda run: run["number"])
+
+
+def distinct(jobs: Iterable[JobRow]) -> list[JobRow]:
+    """Return the last row of each job. A job may end between two questions, and is then in both answers."""
+    return list({job["framework_id"]: job for job in jobs}.values())
 
 
 async def latest_run(client: Client, job: JobRow) -> JobRow:
     """Return a cron job's latest run, and any other job itself. Raises NotFound before the first run."""
     if kind_of(job) != "cron":
         return job
-    if not (runs := await runs_of(client, job)):
+    if not (runs := await runs_of(client, job, most=1)):
         raise NotFound(f"{label(job)} has not run yet; to run it now: mesos-actor cron trigger {job['number']}")
     return runs[-1]
 
@@ -78,12 +145,21 @@ async def attempts_of(client: Client, job: JobRow) -> list[JobRow]:
     if kind_of(job) != "batch":
         return attempts
 
-    named = await client.query("frameworks", {"name": job["name"]})
-    while earlier := [other for other in named if is_rerun(attempts[0], other)]:
+    while earlier_id := attempts[0]["labels"].get(AGAIN_LABEL):
+        earlier = await client.query("frameworks", {"framework_id": earlier_id})
+        if not earlier or not is_rerun(attempts[0], earlier[0]):
+            break
         attempts.insert(0, earlier[0])
-    while later := [other for other in named if is_rerun(other, attempts[-1])]:
-        attempts.append(later[0])
-    return attempts
+
+    recent = await client.query("frameworks", {"name": job["name"]})
+    while True:
+        later = [other for other in recent if is_rerun(other, attempts[-1])]
+        if not later:
+            ended = await read_ended_jobs(client, {"reruns_of": attempts[-1]["framework_id"]}, MAX_PAGE)
+            later = [other for other in ended if is_rerun(other, attempts[-1])]
+        if not later:
+            return attempts
+        attempts.append(min(later, key=lambda other: other["number"]))
 
 
 def is_rerun(later: JobRow, earlier: JobRow) -> bool:
@@ -94,6 +170,7 @@ def is_rerun(later: JobRow, earlier: JobRow) -> bool:
 
 async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
     """Return a job's submission and its scheduler's records. Raises InvalidInput, Unavailable."""
+    from ....protocol.messages.jobs import JobPage, ReadJob
     from ..hosting.log import JobLog
     from ..hosting.submission import read_state
 
@@ -101,6 +178,9 @@ async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[
     page = JobPage((), 0, has_more=True)
     while page.has_more:
         result = await client.order(ReadJob(new_id(), FrameworkId(framework_id), page.next_index))
+        asked_index = page.next_index
         page = msgspec.msgpack.decode(result.data, type=JobPage)
+        if page.next_index - len(page.chunks) > asked_index:  # the log begins anew, as when it has moved to the history
+            log = JobLog()
         log.replay(page.chunks)
     return read_state(log.state)

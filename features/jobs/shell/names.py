@@ -12,27 +12,41 @@ end `build-prod`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.ids import Role, id_number, qualified_name
+from ....protocol.ids import id_number, qualified_name
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ..summary import AGAIN_LABEL, CRON_LABEL, has_ended, instance_of, kind_of, state_of
-from .lookup import attempts_of, is_rerun, label, latest_run, read_history
+from .lookup import (
+    attempts_of,
+    distinct,
+    explain_forgotten,
+    is_rerun,
+    label,
+    latest_run,
+    read_ended_jobs,
+    read_forgotten,
+    read_history,
+)
 from .tasks import JobTarget, chosen_tasks, newest_tasks, task_from_history, tasks_of
 
 if TYPE_CHECKING:
     from ....protocol.rows.hosts import HostRow
-    from ....protocol.rows.jobs import JobRow, PastJob
+    from ....protocol.rows.jobs import JobRow
     from ....protocol.rows.tasks import TaskRow
 
 
 MAX_CHOICES = 8
 """How many candidates an error lists."""
+MAX_RECENT = 50
+"""So many ended jobs are compared with the beginning of a name, or with a mistyped name."""
+_JOB_ID = re.compile(r"[0-9a-f]{16}-[0-9]+-[0-9a-f]+")
 
 
 def _listed(names: Sequence[str]) -> str:
@@ -139,38 +153,25 @@ async def _by_name(client: Client, word: str) -> list[JobRow]:
 
 
 async def _in_history(client: Client, word: str) -> list[JobRow]:
-    if not word or "," in word:  # the history takes a comma for "or"
-        return []
-    for field in ("number" if word.isdecimal() else "framework_id", "name"):
-        for past in await read_history(client, "frameworks", {field: word}, 1):
-            return [_job_from_history(past)]
-    return []
+    """Like `_by_name`, for the jobs that ended too long ago for the query `frameworks`."""
+    name = word.rpartition(".")[0]
+    found = await _ended_with_name(client, name)
+    found = [job for job in found if qualified_name(name, job["roles"]) == word]
+    return found or await _ended_with_name(client, word)
 
 
-def _job_from_history(past: PastJob) -> JobRow:
-    """Return the row of a job that the leader has forgotten. What the history does not keep is empty."""
-    kind = past.get("kind", "")
-    return {
-        "framework_id": past["framework_id"],
-        "number": id_number(past["framework_id"]),
-        "name": past["name"],
-        "principal": past["principal"],
-        "roles": [Role(role) for role in past.get("role", "").split()],
-        "state": "removed",
-        "outcome": past["outcome"],
-        "labels": {"mesos-actor/kind": kind} if kind else {},
-        "user": "",
-        "hostname": "",
-        "webui_url": "",
-        "failover_timeout_ms": 0,
-        "deadline_us": 0,
-    }
+async def _ended_with_name(client: Client, name: str) -> list[JobRow]:
+    return await read_ended_jobs(client, {"name": name}, MAX_RECENT) if name else []
+
+
+async def _recent_jobs(client: Client) -> list[JobRow]:
+    return distinct([*await client.query("frameworks"), *await read_ended_jobs(client, {}, MAX_RECENT)])
 
 
 async def _by_prefix(client: Client, word: str, exact: bool) -> list[JobRow]:
     if word.isdecimal() or not word:  # a number that is not known must not mean some other job
         return []
-    jobs = await client.query("frameworks")
+    jobs = await _recent_jobs(client)
     named = [job for job in jobs if job["name"].startswith(word)]
     if len(names := sorted({job["name"] for job in named})) > 1:
         raise InvalidInput(f"{word!r} is the beginning of several jobs' names; say which: {_listed(names)}")
@@ -184,7 +185,14 @@ async def _by_prefix(client: Client, word: str, exact: bool) -> list[JobRow]:
 async def _not_found(client: Client, word: str, what: str) -> NotFound:
     import difflib
 
-    names = {job["name"] for job in await client.query("frameworks")} - {word}
+    job_word = word.partition(".")[0]
+    number = int(job_word) if job_word.isdecimal() else id_number(job_word)
+    is_numbered = job_word.isdecimal() or _JOB_ID.fullmatch(job_word)
+    is_unknown = is_numbered and not await _by_id(client, job_word)  # else it is a job of another kind
+    if is_unknown and (reason := explain_forgotten(await read_forgotten(client), number)):
+        return NotFound(reason)
+
+    names = {job["name"] for job in await _recent_jobs(client)} - {word}
     near = "".join(f"did you mean {name!r}? Or " for name in difflib.get_close_matches(word, names, 1, 0.7))
     return NotFound(f"there is no {what} {word!r}; {near}see: mesos-actor jobs --all")
 

@@ -174,7 +174,7 @@ async def read_jobs(
     if 0 < len(ids) < MAX_QUERIED_IDS:
         match["ids"] = ",".join(str(job_id.number) for job_id in ids)
     if age_s is not None:
-        match["age_s"] = str(age_s)
+        match["age_s"] = str(age_s if ids else min(age_s, MIN_JOB_AGE_S))
     if runs:
         match["ended_tasks"] = ""
     if sandboxes:
@@ -185,6 +185,11 @@ async def read_jobs(
         match["own"] = ""
 
     jobs = list(jobs_of(await client.query(QUERY, match)))
+    if age_s is None or age_s > MIN_JOB_AGE_S:
+        from .ended import add_ended_jobs  # `squeue` never needs the history
+
+        jobs = await add_ended_jobs(client, jobs, ids, age_s, match)
+
     for job in jobs:
         if job.lacks_log:
             warning = f"job {job.number} is too large to tell its states; see: mesos-actor tasks {job.number}"

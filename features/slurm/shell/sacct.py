@@ -1,4 +1,4 @@
-"""`sacct`. States come from the leader, without delay; the history adds what the leader has forgotten of the tasks."""
+"""`sacct`. States come from each job's log, in the registry or the history. The history adds what the tasks used."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from ..known_options.queries import SACCT
 from ..listing import CANCELLED, COMPLETING, LIVE, Job, JobId, ListingEntry, TaskAttempt
 from ..options import Options, parse_count, parse_time_limit, read_choice
 from . import cluster, formats
+from .ended import refuse_forgotten
 from .formats import date, duration, elapsed_s, ended_s, started_s
 from .steps.lines import script_cells, step_cells
 from .steps.records import BATCH, JobStep, has_script, parse_step_ids, read_steps
@@ -206,9 +207,11 @@ def _cell(name: str, entry: ListingEntry, cells: Mapping[str, object], options: 
     return text
 
 
-async def read_jobs(client: Client, ids: Sequence[JobId], age_s: int | None, needs_history: bool) -> list[Job]:
+async def read_jobs(
+    client: Client, ids: Sequence[JobId], age_s: int | None, needs_history: bool, own: bool = False
+) -> list[Job]:
     """Return the jobs with their ended tasks. Only the history knows what those have used."""
-    jobs = await cluster.read_jobs(client, ids, age_s, runs=True, sandboxes=True)
+    jobs = await cluster.read_jobs(client, ids, age_s, runs=True, sandboxes=True, own=own)
     if not needs_history:
         return jobs
 
@@ -232,21 +235,30 @@ async def _add_history(client: Client, jobs: Sequence[Job]) -> None:
             return
 
 
-def _read_entries(options: Options, ids: Sequence[JobId], needs_history: bool) -> list[ListingEntry]:
-    """Return the entries that pass the filters, and that waited or ran between `--starttime` and `--endtime`."""
+def _read_period_s(options: Options, ids: Sequence[JobId]) -> tuple[int, float]:
     since_s = 0
     if "starttime" in options or not ids:
         since_s = cluster.unix_time_s(options.get("starttime", "today"))
     until_s = math.inf
     if options.get("endtime", "now") != "now":
         until_s = cluster.unix_time_s(options["endtime"])
+    return since_s, until_s
+
+
+def _read_candidates(options: Options, ids: Sequence[JobId], needs_history: bool) -> list[Job]:
+    since_s, _ = _read_period_s(options, ids)
 
     # The leader only preselects, with a minute to spare.
     age_s = None
-    if since_s:
+    if not ids:
         age_s = max(0, int(time.time()) - since_s) + 60
-    jobs = cluster.connection().ask(lambda client: read_jobs(client, ids, age_s, needs_history))
+    is_own = not ids and not options.keys() & {"allusers", "user"}
+    return cluster.connection().ask(lambda client: read_jobs(client, ids, age_s, needs_history, is_own))
 
+
+def _select_entries(options: Options, ids: Sequence[JobId], jobs: Sequence[Job]) -> list[ListingEntry]:
+    """Return the entries that pass the filters, and that waited or ran between `--starttime` and `--endtime`."""
+    since_s, until_s = _read_period_s(options, ids)
     filters = dict(options)
     if not ids and "allusers" not in options:
         filters.setdefault("user", cluster.user_name())
@@ -290,7 +302,9 @@ def main(options: Options, words: list[str]) -> None:
     needs_steps = with_steps or any(column.name == "DerivedExitCode" for column in columns)
     needs_history = needs_steps or "nodelist" in options or any(column.name in RUN_FIELDS for column in columns)
 
-    entries = _read_entries(options, [named.job for named in ids], needs_history)
+    job_ids = [named.job for named in ids]
+    jobs = _read_candidates(options, job_ids, needs_history)
+    entries = _select_entries(options, job_ids, jobs)
     steps = read_steps(entries) if needs_steps else {}
 
     # An id may name a step, as in `7.batch`. Then only that line of its job is printed.
@@ -301,6 +315,7 @@ def main(options: Options, words: list[str]) -> None:
             if not names_steps or any(named.names(entry, step_id) for named in ids):
                 lines.append([_cell(column.name, entry, cells, options) for column in columns])
     print_table(lines, columns, options)
+    cluster.connection().ask(lambda client: refuse_forgotten(client, jobs, job_ids))
 
 
 def print_table(lines: list[list[str]], columns: Sequence[Column], options: Options) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 
 from .....protocol.errors import InvalidInput, NotFound
 from ...allocation import CLUSTER_NAME
@@ -10,6 +11,7 @@ from ...known_options.queries import SEFF
 from ...listing import LIVE, JobId, ListingEntry, parse_ids
 from ...options import Options
 from .. import cluster, formats, sacct
+from ..ended import refuse_forgotten
 from ..formats import duration
 
 OPTIONS = SEFF
@@ -87,6 +89,7 @@ def _read_entry(job_id: JobId) -> ListingEntry:
         jobs = cluster.connection().ask(lambda client: sacct.read_jobs(client, [job_id], None, needs_history=True))
         entries = cluster.entries_of(jobs, [job_id])
         if not entries:
+            cluster.connection().ask(partial(refuse_forgotten, jobs=jobs, ids=[job_id]))
             raise NotFound("Job not found.")
 
         entry = max(entries, key=lambda entry: entry.indexes[-1])

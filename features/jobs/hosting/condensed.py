@@ -1,0 +1,96 @@
+"""Condenses the log of an ended job for the history: the last definition without the contents of files, and how each
+instance has ended.
+
+A user wrote the submission, and a master runs this code. So nothing here validates a spec, and the work is bounded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from ....actors.framework_parts.driver import USER_KEY
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.jobs import Job
+from .log import JobLog, chunks_of
+from .submission import Submission
+
+MAX_VALUES = 1_000_000
+"""A submission with files and more values than this is left out. Decoding so many stops the master for 0.1 s."""
+
+
+class CondensedLog(NamedTuple):
+    """What the history keeps of a log."""
+
+    submission: bytes = b""
+    """A Submission as JSON; empty if none could be kept."""
+    records: dict[str, bytes] = {}
+
+
+class _FirstTransaction(msgspec.Struct):
+    submission: bytes
+
+
+def condense_log(job: Job) -> CondensedLog:
+    """Return what is worth keeping of the job's log; nothing if the log is missing or malformed."""
+    if not job.chunks or not job.is_complete:
+        return CondensedLog()
+
+    try:
+        first = b"".join(chunk[1:] for chunk in job.chunks[: job.submitted_chunks])
+        submitted = msgspec.msgpack.decode(first, type=_FirstTransaction).submission
+
+        log = JobLog()
+        log.replay([*chunks_of({}), *job.chunks[job.submitted_chunks :]])
+        if job.properties.runs_to_completion:
+            records = {key: data for key, data in log.state.items() if key.startswith(USER_KEY)}
+            return CondensedLog(_without_contents(submitted), records)
+
+        applied = _last_applied_spec(log.state)
+        if applied is not None:
+            submitted = msgspec.json.encode(Submission(job.kind, applied))
+        return CondensedLog(_without_contents(submitted))
+    except (InvalidInput, ValueError, msgspec.DecodeError, RecursionError):
+        return CondensedLog()
+
+
+def _last_applied_spec(state: Mapping[str, bytes]) -> Any:
+    """The spec of a service's record `desired`, or a cron job's record `spec`; None without such a record."""
+    if desired := state.get(f"{USER_KEY}desired"):
+        return msgspec.msgpack.decode(desired)[0]
+    if spec := state.get(f"{USER_KEY}spec"):
+        return msgspec.json.decode(spec)
+    return None
+
+
+def _without_contents(submitted: bytes) -> bytes:
+    if b'"data"' not in submitted:
+        return submitted
+    if sum(map(submitted.count, (b",", b"[", b"{"))) > MAX_VALUES:
+        return b""
+
+    submission = msgspec.json.decode(submitted, type=Submission)
+    files = _find_carried_files(submission.spec)
+    for file in files:
+        file["data"] = ""
+    return msgspec.json.encode(replace(submission, lacks_files=bool(files)))
+
+
+def _find_carried_files(spec: Any) -> list[dict[str, Any]]:
+    """Tasks, sidecars and a batch's services all carry files, so every table is searched."""
+    found = []
+    unvisited = [spec]
+    while unvisited:
+        value = unvisited.pop()
+        if isinstance(value, list):
+            unvisited += value
+        elif isinstance(value, dict):
+            unvisited += value.values()
+            if isinstance(value.get("files"), list):
+                found += value["files"]
+            if isinstance(value.get("item_files"), dict):
+                found += value["item_files"].values()
+    return [file for file in found if isinstance(file, dict) and file.get("data")]

@@ -1,0 +1,69 @@
+"""Slurm jobs from the history, and what to say about those that the cluster has forgotten."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Sequence
+from typing import Any
+
+from ....protocol.errors import NotFound
+from ....runtime.client import Client
+from ...jobs.shell.lookup import describe_horizon, explain_forgotten, read_forgotten
+from ..listing import ENDED_QUERY, UNDESCRIBED, Job, JobId, jobs_of
+
+MAX_NUMBERS = 100
+"""In one question to the history."""
+
+
+async def add_ended_jobs(
+    client: Client, jobs: list[Job], ids: Sequence[JobId], age_s: int | None, match: dict[str, str]
+) -> list[Job]:
+    """Return `jobs`, which `cluster.read_jobs` has got for this `match`, with those that only the history has."""
+    since_us = 0 if age_s is None else max(0, int(time.time()) - age_s) * 1_000_000
+    match = {key: "" for key in ("ended_tasks", "sandboxes", "own") if key in match} | {"since_us": str(since_us)}
+
+    rows: list[dict[str, Any]] = []
+    missing = _missing_numbers(jobs, ids)
+    for start in range(0, len(missing), MAX_NUMBERS):
+        numbers = ",".join(map(str, missing[start : start + MAX_NUMBERS]))
+        rows += await client.query(ENDED_QUERY, match | {"numbers": numbers, "or_lower": ""})
+
+    if not ids:
+        if "own" in match:
+            match["owner"] = (await client.query("access"))[0]["asker"]
+        rows = await client.query(ENDED_QUERY, match)
+        forgotten = await read_forgotten(client)
+        if forgotten["until_us"] > since_us:
+            print(f"warning: {describe_horizon(forgotten)}", file=sys.stderr)
+
+    if undescribed := [row[UNDESCRIBED] for row in rows if UNDESCRIBED in row]:
+        print(
+            f"warning: batches up to job {max(undescribed)} are left out, because mesos-actor 0.4.0 has not kept their "
+            "requests; see: mesos-actor history jobs",
+            file=sys.stderr,
+        )
+
+    by_number = {job.number: job for job in (*jobs, *jobs_of(rows))}
+    return [by_number[number] for number in sorted(by_number)]
+
+
+def _missing_numbers(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[int]:
+    missing = {job_id.number for job_id in ids} - {job.number for job in jobs}
+    for job in jobs:
+        if missing and job.request.array:
+            missing.difference_update(range(job.number, job.number + len(job.request.indexes())))
+    return sorted(missing)
+
+
+async def refuse_forgotten(client: Client, jobs: Sequence[Job], ids: Sequence[JobId]) -> None:
+    """Raise NotFound if one of `ids` is not among `jobs`, and may be a job that the cluster has forgotten."""
+    missing = _missing_numbers(jobs, ids)
+    if not missing:
+        return
+
+    forgotten = await read_forgotten(client)
+    for number in missing:
+        reason = explain_forgotten(forgotten, number)
+        if reason and not await client.query("frameworks", {"number": str(number)}):
+            raise NotFound(reason)

@@ -41,7 +41,7 @@ OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 
 FAILURE = "failure"
 """Record key of the first failure, which becomes the batch's outcome."""
-PART_FINISHED = "failed: the instances of this rerun have finished, but others of the job have not"
+PART_FINISHED = "failed: this rerun has finished its instances, but has left others of the job unfinished"
 """Later attempts know this outcome by its text."""
 STOPPED = "stopped"
 """Key prefix of the records that say why a group was given up with instances left. The instances' records cannot tell

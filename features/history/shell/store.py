@@ -462,6 +462,8 @@ def _conditions(request: ReadHistory, values: dict[str, Any]) -> list[str]:
     found = [PERIODS[query.table], _is_own(request.roles, "roles", values)]
     for name, wanted in query.match.items():
         column = _dimension(query.table, name)
+        if name == "task_id" and "framework_id" in query.match:
+            column = f"+{column}"  # keeps SQLite off the index of ids: every job of sbatch has a task `batch.0`
         parameter = f"match_{name}"
         if (count := wanted.count(",") + 1) > MAX_FILTER_VALUES:
             raise InvalidInput(f"{name}: {count} values are too many; ask for at most {MAX_FILTER_VALUES} at once")

@@ -112,6 +112,19 @@ def test_every_number_of_a_chain_gives_the_newest_attempt_of_each_instance(share
     until(lambda: {task["task_id"]: task.get("item") for task in shared.json("tasks", first)} == results, "the items")
 
 
+def test_the_printed_commands_rerun_one_group_after_the_other(shared: Cluster, tmp_path: Path) -> None:
+    job = submit_sweep(shared, tmp_path, "lr=10", "lr=2", "lr=0", "lr=11")
+    (tmp_path / "mended").touch()
+
+    states = []
+    for group in report_of(shared, job)["failures"]:
+        shared.cli("wait", shared.ok(*group["rerun"].split()[1:]).strip())
+        report = report_of(shared, job)
+        states.append((report["state"], report["instances"], [left["indexes"] for left in report["failures"]]))
+
+    assert states == [("failed", {"finished": 3, "failed": 1}, ["2"]), ("finished", {"finished": 4}, [])]
+
+
 def test_a_copy_keeps_its_shape_and_fails_if_only_one_instance_has_run(shared: Cluster, tmp_path: Path) -> None:
     job = shared.batch("short", shell="echo 1 > result; exit 1", instances=3, max_running=1, max_failures=0)
     shared.cli("wait", job)
@@ -198,3 +211,4 @@ def test_applying_the_definition_of_a_lasting_job_changes_nothing(shared: Cluste
 
     assert "is unchanged" in shared.in_terminal("apply", shared.write_file("again.toml", text)).out
     shared.ok("cancel", job)
+    assert tomllib.loads(shared.ok("show", "--definition", job)) == tomllib.loads(text), "after its end too"

@@ -72,3 +72,16 @@ def test_only_the_newest_task_of_each_copy_is_sent() -> None:
     tasks = [task(f"web.{number % 2}.{number}", launched_us=number) for number in range(1, 100)]
 
     assert [row["task_id"] for row in read(tasks, "newest")] == ["web.1.99", "web.0.98"]
+
+
+@pytest.mark.parametrize(("view", "match"), [("sums", {}), ("newest", {}), ("", {"task_id": "batch.0"})])
+def test_the_tasks_of_other_jobs_cost_nothing(view: Any, match: dict[str, str]) -> None:
+    others = [task("batch.0", run_id=f"r{number}", framework_id=f"j{number}") for number in range(2_000)]
+    query = QueryHistory(OperationId("q"), "tasks", {"framework_id": "f", **match}, view=view)
+    steps: list[None] = []
+    with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+        HistoryStore(db, "s", 0).merge([HistoryRows((task("batch.0"), *others))])
+        db.set_progress_handler(lambda: steps.append(None), 1)
+        rows, _ = answer(db, ReadHistory(Address(""), query, "ann", (), ()), 0)
+
+    assert len(rows) == 1 and len(steps) < len(others)

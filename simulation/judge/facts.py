@@ -181,10 +181,17 @@ class Facts:
         from_s = self.decided_after_s(time_s)
         present = [other for other in self.of_job[job] if other.overlaps(from_s, time_s)]
         preempted = (other for other in present if other.ended_by is EndedBy.PREEMPTION and other.end_s > time_s)
+        preempted = (other for other in preempted if not self.has_outlived_order(other, time_s))
         earlier = sum((other.ordered_s, other.index) < (process.ordered_s, process.index) for other in preempted)
         copies = len(present) - earlier
         files = self.service_files(job, from_s, time_s)
         return any(file.scale is not None and copies > file.firm for file in files)
+
+    def has_outlived_order(self, process: Process, time_s: float) -> bool:
+        """Whether the order to kill the process was lost with a leader: it still works, long after calm returned."""
+        if not (process.works_at(time_s) and self.troubles("", process.ordered_s, time_s, TroubleKind.LEADER)):
+            return False
+        return self.calm_deadline_s(process.ordered_s, MAX_SHUTDOWN_DELAY_S + IN_FLIGHT_S) < time_s
 
     # -- operators' orders ------------------------------------------------------------------------------------------
 

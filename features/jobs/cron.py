@@ -24,7 +24,7 @@ from .batch.scheduler import Batch
 from .default_memory import MEMORY_SHARE, MemoryDefaults, questions_of, with_memory
 from .hosting.submission import Submission
 from .specs.cron import CronSpec, MakeSchedule, cron_spec
-from .specs.former_defaults import with_former_defaults
+from .specs.former_defaults import NEW_DEFAULTS, with_former_defaults
 from .specs.jobs import batch_spec
 from .summary import CRON_LABEL, is_over
 
@@ -40,8 +40,6 @@ POLL_INTERVAL_S = 2.0
 MAX_SLEEP_S = 3_600.0
 FAILOVER_TIMEOUT_S = 365 * 86_400.0
 SPEC_KEY = "spec"
-_NEW_DEFAULTS = "new-defaults"
-"""Without this record, 0.4.0 has written the record SPEC_KEY."""
 _CURSOR = "cursor"
 _RUN = "run/"
 
@@ -103,7 +101,7 @@ class Cron(Framework):
         self.suppress()
         if SPEC_KEY in self.kept:
             data = json.loads(self.kept[SPEC_KEY])
-            if _NEW_DEFAULTS not in self.kept:
+            if NEW_DEFAULTS not in self.kept:
                 data = with_former_defaults(data)
             self._set_spec(cron_spec(data))
 
@@ -363,7 +361,7 @@ class Cron(Framework):
         labels_before = self.labels
         self._set_spec(spec)
         self.persist(SPEC_KEY, msgspec.json.encode(spec))
-        self.persist(_NEW_DEFAULTS, b"true")
+        self.persist(NEW_DEFAULTS, b"true")
         if self.labels != labels_before:
             self.update_info()
         if spec.batch({}) != before.batch({}):

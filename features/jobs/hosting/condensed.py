@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from ....actors.framework_parts.driver import USER_KEY
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.jobs import Job
+from ..specs.former_defaults import NEW_DEFAULTS
 from .log import JobLog, chunks_of
 from .submission import Submission
 
@@ -51,7 +52,8 @@ def condense_log(job: Job) -> CondensedLog:
 
         applied = _last_applied_spec(log.state)
         if applied is not None:
-            submitted = msgspec.json.encode(Submission(job.kind, applied))
+            has_new_defaults = USER_KEY + NEW_DEFAULTS in log.state
+            submitted = msgspec.json.encode(Submission(job.kind, applied, has_new_defaults=has_new_defaults))
         return CondensedLog(_without_contents(submitted))
     except (InvalidInput, ValueError, msgspec.DecodeError, RecursionError):
         return CondensedLog()

@@ -6,6 +6,8 @@ from typing import Any
 
 FORMER_DEFAULTS = {"max_failures": 0, "mem": 128}
 """What 0.4.0 took for these keys of a `[[task]]`."""
+NEW_DEFAULTS = "new-defaults"
+"""The key of a cron job's record. Without that record, 0.4.0 has written the job's record `spec`."""
 
 
 def with_former_defaults(spec: Any) -> Any:

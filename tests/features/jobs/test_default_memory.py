@@ -7,6 +7,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.jobs.default_memory import MAX_IN_FLIGHT
+from mesos_actor.features.jobs.hosting.condensed import condense_log
+from mesos_actor.features.jobs.hosting.submission import SUBMISSION, read_state
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import instruct, submit, submit_as_0_4
 
@@ -75,3 +77,16 @@ def test_more_sizes_than_are_asked_about_at_once() -> None:
     sim.run(20)
 
     assert sorted(sizes_mib(sim)) == [200 * count for count in cpus]
+
+
+def test_the_history_does_not_take_a_changed_cron_job_for_one_of_0_4() -> None:
+    sim = cluster(0)
+    job = submit(sim, "cron", cron({}))
+    changed = cron({"cpus": 2})
+    instruct(sim, job, "apply", spec=changed)
+    log = sim.leader.cluster.frameworks[job].job
+    assert log is not None
+
+    submission, _ = read_state({SUBMISSION: condense_log(log).submission})
+
+    assert submission.spec["task"] == changed["task"]

@@ -1,4 +1,4 @@
-"""The `sandbox` port: reads and lists files in sandboxes, and deletes old sandboxes.
+"""The `sandbox` port: reads and lists files in sandboxes, keeps their curves, and deletes old sandboxes.
 
 Reads follow only symlinks that stay in the sandbox. A task can hold its files' locks for any time, so each team has
 a thread for its reads. An empty sandbox that has gone is read from its tombstone, as if it were still there.
@@ -17,13 +17,17 @@ from functools import partial
 from itertools import islice
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import Address, ContainerId, Principal
 from ..protocol.messages.base import Message
 from ..protocol.messages.bounds import MAX_FEW
 from ..protocol.messages.containers import (
     ASK_LATER,
+    CURVE,
     MAX_LISTINGS,
+    AddSamples,
     CollectGarbage,
     DirectoryEntry,
     FileData,
@@ -38,11 +42,13 @@ from ..protocol.messages.containers import (
 from ..protocol.ports import Outlet
 from ..protocol.senders import Sender, may_send
 from ..runtime.removal_text import removal_error
+from .curve_files import CurveFiles
 from .empty_sandboxes import find_tombstone
 from .host_paths.owner_names import owner_names
 from .inside import INNER_LINKS, closed_after, open_inside
 from .launcher.process_tree import boot_id
 from .output.files import STREAMS, OutputFiles, Span, open_sandbox
+from .output.sizes import printed_bytes
 from .pipeline.paths import sandbox_of
 from .pipeline.threads import Threads
 from .retention.collector import Collector, ShrinkCache
@@ -140,7 +146,7 @@ TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; {ASK_LA
 
 MAX_PATH_BYTES = 4_096
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
-    (ReadFile, ListFiles, FindRemovals, CollectGarbage, MakeRoom), Sender.PORT
+    (ReadFile, ListFiles, FindRemovals, CollectGarbage, MakeRoom, AddSamples), Sender.PORT
 )
 """Only the agent may send requests, because it authorizes reads."""
 
@@ -206,6 +212,8 @@ class FileSandbox:
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._collector = Collector(self._work_dir, is_live, caches)
+        self._curves = CurveFiles(self._work_dir)
+        self._curve_error = ""
         self._removals = self._collector.removals
         #: Requesters waiting for the running collection. New requests join it.
         self._askers: list[Address] = []
@@ -221,6 +229,11 @@ class FileSandbox:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
+        elif isinstance(message, AddSamples):
+            if self._readers.unfinished(CURVE) < MAX_WAITING_READS:  # else the next sample covers this one's time
+                self._readers.run(partial(self._add_samples, message), self._log_curve_error, CURVE)
+        elif isinstance(message, ReadFile) and message.path == CURVE:
+            self._read_for(sender, replace(message, team_name=CURVE))  # on the thread that writes curves
         elif isinstance(message, ReadFile):
             self._read_for(sender, message)
         elif isinstance(message, ListFiles):
@@ -252,6 +265,8 @@ class FileSandbox:
         sandbox = ""
         try:
             sandbox = sandbox_of(self._work_dir, message.framework_id, message.container_id)
+            if message.path == CURVE:
+                return self._read_curve(sandbox, message)
             begin, size, data = read_piece(sandbox, message.path, message.offset_bytes, message.length_bytes)
         except (InvalidInput, ReadError) as error:
             text = str(error)
@@ -259,6 +274,29 @@ class FileSandbox:
                 text = removal_error(self._removals.find(sandbox, message.container_id))
             return FileData(message.operation_id, message.offset_bytes, 0, error=text)
         return FileData(message.operation_id, begin, size, data, boot_id=_BOOT_ID)
+
+    def _read_curve(self, sandbox: str, message: ReadFile) -> FileData:
+        try:
+            data = self._curves.read(sandbox)
+        except OSError as error:
+            raise ReadError(f"cannot read the task's curve: {error.strerror}") from None
+        return FileData(message.operation_id, 0, len(data), data, boot_id=_BOOT_ID)
+
+    def _add_samples(self, message: AddSamples) -> str:
+        """Returns the last error, or ""."""
+        problem = ""
+        for sample in message.samples:
+            try:
+                sandbox = sandbox_of(self._work_dir, sample.framework_id, sample.container_id)
+                self._curves.add(sandbox, sample, printed_bytes(sandbox, sample.pid))
+            except OSError as error:
+                problem = str(error.strerror)
+        return problem
+
+    def _log_curve_error(self, problem: str) -> None:
+        if problem not in ("", self._curve_error):
+            self._outlet.log("curve_not_stored", level="warning", text=problem)
+        self._curve_error = problem
 
     def _list(self, sender: Address, message: ListFiles) -> None:
         def work() -> FileList:

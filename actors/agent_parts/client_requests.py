@@ -37,6 +37,7 @@ from .launches import CONTAINERIZER
 from .workload import UNKNOWN, TaskRun, Workload
 
 SANDBOX = local("sandbox")
+SOME_CONTAINERS = OperationId("some")
 MAX_WAITING = 1_000
 """Limit on pending requests; further ones are refused as `full`. A client gets half of what others leave."""
 DEADLINE_US = 10_000_000
@@ -119,6 +120,7 @@ class ClientRequests:
         self._workload = workload
         self._waiting: dict[OperationId, _Pending] = {}
         self._on_usage: list[tuple[Principal, OnUsage]] = []
+        self._on_some_usage: OnUsage | None = None
         self._on_file: dict[OperationId, OnFile] = {}
         self._number = 0
         self._usages: dict[ContainerId, Usage] = {}
@@ -260,9 +262,21 @@ class ClientRequests:
         self._on_usage.append((reader, then))
         return True
 
+    def measure_some(self, ctx: Context, container_ids: Sequence[ContainerId], then: OnUsage) -> None:
+        """Call `then` with a measurement of only these containers, unless the last such measurement still runs."""
+        if self._on_some_usage is None:
+            self._on_some_usage = then
+            ctx.send(CONTAINERIZER, MeasureContainers(tuple(container_ids), SOME_CONTAINERS))
+
     @handles(ContainerUsage, sender=Sender.PORT)
     def on_usage(self, ctx: Context, _sender: Address, message: ContainerUsage) -> None:
-        self._usages = {usage.container_id: usage for usage in message.usages}
+        usages = {usage.container_id: usage for usage in message.usages}
+        if message.operation_id == SOME_CONTAINERS and self._on_some_usage is not None:
+            self._on_some_usage(ctx, usages)
+            self._on_some_usage = None
+            return
+
+        self._usages = usages
         self._measured_us = ctx.now_us
         while self._on_usage:
             self._on_usage.pop()[1](ctx, self._usages)

@@ -307,8 +307,23 @@ def why(
         known = cluster.query("frameworks")
     names: dict[str, str] = {row["framework_id"]: row["name"] for row in known}
     print_answer(rows, problems, names, in_full)
+    _print_quiet_tasks(cluster, rows)
     if report:
         print("", report, sep="\n")
+
+
+def _print_quiet_tasks(cluster: Connection, rows: "Sequence[Explanation]") -> None:
+    running: list[TaskRow] = [row for row in rows if row["kind"] == "task" and row["state"] == "RUNNING"]
+    first = rows[0]
+    if first["kind"] == "framework" and first.get("tasks"):
+        running = cluster.query("tasks", {"framework_id": first["framework_id"], "state": "RUNNING"})
+    if not running:
+        return
+
+    from .views.curve_view import describe_quiet_tasks
+
+    for line in cluster.call(lambda client: describe_quiet_tasks(client, running)):
+        print(line)
 
 
 def _report_of_failures(cluster: Connection, job: "JobRow") -> "JobReport | None":

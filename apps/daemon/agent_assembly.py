@@ -17,6 +17,7 @@ from mesos_actor import with_pmi
 from mesos_actor._version import __version__
 
 from ...actors.agent import Agent
+from ...features.curves.sampler import CurveSampler
 from ...features.history.accountant import Accountant
 from ...features.optional import has_feature
 from ...features.results.saver import Saver
@@ -222,7 +223,7 @@ class AgentAssembly:
             self.actor = (
                 http.agent(settings, self._transport().node)
                 if http
-                else Agent(settings, (Accountant, Saver, WorkdirRelay))
+                else Agent(settings, (Accountant, CurveSampler, Saver, WorkdirRelay))
             )
             if masters is not None:
                 self.actor.registration.use_masters(masters)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from ...actors.agent import Agent
 from ...actors.settings import AgentSettings
+from ...features.curves.sampler import CurveSampler
 from ...features.gateway.shell.agent_server import AgentServer, ExecutorCredentials, KeysOf, executor_token
 from ...features.gateway.shell.credentials import Credentials
 from ...features.gateway.shell.fair_queue import FairQueue
@@ -97,7 +98,7 @@ class AgentHttp:
         self._server.disconnect_clients()
         self._agent = Agent(
             replace(settings, http_endpoint=self.endpoint),
-            (Accountant, Saver, WorkdirRelay, partial(AgentApis, str(self._work_dir))),
+            (Accountant, CurveSampler, Saver, WorkdirRelay, partial(AgentApis, str(self._work_dir))),
         )
         return self._agent
 

@@ -17,6 +17,7 @@ from ...protocol.ids import ContainerId, FrameworkId, OperationId
 from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.containers import (
     ASK_LATER,
+    CURVE,
     REMOVED,
     STEP_LOG,
     DirectoryEntry,
@@ -80,6 +81,10 @@ class Upload:
         yield from self._flush()
 
     def _save_sandbox(self, sandbox: Sandbox) -> Steps[None]:
+        curve: FileData = yield ReadFile(sandbox.container_id, sandbox.framework_id, CURVE, 0, PIECE_BYTES)
+        if curve.data:
+            yield from self._add(sandbox, CURVE, 0, curve)
+
         self._directories = {}
         pending = [*reversed(sandbox.declared), *LOGS]
         seen = set()

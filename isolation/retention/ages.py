@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import heapq
+import math
 import os
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
@@ -21,6 +22,7 @@ from typing import NamedTuple
 import msgspec
 
 from ...protocol.ids import ContainerId
+from ..curve_files import CurveFiles
 from ..pipeline.paths import sandboxes_of
 
 MAX_REMEMBERED = 50_000
@@ -80,6 +82,7 @@ class SandboxAges:
         """The sandboxes that lose their stamps, such as one whose task has ended while its group still writes there."""
         self._sandboxes = sandboxes_of(work_dir)
         self._stamps = work_dir / "sandbox-ends"
+        self._curves = CurveFiles(work_dir)
         self._on_error = on_error
         self._oldest: deque[EndedSandbox] = deque()
         #: How many of the last scan's directories the collections since have not made up for.
@@ -115,9 +118,19 @@ class SandboxAges:
                     self.count += 1
                     yield EndedSandbox(stamp, f"{framework.path}/{name}")
 
+            self._remove_old_curves(framework.name, stamps, empty_since_s, is_kept)
             with contextlib.suppress(OSError):  # it has sandboxes that are in use
                 if not stamps and framework.stat().st_mtime < empty_since_s:
                     Path(framework).rmdir()
+                    self._remove_old_curves(framework.name, (), math.inf, is_kept)
+
+    def _remove_old_curves(
+        self, framework: str, stamped: Collection[str], before_s: float, is_kept: Callable[[str], bool]
+    ) -> None:
+        try:
+            self._curves.remove_old(framework, before_s, lambda name: name in stamped or is_kept(name))
+        except OSError as error:
+            self._on_error(f"{error.filename}: {error.strerror}")
 
     def _stamp(self, framework: os.DirEntry[str], now_s: float, is_kept: Callable[[str], bool]) -> dict[str, Stamp]:
         file = self._stamps / framework.name

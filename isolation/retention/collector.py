@@ -18,6 +18,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId, FrameworkId
 from ...protocol.messages.containers import CollectGarbage, GarbageCollected, MakeRoom, RoomMade
 from ...protocol.retention import HEADROOM_MIN_AGE_S, HEADROOM_SHARE, Action, decide_what_goes, wanted_room
+from ..curve_files import CurveFiles
 from ..disk.space import space_of
 from ..disk.usage import DiskUsage, DiskWalk
 from ..inside import remove_tree
@@ -213,6 +214,7 @@ class Collector:
         with contextlib.suppress(OSError):  # tried again, and reported, when the deletions have made room
             self.removals.save()
 
+        CurveFiles(self._work_dir).remove(path)
         is_gone = remove_tree(Path(path), self.stop.is_set)
         if not is_gone:
             self.errors.append(path)

@@ -368,6 +368,9 @@ class FileData(Message, frozen=True):
 
 STEP_LOG = ".slurm/steps.log"
 """The file in a sandbox that lists the steps of a Slurm job. It is saved like the standard streams."""
+CURVE = "../curve"
+"""A ReadFile of this path, which no file in a sandbox can have, gives the task's whole curve (protocol/curves.py). The
+answer is empty if the task has none."""
 MAX_LISTINGS = 100
 """Limit on the listings that an agent works on at once."""
 
@@ -407,6 +410,30 @@ class FileList(Message, frozen=True):
     next: Id[str] = ""
     """The cursor of the next page; empty on the last."""
     error: Text = ""
+
+
+class UseSample(Value, frozen=True, kw_only=True):
+    """What a container uses at one time of the wall clock."""
+
+    framework_id: FrameworkId
+    container_id: ContainerId
+    started_us: int
+    time_us: int
+    cpu_time_ms: int
+    other_cpu_time_ms: int = 0
+    """`Usage.orphans_cpu_time_ms`."""
+    memory_bytes: int | None = None
+    """None at its end."""
+    memory_peak_bytes: int = 0
+    gpu_percent: int | None = None
+    pid: int = 0
+    """A running command's main process."""
+
+
+class AddSamples(Message, frozen=True):
+    """Adds a point to each container's curve. There is no answer."""
+
+    samples: tuple[UseSample, ...]
 
 
 class Removal(Value, frozen=True):

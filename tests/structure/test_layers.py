@@ -32,6 +32,7 @@ FEATURES = (
     "gateway",
     "jobs",
     "history",
+    "curves",
     "results",
     "pools",
     "page",

@@ -8,6 +8,8 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from ....features.jobs.shell.lookup import attempts_of, label, read_history, runs_of
 from ....features.jobs.shell.tasks import JobTarget, chosen_tasks, is_live, locate_tasks, newest_tasks
 from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, instance_of, kind_of, outcome_text, state_of
@@ -179,7 +181,9 @@ async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobRep
 
 async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Sequence[TaskRow] = ()) -> Description:
     """Of the `older` tasks, only the files count."""
+    from ....features.curves.shell.reading import read_curves
     from ....features.job_client.shell.kept_files import describe_files
+    from .curve_view import choose_drawn
 
     (listed,) = await with_history(client, [job])
     description: Description = {"job": listed, "tasks": tasks, "addresses": []}
@@ -188,6 +192,7 @@ async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Se
         description["addresses"] = await _read_addresses(client, job, live)
     if kind_of(job) not in ("calls", "actors"):  # their results go to the caller
         description["files"] = await describe_files(client, [*older, *tasks])
+    description["curves"] = msgspec.to_builtins(await read_curves(client, choose_drawn(tasks)))
     return description
 
 
@@ -235,6 +240,7 @@ def print_task(found: Description) -> None:
     """Print the result of `describe_task`."""
     (task,) = found["tasks"]
     _print_fields(_task_fields(found["job"], task), found, _measured([task]))
+    _print_curves(found)
 
 
 def print_job(found: Description, report: JobReport) -> None:
@@ -252,6 +258,7 @@ def print_job(found: Description, report: JobReport) -> None:
     _print_fields(fields, found, _measured(live, report))
     for line in report.details():
         print(line)
+    _print_curves(found)
 
     # The report speaks for the ended tasks, unless there are so few that all can be listed.
     listed = found["tasks"] if len(found["tasks"]) <= MAX_TASKS else live
@@ -260,6 +267,15 @@ def print_job(found: Description, report: JobReport) -> None:
         print("", *View().lines(running_first[:MAX_TASKS], TASKS, style), sep="\n")
     if len(listed) > MAX_TASKS:
         print(f"and more; see: mesos-actor tasks {job['number']}")
+
+
+def _print_curves(found: Description) -> None:
+    from ....protocol.curves import Curve
+    from .curve_view import choose_drawn, curve_lines
+
+    for task in choose_drawn(found["tasks"]):
+        if curve := found.get("curves", {}).get(task["task_id"]):
+            print("", *curve_lines(task, msgspec.convert(curve, Curve), Style.of(sys.stdout)), sep="\n")
 
 
 def _print_fields(fields: dict[str, str], found: Description, measured: str) -> None:

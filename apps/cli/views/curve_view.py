@@ -1,0 +1,107 @@
+"""Curves in a terminal: the sparklines of `show`, and what `why` says about tasks that do nothing."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Mapping, Sequence
+from functools import reduce
+from typing import TYPE_CHECKING
+
+from ....features.curves.shell.reading import read_curves
+from ....protocol.curves import Curve, Point, merge_points
+from ....protocol.task_state import TERMINAL
+from ....runtime.client import Client
+from ...terminal.cells import duration, printable, size
+from ...terminal.style import Style
+from .columns import scalars
+
+if TYPE_CHECKING:
+    from ....protocol.rows.tasks import TaskRow
+
+COLUMNS = 30
+MIN_DURATION_US = 2_000_000
+"""A shorter task has no curve, so its host is not asked."""
+MIN_QUIET_MS = 60_000
+MAX_CHECKED = 200
+MAX_NAMED = 3
+"""`why` reads the curves of so many tasks, oldest first, and names so many."""
+
+
+def choose_drawn(tasks: Sequence[TaskRow]) -> list[TaskRow]:
+    """Return the tasks whose curves `show` draws: of the running, failed and other ones, each the largest."""
+    largest: dict[str, TaskRow] = {}
+    for task in sorted(tasks, key=lambda task: task.get("memory_peak_bytes") or task.get("rss_bytes") or 0):
+        if task["state"] == "RUNNING":
+            largest["running"] = task
+        elif task["state"] in TERMINAL and task["updated_us"] - task["launched_us"] >= MIN_DURATION_US:
+            largest["failed" if task["state"] == "FAILED" else "other"] = task
+    return [largest[kind] for kind in sorted(largest)]
+
+
+def curve_lines(task: TaskRow, curve: Curve, style: Style) -> list[str]:
+    """Return a heading and a sparkline for each use. A full block is the request, or the peak if that is larger."""
+    points = _evenly_spaced(curve)
+    peak = reduce(merge_points, points)
+    requested = scalars(task["resources"])
+    mem_bytes = round(requested.get("mem", 0) * 2**20)
+    cpus = requested.get("cpus", 0)
+    gpus = requested.get("gpus", 0)
+
+    def line(name: str, values: Sequence[float], full: float, text: str) -> str:
+        return f"    {name:<8}{_sparkline(values, full, style)}  {text}"
+
+    memory = [point.memory_bytes for point in points]
+    cores = [point.cpus_milli / 1_000 for point in points]
+    lines = [
+        printable(f"{task['task_id']} ({task['state'].lower()}) over {duration(curve.duration_ms / 1_000)}"),
+        line("memory", memory, mem_bytes, f"up to {size(peak.memory_bytes)} of {size(mem_bytes)}"),
+        line("cpus", cores, cpus, f"up to {max(cores):.2f} of {cpus:g}"),
+    ]
+    if peak.gpu_percent is not None:
+        cards = [(point.gpu_percent or 0) / 100 for point in points]
+        lines.append(line("gpus", cards, gpus, f"up to {max(cards):.2f} of {gpus:g}"))
+    lines.append(line("output", [point.output_bytes for point in points], 0, f"{size(peak.output_bytes)} in all"))
+    if task["state"] == "RUNNING" and curve.quiet_ms >= MIN_QUIET_MS:
+        lines.append(f"    {_quiet_text(curve)}")
+    return lines
+
+
+def _evenly_spaced(curve: Curve) -> list[Point]:
+    """Return a point for each of COLUMNS equal times, with the peaks of all points that overlap it."""
+    ends = [point.end_ms * COLUMNS for point in curve.points]
+    columns = []
+    for column in range(COLUMNS):
+        first = bisect_right(ends, curve.duration_ms * column)
+        last = bisect_left(ends, curve.duration_ms * (column + 1))
+        columns.append(reduce(merge_points, curve.points[first : last + 1]))
+    return columns
+
+
+def _sparkline(values: Sequence[float], full: float, style: Style) -> str:
+    levels = "▁▂▃▄▅▆▇█" if style.unicode else "_.:-=+*#"
+    top = max(full, *values) or 1
+    return "".join(levels[round(value / top * (len(levels) - 1))] for value in values)
+
+
+def _quiet_text(curve: Curve) -> str:
+    uses = "CPU" if curve.points[-1].gpu_percent is None else "CPU, GPU"
+    return f"no {uses} or output for {duration(curve.quiet_ms / 1_000)}"
+
+
+async def describe_quiet_tasks(client: Client, running: Sequence[TaskRow]) -> list[str]:
+    """Return lines about those of the running tasks that have done nothing for a minute. Needs an asyncio loop."""
+    oldest = sorted(running, key=lambda task: task["launched_us"])[:MAX_CHECKED]
+    lines = quiet_lines(await read_curves(client, oldest))
+    if len(running) > MAX_CHECKED:
+        lines.append(f"Only the {MAX_CHECKED} oldest of {len(running):,} running tasks were checked for signs of life.")
+    return lines
+
+
+def quiet_lines(curves: Mapping[str, Curve]) -> list[str]:
+    """Name the tasks that have been quiet for longest."""
+    quiet = [task_id for task_id, curve in curves.items() if curve.quiet_ms >= MIN_QUIET_MS]
+    quiet.sort(key=lambda task_id: -curves[task_id].quiet_ms)
+    lines = [printable(f"{task_id} runs, with {_quiet_text(curves[task_id])}.") for task_id in quiet[:MAX_NAMED]]
+    if len(quiet) > MAX_NAMED:
+        lines.append(f"{len(quiet) - MAX_NAMED} more have been as quiet for over a minute.")
+    return lines

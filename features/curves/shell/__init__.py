@@ -1,0 +1,1 @@
+"""Reads curves from the hosts."""

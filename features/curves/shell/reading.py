@@ -1,0 +1,42 @@
+"""Reads tasks' curves, from their hosts or from what those have saved on the masters."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from ....protocol.curves import Curve
+from ....protocol.errors import MesosActorError
+from ....protocol.messages.containers import CURVE
+from ....runtime.agent_client import SandboxClient
+from ....runtime.client import Client
+
+if TYPE_CHECKING:
+    from ....protocol.rows.tasks import TaskRow
+
+READ_S = 2.0
+MAX_BYTES = 64 << 10
+
+
+async def read_curves(client: Client, tasks: Sequence[TaskRow]) -> dict[str, Curve]:
+    """Return the curves by the tasks' ids, in the tasks' order. Needs an asyncio loop.
+
+    A task is left out if it was too short for a curve, if `logs` would not show its output, or if its host does not
+    answer within READ_S.
+    """
+    found: dict[str, Curve] = {}
+
+    async def read(task: TaskRow) -> None:
+        with contextlib.suppress(MesosActorError, msgspec.DecodeError):
+            answer = await SandboxClient(client, task).read(CURVE, 0, MAX_BYTES)
+            curve = msgspec.json.decode(answer.data, type=Curve)
+            if curve.points:
+                found[task["task_id"]] = curve
+
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(asyncio.gather(*map(read, tasks)), READ_S)
+    return {task["task_id"]: found[task["task_id"]] for task in tasks if task["task_id"] in found}

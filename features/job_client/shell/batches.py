@@ -96,11 +96,11 @@ def _with_id(cluster: Connection, after: str) -> str:
 
 def _newest_id(cluster: Connection, word: str) -> str:
     """Return the id of a job's newest attempt, whose outcome is that of the whole job."""
-    from ...jobs.shell.lookup import attempts_of
+    from ...jobs.shell.lookup import attempts_of, without_skipped
     from ...jobs.shell.names import find_job
 
     job = cluster.ask(partial(find_job, word=word, exact=True))
-    return cluster.ask(partial(attempts_of, job=job))[-1]["framework_id"]
+    return without_skipped(cluster.ask(partial(attempts_of, job=job)))[-1]["framework_id"]
 
 
 def draft_of_source(cluster: Connection, source: JobFile, role: str) -> Draft:
@@ -234,6 +234,8 @@ def _submit(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Subm
 
 
 def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Submission) -> str:
+    from ...jobs.shell.lookup import attempts_of
+
     labels = submission.labels | {AGAIN_LABEL: draft.predecessor, REQUEST_LABEL: new_id()}
     labelled = replace(submission, labels=labels)
     kept = {LEFTOVERS: msgspec.json.encode(draft.leftovers)} if draft.leftovers else {}
@@ -241,8 +243,14 @@ def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
     framework_id = jobs.submit(cluster, labelled, f"again-{draft.predecessor}", Batch(spec), kept)
     for job in cluster.query("frameworks", {"framework_id": framework_id}):
-        if job["labels"].get(REQUEST_LABEL) != labels[REQUEST_LABEL]:
-            raise MesosActorError(
-                f"another rerun was submitted at the same moment, as job {job['number']}; repeat yours"
-            )
+        number = job["number"]
+        is_new = job["labels"].get(REQUEST_LABEL) == labels[REQUEST_LABEL]
+        is_own_job = cluster.ask(partial(attempts_of, job=job))[0]["number"] == number
+        if is_own_job and not is_new:
+            raise MesosActorError(f"you have rerun that job already, as job {number}; go on with: --again {number}")
+        if not is_new:
+            raise MesosActorError(f"another rerun was submitted at the same moment, as job {number}; repeat yours")
+        if is_own_job:
+            earlier = id_number(draft.predecessor)
+            tell(f"job {earlier} is another user's, and stays as it is; your rerun is a separate job, {number}")
     return framework_id

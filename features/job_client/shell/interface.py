@@ -243,7 +243,7 @@ class Job:
             indexes = ",".join(map(str, indexes))
 
         passed = _variable_names(pass_env)
-        draft = draft_of_rerun(self._cluster, self._read_latest_run(), indexes, _plain(changes), passed)
+        draft = draft_of_rerun(self._cluster, self._read_row(), indexes, _plain(changes), passed)
         return _job_of(self._cluster, start_batch(self._cluster, draft, passed))
 
     def logs(
@@ -289,7 +289,7 @@ class Job:
             The path of each copy, by the instance's name.
 
         Raises:
-            MesosActorError: Some instances lack the file. Those of the others have been copied.
+            MesosActorError: Some instances lack the file, or have not finished. All that exists has been copied.
         """
 
         async def copy(client: Client) -> dict[str, Path]:

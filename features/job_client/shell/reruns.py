@@ -20,7 +20,7 @@ from ....runtime.connection import Connection
 from ....runtime.progress import tell
 from ...jobs.batch.scheduler import with_changes
 from ...jobs.batch.state import BatchState
-from ...jobs.shell.lookup import attempts_of
+from ...jobs.shell.lookup import attempts_of, latest_run, without_skipped
 from ...jobs.specs.fields import index_texts, workdirs_in
 from ...jobs.specs.jobs import batch_spec
 from ...jobs.specs.placeholders import fill, values_of
@@ -55,12 +55,13 @@ class _Earlier(NamedTuple):
 def draft_of_rerun(
     cluster: Connection, job: JobRow, indexes: str | None, written: Table, passed: Sequence[str]
 ) -> Draft:
-    """Return the next attempt of the job that `job` is any attempt of.
+    """Return the next attempt of the job that `job` is any attempt of, or of a cron job's latest run.
 
     It runs the instances `indexes`, or else all that have not finished or have lost their results. `written` has the
     keys to change in their groups, and `passed` names the variables that the user passes on. Raises InvalidInput if
     there is nothing to run or something must be sent again, and Unavailable.
     """
+    job = cluster.ask(partial(latest_run, job=job))
     rows = cluster.ask(partial(attempts_of, job=job))
     try:
         return _draft(cluster, rows, indexes, written, passed)
@@ -118,7 +119,7 @@ def _open_dependencies(cluster: Connection, rows: list[JobRow], before: BatchSta
             continue
         newest_id = other.name
         for row in cluster.query("frameworks", {"framework_id": other.name}):
-            newest_id = cluster.ask(partial(attempts_of, job=row))[-1]["framework_id"]
+            newest_id = without_skipped(cluster.ask(partial(attempts_of, job=row)))[-1]["framework_id"]
         if newest_id != other.name or not before.is_met(other):
             after.append(f"{newest_id}:{other.condition}")
 

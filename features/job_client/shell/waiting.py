@@ -14,9 +14,9 @@ from ....protocol.messages.jobs import OUTPUT_LABEL
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
-from ...jobs.shell.lookup import attempts_of
+from ...jobs.shell.lookup import attempts_of, without_skipped
 from ...jobs.shell.names import find_job
-from ...jobs.summary import away_s, away_text, is_over, state_of
+from ...jobs.summary import away_s, away_text, is_over
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import JobRow
@@ -94,9 +94,7 @@ class _JobWatcher:
         attempts = cluster.ask(partial(self._read_attempts, hold_s=hold_s))
         live = next((attempt for attempt in attempts if not is_over(attempt)), None)
         if live is None:
-            # A rerun that was skipped has mended nothing.
-            deciding = [attempt for attempt in attempts if state_of(attempt) != "skipped"] or attempts
-            return JobEnd(self._asked_id, deciding[-1], self._fetch(cluster, attempts))
+            return JobEnd(self._asked_id, without_skipped(attempts)[-1], self._fetch(cluster, attempts))
 
         self._watched_id = live["framework_id"]
         if time.monotonic() - self._fetched_s > FETCH_S:

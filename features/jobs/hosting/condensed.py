@@ -6,6 +6,7 @@ A user wrote the submission, and a master runs this code. So nothing here valida
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -15,12 +16,14 @@ from msgspec.structs import replace
 from ....actors.framework_parts.driver import USER_KEY
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.jobs import Job
+from ..batch.records import LEFTOVERS
 from ..specs.former_defaults import NEW_DEFAULTS
 from .log import JobLog, chunks_of
 from .submission import Submission
 
 MAX_VALUES = 1_000_000
 """A submission with files and more values than this is left out. Decoding so many stops the master for 0.1 s."""
+_LEFTOVERS_KEY = USER_KEY + LEFTOVERS
 
 
 class CondensedLog(NamedTuple):
@@ -32,7 +35,10 @@ class CondensedLog(NamedTuple):
 
 
 class _FirstTransaction(msgspec.Struct):
+    """Other keys are skipped without being decoded, since a user may have sent any number of them."""
+
     submission: bytes
+    leftovers: bytes | None = msgspec.field(default=None, name=_LEFTOVERS_KEY)
 
 
 def condense_log(job: Job) -> CondensedLog:
@@ -41,11 +47,12 @@ def condense_log(job: Job) -> CondensedLog:
         return CondensedLog()
 
     try:
-        first = b"".join(chunk[1:] for chunk in job.chunks[: job.submitted_chunks])
-        submitted = msgspec.msgpack.decode(first, type=_FirstTransaction).submission
+        encoded = b"".join(chunk[1:] for chunk in job.chunks[: job.submitted_chunks])
+        first = msgspec.msgpack.decode(encoded, type=_FirstTransaction)
+        submitted = first.submission
 
         log = JobLog()
-        log.replay([*chunks_of({}), *job.chunks[job.submitted_chunks :]])
+        log.replay([*chunks_of({_LEFTOVERS_KEY: first.leftovers}), *job.chunks[job.submitted_chunks :]])
         if job.properties.runs_to_completion:
             records = {key: data for key, data in log.state.items() if key.startswith(USER_KEY)}
             return CondensedLog(_without_contents(submitted), records)
@@ -77,6 +84,8 @@ def _without_contents(submitted: bytes) -> bytes:
     submission = msgspec.json.decode(submitted, type=Submission)
     files = _find_carried_files(submission.spec)
     for file in files:
+        if not file.get("sha256"):  # by its digest, a rerun tells an emptied file from an empty one
+            file["sha256"] = hashlib.sha256(msgspec.convert(file["data"], bytes)).hexdigest()
         file["data"] = ""
     return msgspec.json.encode(replace(submission, lacks_files=bool(files)))
 

@@ -196,7 +196,8 @@ class ReportBuilder:
         sources = self._sources
         totals = sources.sums.totals
         if AGAIN_LABEL in sources.attempts[0]["labels"]:
-            yield f"Job {sources.attempts[0]['number']} reruns a job that the cluster has forgotten, which is left out."
+            first = sources.attempts[0]["number"]
+            yield f"Job {first} reruns a forgotten job or another user's. What had finished before is left out."
         if missing := self.count_missing_tasks():
             known = totals.ended + missing
             yield f"The history has {totals.ended:,} of at least {known:,} ended tasks; the use of the rest is unknown."

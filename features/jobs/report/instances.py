@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from ..batch.attempts import InstanceRecord
-from ..batch.records import Records
+from ..batch.records import Records, read_leftovers
 from ..batch.state import BatchState
 from ..specs.dependencies import FAILED, SKIPPED, verdict
 from ..specs.jobs import BatchSpec, TaskSpec
@@ -63,7 +63,11 @@ def newest_instances(logs: Sequence[BatchLog]) -> list[InstanceRange]:
     found: list[InstanceRange] = []
     rerun = defaultdict[str, set[int]](set)
     for log in reversed(logs):
-        for part in _chosen_instances(log):
+        parts = list(_chosen_instances(log))
+        if log is logs[0]:
+            parts += _unfinished_leftovers(log)
+
+        for part in parts:
             later = rerun[part.group.name]
             indexes = [index for index in part.indexes if index not in later] if later else part.indexes
             if indexes:
@@ -85,6 +89,22 @@ def _chosen_instances(log: BatchLog) -> Iterator[InstanceRange]:
             own = indexes if chosen is None else [index for index in indexes if index in chosen]
             state = "not needed" if group.name in needless else _state_of_instance(log.job, record)
             yield InstanceRange(log.job, group, own, state, record)
+
+
+def _unfinished_leftovers(log: BatchLog) -> Iterator[InstanceRange]:
+    """The oldest known attempt may be a rerun itself. Then only its leftovers tell what else has not finished."""
+    left = defaultdict[str, set[int]](set)
+    for leftover in read_leftovers(log.kept, sum(group.instances for group in log.spec.task)):
+        left[leftover.group].update(leftover.indexes())
+    if not left:
+        return
+
+    records = Records(log.spec.row(), log.kept)
+    for group in log.spec.task:
+        for indexes, record in records.ranges(group.name):
+            state = _state_of_instance(log.job, record)
+            if state != "finished":
+                yield InstanceRange(log.job, group, sorted(left[group.name].intersection(indexes)), state, record)
 
 
 def _needless_groups(log: BatchLog) -> set[str]:

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 import msgspec
 
 from ....protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
-from ....protocol.ids import FrameworkId
+from ....protocol.ids import FrameworkId, Principal, id_number
 from ....protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, QueryHistory
 from ....protocol.messages.questions import MAX_PAGE, Query
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Client, new_id
 from ....runtime.progress import activity, tell_once
-from ..summary import AGAIN_LABEL, CRON_LABEL, kind_of
+from ..summary import AGAIN_LABEL, CRON_LABEL, kind_of, state_of
 
 if TYPE_CHECKING:
     from ....protocol.rows.jobs import ForgottenJobs, JobRow, PastJob
@@ -139,7 +139,7 @@ async def latest_run(client: Client, job: JobRow) -> JobRow:
 async def attempts_of(client: Client, job: JobRow) -> list[JobRow]:
     """Return a batch with the batches that it reruns and that rerun it, oldest first; any other job alone.
 
-    If the first has AGAIN_LABEL, the cluster has forgotten the attempts before it.
+    If the first has AGAIN_LABEL, the attempts before it are forgotten, or another user's.
     """
     attempts = [job]
     if kind_of(job) != "batch":
@@ -147,32 +147,52 @@ async def attempts_of(client: Client, job: JobRow) -> list[JobRow]:
 
     while earlier_id := attempts[0]["labels"].get(AGAIN_LABEL):
         earlier = await client.query("frameworks", {"framework_id": earlier_id})
-        if not earlier or not is_rerun(attempts[0], earlier[0]):
+        if not earlier or earlier[0]["number"] >= attempts[0]["number"]:
             break
         attempts.insert(0, earlier[0])
 
+    attempts = _of_last_owner(attempts)
+    owner = attempts[0]["principal"]
     recent = await client.query("frameworks", {"name": job["name"]})
     while True:
-        later = [other for other in recent if is_rerun(other, attempts[-1])]
+        later = [other for other in recent if is_rerun(other, attempts[-1], owner)]
         if not later:
             ended = await read_ended_jobs(client, {"reruns_of": attempts[-1]["framework_id"]}, MAX_PAGE)
-            later = [other for other in ended if is_rerun(other, attempts[-1])]
+            later = [other for other in ended if is_rerun(other, attempts[-1], owner)]
         if not later:
             return attempts
         attempts.append(min(later, key=lambda other: other["number"]))
 
 
-def is_rerun(later: JobRow, earlier: JobRow) -> bool:
-    """Whether `later` runs `earlier` again. Any job can have the label, so its number and its owner count too."""
+def _of_last_owner(chain: list[JobRow]) -> list[JobRow]:
+    """Return the end of a chain of reruns that is one job. A colleague's rerun begins a new job."""
+    start = 0
+    for place, job in enumerate(chain):
+        if not may_act_for(chain[start]["principal"], job["principal"]):
+            start = place
+    return chain[start:]
+
+
+def without_skipped(attempts: Sequence[JobRow]) -> list[JobRow]:
+    """Leave out the reruns that were skipped, which have changed nothing. The last one left has the job's outcome."""
+    return [attempts[0], *(job for job in attempts[1:] if state_of(job) != "skipped")]
+
+
+def is_rerun(later: JobRow, earlier: JobRow, owner: Principal | None = None) -> bool:
+    """Whether `later` runs `earlier` again. Any job can have the label, so its number and its owner count too.
+
+    `owner` is that of the first attempt, in case an operator has submitted `earlier`.
+    """
     is_labelled = later["labels"].get(AGAIN_LABEL) == earlier["framework_id"]
-    return is_labelled and later["number"] > earlier["number"] and may_act_for(earlier["principal"], later["principal"])
+    is_entitled = may_act_for(owner or earlier["principal"], later["principal"])
+    return is_labelled and is_entitled and later["number"] > earlier["number"]
 
 
 async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
     """Return a job's submission and its scheduler's records. Raises InvalidInput, Unavailable."""
     from ....protocol.messages.jobs import JobPage, ReadJob
     from ..hosting.log import JobLog
-    from ..hosting.submission import read_state
+    from ..hosting.submission import SUBMISSION, read_state
 
     log = JobLog()
     page = JobPage((), 0, has_more=True)
@@ -183,4 +203,10 @@ async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[
         if page.next_index - len(page.chunks) > asked_index:  # the log begins anew, as when it has moved to the history
             log = JobLog()
         log.replay(page.chunks)
+
+    if not log.state.get(SUBMISSION):
+        number = id_number(framework_id)
+        raise NotFound(
+            f"the cluster has not kept the definition of job {number}; for its tasks: mesos-actor tasks {number}"
+        )
     return read_state(log.state)

@@ -25,7 +25,7 @@ from ..report.record import JobReport
 from ..report.sums import TaskSums
 from ..specs.jobs import batch_spec
 from ..summary import has_ended, kind_of
-from .lookup import attempts_of, latest_run, read_history, read_log
+from .lookup import attempts_of, latest_run, read_history, read_log, without_skipped
 from .tasks import locate_tasks
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ async def read_report(client: Client, job: JobRow) -> JobReport:
     with contextlib.suppress(NotFound):  # a cron job that has not run yet
         job = await latest_run(client, job)
 
-    sources = await _read_sources(client, await attempts_of(client, job))
+    sources = await _read_sources(client, without_skipped(await attempts_of(client, job)))
     try:
         sources = await _add_sums(client, sources)
     except (InvalidInput, Unavailable) as error:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from ....protocol.errors import InvalidInput
+from ....protocol.errors import InvalidInput, NotFound
 from ....runtime.client import Client
 from ..report.instances import InstanceRange, newest_instances
 from ..summary import AGAIN_LABEL, instance_of, kind_of, state_of
-from .lookup import attempts_of, latest_run
+from .lookup import attempts_of, latest_run, without_skipped
 from .report import LAG_PAUSES_S, read_batch_logs
 from .tasks import JobTarget, chosen_tasks
 
@@ -25,7 +25,7 @@ class ResultTasks(NamedTuple):
     is_single: bool
     """Whether only one instance is meant. That does not depend on how many have run."""
     gap: str = ""
-    """Says whose results are missing, or may be; empty if every instance has its task."""
+    """Says whose results are missing, or may be; empty if every instance has its results."""
 
 
 async def find_result_tasks(client: Client, target: JobTarget) -> ResultTasks:
@@ -35,12 +35,16 @@ async def find_result_tasks(client: Client, target: JobTarget) -> ResultTasks:
 
     job = await latest_run(client, target.job)
     target = JobTarget(job)
-    attempts = await attempts_of(client, job)
+    attempts = without_skipped(await attempts_of(client, job))
     try:
         logs = await read_batch_logs(client, attempts)
     except InvalidInput as error:
+        # 0.4.0 has kept no definition of a large batch that had finished. All instances of such a batch have run.
+        has_all_run = state_of(attempts[-1]) == "finished" and AGAIN_LABEL not in attempts[0]["labels"]
+        is_whole = has_all_run and isinstance(error, NotFound)
+        gap = "" if is_whole else f"the job may have had more instances than these: {error}"
         tasks = await _by_instance(client, target)
-        return ResultTasks(tasks, len(tasks) == 1, f"the job may have had more instances than these: {error}")
+        return ResultTasks(tasks, len(tasks) == 1, gap)
 
     if not logs:
         tasks = await _by_instance(client, target)
@@ -53,13 +57,21 @@ async def find_result_tasks(client: Client, target: JobTarget) -> ResultTasks:
     parts = [part for part in newest_instances(logs) if part.state != "not needed"]
     tasks = await _await_last_tasks(client, target, parts)
     missing = [part.name(index) for part in parts for index in part.indexes if part.name(index) not in tasks]
+    unfinished = [part.name(index) for part in parts if part.state != "finished" for index in part.indexes]
+    is_single = sum(group.instances for group in logs[0].spec.task) == 1
     gap = ""
     if missing:
-        more = f" and {len(missing) - MAX_NAMED:,} more" if len(missing) > MAX_NAMED else ""
-        gap = f"there is no task of {', '.join(missing[:MAX_NAMED])}{more}; see: mesos-actor show {job['number']}"
+        gap = f"there is no task of {_listed(missing)}; see: mesos-actor show {job['number']}"
+    elif unfinished and not is_single:  # among many folders, a half-written file would pass for a result
+        gap = f"these have not finished: {_listed(unfinished)}; see: mesos-actor show {job['number']}"
     elif AGAIN_LABEL in attempts[0]["labels"]:
-        gap = f"job {attempts[0]['number']} reruns a job that the cluster has forgotten"
-    return ResultTasks(tasks, sum(group.instances for group in logs[0].spec.task) == 1, gap)
+        gap = f"job {attempts[0]['number']} reruns a forgotten job or another user's"
+    return ResultTasks(tasks, is_single, gap)
+
+
+def _listed(names: list[str]) -> str:
+    more = f" and {len(names) - MAX_NAMED:,} more" if len(names) > MAX_NAMED else ""
+    return ", ".join(names[:MAX_NAMED]) + more
 
 
 async def _by_instance(client: Client, target: JobTarget) -> dict[str, TaskRow]:

@@ -135,6 +135,17 @@ def test_a_copy_keeps_its_shape_and_fails_if_only_one_instance_has_run(shared: C
     assert "there is no task of t.1, t.2" in ended.err
 
 
+def test_the_file_of_a_failed_instance_does_not_pass_for_a_result(shared: Cluster, tmp_path: Path) -> None:
+    job = shared.batch("half", shell="echo {} > result; exit {}", each=["0", "1"])
+    shared.cli("wait", job)
+
+    ended = shared.cli("files", "cp", job, "result", str(tmp_path / "copy"))
+
+    assert (ended.status, copied(tmp_path / "copy")) == (1, {"t.0": "0", "t.1": "1"})
+    assert "have not finished: t.1;" in ended.err
+    shared.ok("files", "cp", f"{job}.1", "result", str(tmp_path / "one"))
+
+
 def test_a_copy_from_a_failed_run_does_not_pass_for_whole(shared: Cluster, tmp_path: Path) -> None:
     options = ("--name", "cut", *SMALL, "--instances", "3", "--max-running", "1", "--max-failures", "0")
     shared.cli("run", *options, "--", "false")

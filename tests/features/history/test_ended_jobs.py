@@ -109,7 +109,8 @@ def test_the_definition_outlives_the_files(command: str) -> None:
 
     let_the_registry_forget(sim)
     (group,) = read_submission(sim, job).spec["task"]
-    assert (group["files"], group["env"]["data"]) == ([{"name": "train.py", "data": ""}], "mnist")
+    (file,) = group["files"]
+    assert (file["name"], file["data"], group["env"]["data"]) == ("train.py", "", "mnist")
 
 
 @pytest.mark.parametrize(

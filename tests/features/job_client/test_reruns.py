@@ -16,6 +16,7 @@ from mesos_actor.features.job_client.shell import jobs, reruns
 from mesos_actor.features.jobs.batch.records import LEFTOVERS
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.report.instances import BatchLog, newest_instances
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.summary import AGAIN_LABEL
 from mesos_actor.protocol.errors import InvalidInput
@@ -69,6 +70,15 @@ class Bench:
 
     def outcome(self, number: int) -> str:
         return str(self.rows[number].get("outcome", "")).partition(":")[0]
+
+    def reported_unfinished(self, first: int) -> set[str]:
+        """What a report calls unfinished, if the attempts before `first` are forgotten."""
+        logs = [
+            BatchLog(row, batch_spec(self.spec(row["number"])), self.logs[row["framework_id"]][1])
+            for row in self.rows[first:]
+        ]
+        parts = [part for part in newest_instances(logs) if part.state != "finished"]
+        return {part.name(index) for part in parts for index in part.indexes}
 
     def run(self, number: int, *failing: str) -> list[str]:
         """Run all that can run now, and return the instances in the order of their ends."""
@@ -168,6 +178,7 @@ def test_any_series_of_reruns_finishes_each_instance_once_and_after_its_inputs(b
             with contextlib.suppress(InvalidInput):
                 bench.again(draw.choice(sorted(inputs)) if step < 40 else None)
         assert bench.outcome(-1) != "finished" or done == set(inputs)
+        assert bench.reported_unfinished(first=0) == set(inputs) - done
 
     assert bench.outcome(-1) == "finished"
 
@@ -265,4 +276,5 @@ def test_what_a_forgotten_attempt_has_left_is_not_taken_for_finished(bench: Benc
     bench.run(bench.again("1"))
     bench.rows[0] = {}
 
+    assert bench.reported_unfinished(first=1) == {"map.2"}
     assert bench.run(bench.again(of=1)) == ["map.2"]

@@ -6,7 +6,7 @@ edge-triggered and a send may consume the event, so the socket is polled after e
 * `send` queues and encodes. `flush` builds one frame per peer; the runtime calls it at the end of each turn.
 * A link lasts as long as its connections. When one breaks, both sides are notified once, and drop the link and its
 queued messages. The next use begins a new epoch on a new connection.
-* A link also ends if a listening peer does not answer a ping: see `_watch_silence`.
+* A link also ends if a listening peer does not answer a ping, and no bytes move: see `_watch_silence`.
 * Each connection numbers its frames from 1. Any other first number means that ZeroMQ reconnected by itself to a process
 that missed the earlier frames. That connection is refused, which also ends the peer's epoch.
 * A peer of another release gets no link: see releases.py.
@@ -42,6 +42,7 @@ from .link import EpochMint, Outgoing
 from .routing.routes import HEAD_START_S, Route, Routes, addresses_of, is_unknown, relay_pass, split
 from .security import ANONYMOUS, CLUSTER, Keys
 from .settings import LISTENER_INTERVALS, TransportSettings
+from .tcp_progress import TcpProgress, read_progress
 from .transport import Deliver, LinkLost
 from .zap import Authenticator, Report, read_user_id
 from .zmq_links import (
@@ -61,7 +62,7 @@ from .zmq_links import (
 )
 from .zmq_receiving import NO_BUDGET, Receiver
 from .zmq_sending import Sender
-from .zmq_sockets import FRAMING_BYTES, Context, Dialled, Listener, peer_address
+from .zmq_sockets import FRAMING_BYTES, Context, Dialled, Listener, peer_address, received_bytes
 
 _CLOSING_MAX_US = 1_000_000
 """An ended connection is removed after this time, even if some of its frames are unread."""
@@ -152,6 +153,7 @@ class ZmqTransport:
         self._max_client_connections = min(settings.max_client_connections, max(1, self._max_connections // 2))
         self._sender = Sender(state, self._on_ended)
         self._receiver = Receiver(state, self, self._sender, self._admit, on_deliver, on_link_lost)
+        self._relayed_bytes = relayed_bytes
         self._guard = BufferGuard(state, limit, self._refuse, relayed_bytes)
         self.regulate = self._receiver.regulate
         self.backlog_us = self._receiver.backlog_us
@@ -766,11 +768,24 @@ class ZmqTransport:
             if link.path is None or self._receiver.unread or (link.dialled is not None and link.dialled.unread):
                 link.silent_ms = 0  # not connected yet, or its frames may be waiting for us
             elif before_ms < ping_ms <= link.silent_ms:
+                link.progress = self._progress_of(link)
                 if not (link.batches and link.batches[-1].ping):
                     link.batches.append(Batch(ping=True))
                 self._sender.transmit(link)
+            elif before_ms >= ping_ms and self._progress_of(link).has_moved_since(link.progress):
+                link.silent_ms = ping_ms - 1  # so another ping follows, by which a sender knows that we are alive
             elif link.silent_ms >= ping_ms + settings.heartbeat_timeout_ms:
                 self._end_link(link, "silent")
+
+    def _progress_of(self, link: PeerLink) -> TcpProgress:
+        """We send on the link's path, and the peer may send on a connection of its own."""
+        outbound = TcpProgress() if link.dialled is None else read_progress(link.dialled.tcp_descriptor)
+        if link.route is None:
+            return outbound
+
+        sent = read_progress(link.route.descriptor) if link.path is link.route else outbound
+        inbound_bytes = received_bytes(link.route.descriptor, self._relayed_bytes)
+        return sent._replace(received_bytes=outbound.received_bytes + inbound_bytes)
 
     def _probe(self, connection: Connection) -> None:
         """Send one empty frame, to detect a connection that closed before its first frame was read."""

@@ -16,6 +16,7 @@ from ..protocol.messages.questions import Refused
 from .codec import Batch
 from .link import Incoming, Outgoing
 from .settings import TransportSettings
+from .tcp_progress import TcpProgress
 from .zap import Report
 from .zmq_sockets import Dialled, Listener
 
@@ -169,6 +170,8 @@ class PeerLink(Struct, eq=False):
     used_us: int
     dialled_ms: int = 0
     """Time since we dialled, counted in sweeps like `silent_ms`."""
+    progress: TcpProgress = field(default_factory=TcpProgress)
+    """At the last look during a silence."""
     silent_ms: int = 0
     """Time since the last frame came, counted in sweeps, so that a pause of this process does not count."""
     watched: bool = False

@@ -151,6 +151,8 @@ class Dialled:
         self.is_connected = False
         #: Whether the last read stopped before the socket was empty. If so, the next read is scheduled.
         self.unread = False
+        self._on_event = on_event
+        self._connection = -1
         self._loop = loop
         self.socket = context.socket(zmq.DEALER)
         with contextlib.ExitStack() as on_error:
@@ -166,15 +168,23 @@ class Dialled:
                 self.socket.curve_publickey = handshake.public
                 self.socket.curve_secretkey = handshake.secret
             events = _EVENTS | zmq.EVENT_CONNECTED
-            self.monitor = Monitor(
-                context, loop, self.socket, str(epoch), lambda event, _: on_event(self, event), events
-            )
+            self.monitor = Monitor(context, loop, self.socket, str(epoch), self._handle_event, events)
             on_error.callback(self.monitor.close)
             self.bridge = via.connect(self.socket)
             self._descriptor = self.socket.fileno()
             self._loop.add_reader(self._descriptor, on_readable, self)
             self._loop.call_soon(on_readable, self)
             on_error.pop_all()
+
+    def _handle_event(self, event: int, descriptor: int) -> None:
+        if event == zmq.EVENT_CONNECTED:
+            self._connection = descriptor
+        self._on_event(self, event)
+
+    @property
+    def tcp_descriptor(self) -> int:
+        """That of the connection which leaves this host; -1 before there is one."""
+        return self._connection if self.bridge is None else self.bridge.outer_descriptor
 
     def close(self, linger_ms: int) -> None:
         """Close the socket. Frames that ZeroMQ has buffered may still be sent within `linger_ms`."""

@@ -13,6 +13,7 @@ from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.transport import codec
 from mesos_actor.transport.codec import Batch
 from mesos_actor.transport.settings import TransportSettings
+from mesos_actor.transport.tcp_progress import TcpProgress
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld, cluster_keys
 
 HOUR_MS = 3_600_000
@@ -94,3 +95,34 @@ def test_tcp_watches_both_sides_and_the_heartbeats_of_zeromq_are_off(tmp_path: P
 
     world.close()
     assert found == [[0, 1, QUICK.heartbeat_timeout_ms]] * 2
+
+
+@pytest.mark.parametrize(
+    ("step", "is_lost"),
+    [
+        (TcpProgress(0, 1, 0), False),
+        (TcpProgress(1, 0, 1), False),
+        (TcpProgress(1, 0, 0), True),
+        (TcpProgress(0, 0, 1), True),
+    ],
+    ids=["a long frame arrives", "a long frame leaves", "a frozen peer's kernel acknowledges", "nothing gets through"],
+)
+def test_an_unanswered_ping_ends_no_link_while_bytes_move(
+    link: Link, monkeypatch: pytest.MonkeyPatch, step: TcpProgress, is_lost: bool
+) -> None:
+    readings = (TcpProgress(*(number * value for value in step)) for number in range(1_000))
+    monkeypatch.setattr("mesos_actor.transport.zmq.read_progress", lambda _: next(readings))
+
+    link.sweep(link.client, 30)
+
+    assert bool(link.client.lost) == is_lost
+
+
+def test_both_sides_read_the_counters_of_their_real_connection(link: Link) -> None:
+    ends = [(link.client.transport, link.master.node), (link.master.transport, link.client.node)]
+    before = [transport._progress_of(transport._links[node]) for transport, node in ends]
+    link.sweep(link.client, 2)
+    link.wait_for_frame()
+
+    after = [transport._progress_of(transport._links[node]) for transport, node in ends]
+    assert all(map(TcpProgress.has_moved_since, after, before))

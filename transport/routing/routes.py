@@ -160,6 +160,7 @@ class Bridge:
     def __init__(self, listening: socket.socket, route: Route, held: contextlib.ExitStack) -> None:
         self.is_open = False
         """Whether the relay has granted the present connection."""
+        self.outer_descriptor = -1
         self._listening = listening
         self._route = route
         self._held = held
@@ -182,6 +183,7 @@ class Bridge:
             try:
                 with (await self._loop.sock_accept(self._listening))[0] as inner, await self._open_outer() as outer:
                     self.is_open = True
+                    self.outer_descriptor = outer.fileno()
                     await join(inner, outer)
             except OSError:  # no descriptor is left; ZeroMQ connects again
                 await asyncio.sleep(RETRY_S)

@@ -9,12 +9,10 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import heapq
 import os
 import stat
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from itertools import islice
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -43,6 +41,7 @@ from ..protocol.ports import Outlet
 from ..protocol.senders import Sender, may_send
 from ..runtime.removal_text import removal_error
 from .curve_files import CurveFiles
+from .directory_pages import DirectoryPages
 from .empty_sandboxes import find_tombstone
 from .host_paths.owner_names import owner_names
 from .inside import INNER_LINKS, closed_after, open_inside
@@ -53,8 +52,7 @@ from .pipeline.paths import sandbox_of
 from .pipeline.threads import Threads
 from .retention.collector import Collector, ShrinkCache
 
-MAX_SCANNED = 1_000_000
-"""A directory with more entries cannot be listed."""
+_PAGES = DirectoryPages()
 
 
 def list_files(sandbox: str, request: ListFiles) -> FileList:
@@ -114,11 +112,8 @@ def _former_file(sandbox: str, path: str) -> DirectoryEntry | None:
 
 def _list_page(sandbox: str, path: str, limit: int, after: bytes) -> tuple[tuple[DirectoryEntry, ...], bytes]:
     found = []
-    with _opened(sandbox, path or ".", os.O_RDONLY | os.O_DIRECTORY) as directory, os.scandir(directory) as scan:
-        names = (os.fsencode(entry.name) for entry in islice(scan, MAX_SCANNED))
-        page = heapq.nsmallest(limit, (name for name in names if name > after))
-        if next(scan, None) is not None:
-            raise OSError(errno.EFBIG, f"it has more than {MAX_SCANNED} entries")
+    with _opened(sandbox, path or ".", os.O_RDONLY | os.O_DIRECTORY) as directory:
+        page = _PAGES.read(directory, after, limit)
         for name in page:
             with contextlib.suppress(FileNotFoundError):  # removed during the listing
                 found.append(_entry(name, os.lstat(name, dir_fd=directory)))

@@ -38,7 +38,7 @@ from ..pipeline.paths import sandbox_of, sandboxes_of, writable_layer_of
 from ..pipeline.records import ContainerRecords
 from .limit import HEADROOM_BYTES, ProjectIds, disk_limitation
 from .quota import ProjectQuotas
-from .usage import DiskUsage, LoopSchedule, Round, ScanTarget, Schedule, measured
+from .usage import DiskUsage, LoopSchedule, Round, ScanTarget, Schedule, WalkPacer, measured
 
 MAX_TRIES = 64
 """Maximum ids tried to find one with no remaining usage."""
@@ -169,6 +169,9 @@ class DiskIsolator(BaseIsolator):
         #: Bounded by the containerizer's limit. The lock guards the map and its entries.
         self._tracked: dict[ContainerId, _Tracked] = {}
         self._timer: TimerHandle | None = None
+        self._pacer = WalkPacer()
+        #: The containers of the present round.
+        self._due: set[ContainerId] = set()
         self._round: Round | None = None
 
     def start(self, watch: IsolatorContext) -> None:
@@ -286,7 +289,9 @@ class DiskIsolator(BaseIsolator):
         self._began_s = self._schedule.now_s()
         with self._lock:
             records = [kept.record for kept in self._tracked.values() if self._is_watched(kept)]
-        with_images = [record.container_id for record in records if record.layer_start_bytes is not None]
+        self._due = set(self._pacer.select_due([record.container_id for record in records], self._began_s))
+        due = (record for record in records if record.container_id in self._due)
+        with_images = [record.container_id for record in due if record.layer_start_bytes is not None]
         if not with_images:
             self._check_sandboxes()
             return
@@ -304,7 +309,8 @@ class DiskIsolator(BaseIsolator):
 
     def _check_sandboxes(self) -> None:
         with self._lock:
-            targets = [self._target(kept) for kept in self._tracked.values() if self._is_watched(kept)]
+            due = (kept for name, kept in self._tracked.items() if name in self._due)
+            targets = [self._target(kept) for kept in due if self._is_watched(kept)]
         self._round = Round(targets)
         self._round.run(self._schedule, lambda look: self._check(*look), self._end_round)
 
@@ -329,6 +335,7 @@ class DiskIsolator(BaseIsolator):
             if kept is None or not self._is_watched(kept):
                 return
             usage += kept.layer
+            self._pacer.note(container_id, usage, self._schedule.now_s())
             kept.used_bytes = usage.used_bytes
             self._lower(kept, usage)
             limit = kept.record.limit_bytes

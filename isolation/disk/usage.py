@@ -15,7 +15,7 @@ import stat
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
@@ -193,12 +193,36 @@ def measured(path: str) -> DiskUsage:
         walk.close()
 
 
+ENTRIES_PER_S = 5_000
+"""Takes 2 to 4 % of a core."""
 MAX_WALKS = 16
 """Maximum concurrent scans; other sandboxes wait."""
 LOOKS_A_SLICE = 100
 """Maximum sandbox checks started per slice."""
 
 T = TypeVar("T")
+
+
+class WalkPacer:
+    """Lets large directory trees rest between their walks, so that all of them together cost ENTRIES_PER_S. Small trees
+    are always due."""
+
+    def __init__(self) -> None:
+        #: For each large tree, its entries and the end of its last walk.
+        self._walked: dict[ContainerId, tuple[int, float]] = {}
+
+    def note(self, name: ContainerId, usage: DiskUsage, now_s: float) -> None:
+        """Remember a finished walk."""
+        self._walked.pop(name, None)
+        if usage.entries > ENTRIES_A_SLICE:
+            self._walked[name] = (usage.entries, now_s)
+
+    def select_due(self, names: Collection[ContainerId], now_s: float) -> list[ContainerId]:
+        """Return those of the trees that have rested long enough, and forget all trees that are not named."""
+        self._walked = {name: self._walked[name] for name in names if name in self._walked}
+        rest_s = sum(entries for entries, _ in self._walked.values()) / ENTRIES_PER_S
+        resting = {name for name, (_, ended_s) in self._walked.items() if now_s < ended_s + rest_s}
+        return [name for name in names if name not in resting]
 
 
 class ScanTarget(NamedTuple):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 
+from msgspec.structs import replace
+
 from ..runs.trial import Trial
 from ..world.plan import Plan
 from .days import draw_day
@@ -16,6 +18,9 @@ RESTORE_SHARE = 0.07
 """The share of the seeds without a drill in which a backup is restored."""
 STORM_SHARE = 0.3
 """The share of the other seeds that are storms. The rest are busy days."""
+NARROW_SHARE = 0.12
+NARROW_BYTES_PER_S = (125_000, 375_000)
+"""The share of storms and days with narrow links, which have 1 or 3 Mbit/s."""
 
 
 def draw_trial(seed: int) -> tuple[Trial, Plan]:
@@ -32,7 +37,15 @@ def draw_trial(seed: int) -> tuple[Trial, Plan]:
     elif seed % SEEDS_PER_DRILL == 0:
         trial = draw_drill(seed, turn=seed // SEEDS_PER_DRILL)
     elif random.Random(f"kind {seed}").random() < STORM_SHARE:
-        return draw_storm(seed)
+        trial, plan = draw_storm(seed)
+        return _with_drawn_rate(trial), plan
     else:
-        trial = draw_day(seed)
+        trial = _with_drawn_rate(draw_day(seed))
     return trial, Plan.of(trial.faults)
+
+
+def _with_drawn_rate(trial: Trial) -> Trial:
+    rng = random.Random(f"rate {trial.seed}")
+    if rng.random() >= NARROW_SHARE:
+        return trial
+    return replace(trial, shape=replace(trial.shape, link_bytes_per_s=rng.choice(NARROW_BYTES_PER_S)))

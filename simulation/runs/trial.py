@@ -93,6 +93,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The time from the launch of a pool's host until its agent starts."""
     gc_delay_ms: int = 0
     """If not 0, agents keep sandboxes only for this long, and agents and masters remember only a few ended tasks."""
+    link_bytes_per_s: int = 0
+    """The rate of the network between any two hosts; 0: no limit."""
 
     def build(self, plan: Plan, seed: int) -> SimCluster:
         """Build the initial cluster.
@@ -119,7 +121,9 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 **of_masters,
             },
             agent={"oversubscription_permille": self.oversubscription_permille, **of_agents},
-            settings=WorldSettings(network=NetworkSettings(fifo=self.fifo), sync_us=self.sync_us),
+            settings=WorldSettings(
+                network=NetworkSettings(fifo=self.fifo, bytes_per_s=self.link_bytes_per_s), sync_us=self.sync_us
+            ),
         )
         sim.cloud.weather.boot_s = self.boot_s
         for machine in self.machines:

@@ -58,6 +58,8 @@ class NetworkSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The time that a message takes from one host to another."""
     jitter_us: int = 200
     """Maximum random extra latency per frame. A link's n-th frame gets the same jitter in all runs of a seed."""
+    bytes_per_s: int = 0
+    """The rate from each host to each other host, which their links share. Frames wait for their turn. 0: no limit."""
     silence_us: int = 6_000_000
     """How long two hosts may be cut off before their link has ended (as TransportSettings.heartbeat_timeout_ms)."""
     ping_us: int = 2_000_000
@@ -176,6 +178,7 @@ class Network:
         self._cuts: dict[tuple[str, str], int] = {}
         self._epoch = 0
         self._cut_number = 0
+        self._busy_until_us: dict[tuple[str, str], int] = {}
         #: (source host, destination host) -> what is held up there
         self._stalls: dict[tuple[str, str], Stalled] = {}
         self.refusals: dict[Node, Container[str]] = {}
@@ -292,6 +295,8 @@ class Network:
         half = link.halves[source.node]
         schedule = self._schedule
         usual_us = schedule.now_us + self.settings.latency_us + jitter_us
+        if self.settings.bytes_per_s:
+            usual_us += self._sending_us(source.host, destination.host, len(frame))
         arrival_us = usual_us + fate[0]
         if arrival_us < half.last_arrival_us:
             if fifo:
@@ -303,6 +308,14 @@ class Network:
         if len(fate) > 1:
             for extra_us in fate[1:]:
                 schedule.at(usual_us + extra_us, self._arrive, source, destination, link, frame)
+
+    def _sending_us(self, source: str, destination: str, size_bytes: int) -> int:
+        """Queue a frame behind those that are being sent, and return the time until its last byte has left."""
+        now_us = self._schedule.now_us
+        begin_us = max(now_us, self._busy_until_us.get((source, destination), 0))
+        end_us = begin_us + size_bytes * 1_000_000 // self.settings.bytes_per_s
+        self._busy_until_us[source, destination] = end_us
+        return end_us - now_us
 
     def _jitter(self, source: str, destination: str) -> Callable[[], float]:
         draw = random.Random(f"{self._seed}/network/{source}/{destination}").random

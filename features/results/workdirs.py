@@ -8,6 +8,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -16,6 +18,7 @@ from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import on_event, timer
 from ...actors.file_cursor import PIECE_BYTES
 from ...protocol.ids import Address, AgentId, Role, local
+from ...protocol.messages.bounds import MAX_CARRIED_BYTES
 from ...protocol.messages.containers import (
     ArchiveAnswer,
     AskArchive,
@@ -26,6 +29,7 @@ from ...protocol.messages.containers import (
     SendWorkdir,
     WorkdirPiece,
 )
+from ...protocol.messages.jobs import is_batch
 from ...protocol.messages.scheduler import OperationResult
 from ...protocol.senders import Sender
 from ...protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WORKDIRS_LABEL, WorkdirName
@@ -44,6 +48,7 @@ COLLECT_US = 300 * SECOND_US
 QUIET_US = 6 * 3_600 * SECOND_US
 """A cluster that has used no workdir for this long has released them all, and collects only at this interval."""
 MAX_LISTED = 10_000
+MAX_KEPT_FOR_RERUNS = 250
 INCOMPLETE = "incomplete"
 """A store's answer to the question whether it has a whole workdir."""
 GONE = "the masters no longer have this folder; send it again with --workdir, or apply the job's file again"
@@ -55,6 +60,7 @@ class Workdirs:
     def __init__(self, term: LeaderTerm) -> None:
         self._cluster = term.cluster
         self._access = term.cluster.access
+        self._tables = term.tables
         self._timers = term.tables.timers
         self._used_us = 0
 
@@ -125,12 +131,24 @@ class Workdirs:
             if WORKDIRS_LABEL in job.info.labels and len(named) <= MAX_LISTED:
                 lines = job.info.labels[WORKDIRS_LABEL].split("\n", MAX_WORKDIRS_PER_JOB)
                 named.update(filter(WorkdirName.parse, lines))
+        named.update(islice(self._kept_for_reruns(ctx), max(0, MAX_KEPT_FOR_RERUNS - len(named))))
         ctx.send(RESULTS, CollectWorkdirs(tuple(sorted(named)), is_complete=len(named) <= MAX_LISTED))
 
         if named:
             self._used_us = ctx.now_us
         is_quiet = ctx.now_us >= self._used_us + QUIET_US
         self._timers.arm(ctx, "workdirs", QUIET_US if is_quiet else COLLECT_US)
+
+    def _kept_for_reruns(self, ctx: Context) -> Iterator[str]:
+        """Yield the small archives of unfinished batches, newest first. With the time after their release, they last as
+        long as the files that the registry holds."""
+        settings = self._tables.settings
+        since_us = ctx.now_us - (settings.registry_max_age_ms - settings.results_max_age_ms) * 1_000
+        for job in reversed(self._cluster.removed.values()):
+            if is_batch(job.job) and job.outcome != "finished" and job.since_us > since_us:
+                lines = job.info.labels.get(WORKDIRS_LABEL, "").split("\n", MAX_WORKDIRS_PER_JOB)
+                names = filter(None, map(WorkdirName.parse, filter(None, lines)))
+                yield from (str(name) for name in names if name.size_bytes <= MAX_CARRIED_BYTES)
 
 
 def _has_whole_pieces(message: SendWorkdir, size_bytes: int) -> bool:

@@ -42,7 +42,7 @@ def parse_uri(text: str, field: str = "uris") -> Uri:
 def public_name(uri: Uri) -> str:
     """The URI for error texts, which every client can read: without a URL's password, and without its query."""
     if uri.is_workdir:
-        return "workdir"
+        return uri.output_file or "workdir"
     return re.sub(r"(?<=//)[^/]*@|\?.*", "", uri.path) if uri.is_download else uri.path
 
 

@@ -30,7 +30,7 @@ from ....features.jobs.batch.output_names import DISCARD, file_name
 from ....features.jobs.batch.records import Instance
 from ....features.jobs.shell.time_limits import ask_time_limit
 from ....features.jobs.shell.watchdog import Watchdog
-from ....features.jobs.specs.fields import index_texts, workdirs_in
+from ....features.jobs.specs.fields import archives_in, index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
@@ -611,7 +611,7 @@ def run_command(
     own_variables.read(passed_names(given))
 
     commit: dict[str, str] = {}
-    if any(workdirs_in(batch)):
+    if archives_in(batch):
         from ....features.job_client.shell.workdirs import commit_labels, with_sent_workdirs
 
         batch = with_sent_workdirs(cluster, spec.role, batch)

@@ -20,7 +20,7 @@ from ...jobs.batch.records import LEFTOVERS, Leftover
 from ...jobs.batch.scheduler import Batch
 from ...jobs.hosting.submission import Submission
 from ...jobs.specs.dependencies import SAME_INDEX, parse_dependency
-from ...jobs.specs.fields import workdirs_in
+from ...jobs.specs.fields import archives_in
 from ...jobs.specs.jobs import BatchSpec, batch_spec
 from ...jobs.summary import AGAIN_LABEL, kind_of
 from . import advice, jobs
@@ -169,7 +169,7 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
     data = advice.apply_time_limits(cluster, spec, data)
 
     labels: dict[str, str] = {}
-    if any(workdirs_in(data)):
+    if archives_in(data):
         from .workdirs import commit_labels, with_sent_workdirs
 
         data = with_sent_workdirs(cluster, spec.role, data, dry_run=dry_run)

@@ -1,7 +1,7 @@
 """Reads the local files that are sent with a task for the agent to unpack.
 
-A relative path in `uris` names a local file; an absolute path names a file on the agent. Their size is limited because
-they are part of the task, so they pass through the master and the agent persists them.
+A relative path in `uris` names a local file; an absolute path names a file on the agent. A small file becomes a
+part of the task. A larger one is only named here, and `workdirs` sends it to the masters.
 """
 
 from __future__ import annotations
@@ -17,10 +17,9 @@ import sys
 from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any
 
 from ....protocol.errors import InvalidInput
-from ....protocol.messages.bounds import MAX_CARRIED_BYTES
 from ...jobs.specs.fields import check_text
 from ...jobs.specs.jobs import BatchSpec, batch_spec
 from ...jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
@@ -28,6 +27,8 @@ from .configuration import with_configuration
 
 if TYPE_CHECKING:
     import tarfile
+
+MAX_INLINE_BYTES = 256 << 10
 
 
 def with_local_files(spec: Any, where: str = "") -> Any:
@@ -192,54 +193,72 @@ def _packed(path: str) -> dict[str, Any]:
     check_text(path, "uris")
     if path.endswith("#extract"):
         return _packed(path.removesuffix("#extract")) | {"extract": True}
+    content = io.BytesIO()
     try:
-        mode = os.stat(path).st_mode  # noqa: PTH116
-        if stat.S_ISDIR(mode):
-            data = _Archive(path).getvalue()
-        elif stat.S_ISREG(mode):
+        pack_local_file(path, content, MAX_INLINE_BYTES)
+        keys = inline_keys(content.getvalue())
+    except TooLarge:
+        keys = {"data": "", "stored": str(Path(path).absolute())}
+
+    mode = Path(path).stat().st_mode
+    return {"name": _name(path), **keys, "directory": stat.S_ISDIR(mode), "executable": bool(mode & 0o111)}
+
+
+def inline_keys(data: bytes) -> dict[str, str]:
+    """Return the keys of a carried file that hold this content."""
+    return {"data": base64.b64encode(data).decode(), "sha256": hashlib.sha256(data).hexdigest()}
+
+
+def pack_local_file(path: str, target: IO[bytes], max_bytes: int) -> None:
+    """Write a file's content to the empty `target`, or a directory's archive. Raises InvalidInput, TooLarge."""
+    try:
+        found = Path(path).stat()
+        if stat.S_ISDIR(found.st_mode):
+            _Archive(path, target, max_bytes).pack()
+        elif stat.S_ISREG(found.st_mode):
             with open(path, "rb") as file:
-                data = file.read(MAX_CARRIED_BYTES + 1)
+                while max(found.st_size, target.tell()) <= max_bytes and (data := file.read(1 << 20)):
+                    target.write(data)
+            if max(found.st_size, target.tell()) > max_bytes:
+                raise TooLarge(path, max_bytes)
         else:
             raise InvalidInput(f"uris: {path!r} is neither a file nor a directory")
     except OSError as error:
         where = "a relative path names a file of this host, and an absolute path a file of the agent"
         raise InvalidInput(f"uris: {path!r}: {error.strerror}: {error.filename}; {where}") from None
-    if len(data) > MAX_CARRIED_BYTES:
-        raise _TooLarge(path)
-    return {
-        "name": _name(path),
-        "data": base64.b64encode(data).decode(),
-        "sha256": hashlib.sha256(data).hexdigest(),
-        "directory": stat.S_ISDIR(mode),
-        "executable": bool(mode & 0o111),
-    }
 
 
-class _TooLarge(InvalidInput):
-    def __init__(self, path: str, mostly: str = "") -> None:
+class TooLarge(InvalidInput):
+    """A local file cannot be sent in the way that was tried."""
+
+    def __init__(self, path: str, max_bytes: int, mostly: str = "") -> None:
         super().__init__(
-            f"uris: {path!r} has more than {MAX_CARRIED_BYTES >> 20} MiB, packed if it is a directory, too much "
+            f"uris: {path!r} has more than {max_bytes >> 20} MiB, packed if it is a directory, too much "
             f"to travel with a task{mostly}: put it where the agents can read it, and name it by its absolute path"
             " or its URL"
         )
 
 
-class _Archive(io.BytesIO):
+class _Archive(io.RawIOBase):
     """Packs a directory, and aborts when the size limit is exceeded."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, target: IO[bytes], max_bytes: int) -> None:
+        self._path = path
+        self._target = target
+        self._max_bytes = max_bytes
+        #: Top-level entry of the directory -> bytes packed from it, before compression.
+        self._sizes: Counter[str] = Counter()
+
+    def pack(self) -> None:
         import gzip
         import tarfile
 
-        super().__init__()
-        self._path = path
-        #: Top-level entry of the directory -> bytes packed from it, before compression.
-        self._sizes: Counter[str] = Counter()
+        level = 9 if self._max_bytes <= MAX_INLINE_BYTES else 1
         with (
-            gzip.GzipFile(fileobj=self, mode="wb", mtime=0) as packed,
+            gzip.GzipFile(fileobj=self, mode="wb", compresslevel=level, mtime=0) as packed,
             tarfile.open(fileobj=packed, mode="w") as archive,
         ):
-            archive.add(path, arcname=".", filter=self._entry)
+            archive.add(self._path, arcname=".", filter=self._entry)
 
     def _entry(self, info: tarfile.TarInfo) -> tarfile.TarInfo:
         if info.issym():
@@ -278,10 +297,10 @@ class _Archive(io.BytesIO):
             )
 
     def write(self, data: Any, /) -> int:
-        if self.tell() > MAX_CARRIED_BYTES:
+        if self._target.tell() + len(data) > self._max_bytes:
             (largest, _), *_ = self._sizes.most_common(1)
-            raise _TooLarge(self._path, f" (of what was packed until then, most is {largest!r})")
-        return super().write(data)
+            raise TooLarge(self._path, self._max_bytes, f" (of what was packed until then, most is {largest!r})")
+        return self._target.write(data)
 
 
 MAX_SPEC_BYTES = 16 * 1024 * 1024

@@ -250,6 +250,10 @@ def _check_supplied(cluster: Connection, job: JobRow, data: Table, chosen: Selec
     # The digest tells an emptied file from an empty one, also after a rerun that did not need the file.
     empty = ((path, file) for path, file in _needed_files(data, chosen) if not file.get("data"))
     emptied = {path: file for path, file in empty if file.get("sha256", "") not in ("", EMPTY_SHA256)}
+    stored = {path: file for path, file in _needed_files(data, chosen) if WorkdirName.parse(file.get("stored", ""))}
+    for path, file in stored.items():
+        if not find_workdir(cluster, data.get("role", "*"), file["stored"]):
+            emptied[path] = file
     if emptied:
         lacking.append(f"{len(emptied):,} of the files that were sent")
     for path in sorted(emptied)[:MAX_NAMED_FILES]:

@@ -9,7 +9,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WorkdirName
 from ....runtime.connection import Connection
 from ....runtime.progress import tell
-from ...jobs.specs.fields import TABLES_WITH_WORKDIRS, workdirs_in
+from ...jobs.specs.fields import TABLES_WITH_WORKDIRS, stored_files_in, workdirs_in
 from ...jobs.summary import COMMIT_LABEL
 
 MAX_FOLDERS = MAX_WORKDIRS_PER_JOB // 2
@@ -19,14 +19,19 @@ Table = dict[str, Any]
 
 
 def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: bool = False) -> Table:
-    """Return the keys of a checked job with its folders sent. Raises InvalidInput, Unavailable."""
+    """Return the keys of a checked job with its folders and large files sent. Raises InvalidInput, Unavailable."""
     paths = dict.fromkeys(workdirs_in(job))
-    if not paths:
-        return job
     if len(paths) > MAX_FOLDERS:
         raise InvalidInput(
             f"workdir: a job has at most {MAX_FOLDERS} different folders; send their parent, and set cwd"
         )
+
+    if any(stored_files_in(job)):
+        from .large_files import with_sent_files
+
+        job = with_sent_files(cluster, role, job, MAX_FOLDERS - len(paths), dry_run=dry_run)
+    if not paths:
+        return job
 
     from ...results.shell.packing import Folder
     from ...results.shell.sending import claim_workdir, send_folder

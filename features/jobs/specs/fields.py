@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 
@@ -145,13 +145,30 @@ def check_text(text: str, field: str) -> None:
 TABLES_WITH_WORKDIRS = ("task", "service", "sidecar")
 
 
-def workdirs_in(table: object) -> Iterator[str]:
-    """Yield each `workdir` of a job's keys, which need not be checked yet."""
+def _tables_in(table: object) -> Iterator[dict[str, Any]]:
     if not isinstance(table, dict):
         return
-    if isinstance(table.get("workdir"), str) and table["workdir"]:
-        yield table["workdir"]
+    yield table
     for tables in map(table.get, TABLES_WITH_WORKDIRS):
         if isinstance(tables, list | tuple):
             for inner in tables:
-                yield from workdirs_in(inner)
+                yield from _tables_in(inner)
+
+
+def workdirs_in(job: object) -> Iterator[str]:
+    """Yield each `workdir` of a job's keys, which need not be checked yet."""
+    return (table["workdir"] for table in _tables_in(job) if isinstance(table.get("workdir"), str) and table["workdir"])
+
+
+def stored_files_in(job: object) -> Iterator[dict[str, Any]]:
+    """Like `workdirs_in`, for the tables of the carried files that have the key `stored`."""
+    for table in _tables_in(job):
+        files = list(table["files"]) if isinstance(table.get("files"), list | tuple) else []
+        if isinstance(table.get("item_files"), dict):
+            files += table["item_files"].values()
+        yield from (file for file in files if isinstance(file, dict) and isinstance(file.get("stored") or None, str))
+
+
+def archives_in(job: object) -> list[str]:
+    """Return all that the masters must store for a job: its workdirs and its large files."""
+    return [*workdirs_in(job), *(file["stored"] for file in stored_files_in(job))]

@@ -34,6 +34,7 @@ from .dependencies import SAME_INDEX, Dependency, parse_dependency
 from .fields import (
     MAX_INSTANCES,
     Duration,
+    archives_in,
     check_name,
     check_plain,
     check_priority,
@@ -42,7 +43,6 @@ from .fields import (
     check_text,
     nearest,
     parse_indexes,
-    workdirs_in,
 )
 from .mounts import check_mounts, parse_mounts
 from .notify import check_notify, notify_labels
@@ -504,7 +504,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     def labels(self) -> dict[str, str]:
         """What the master must know of the spec: whom to notify, and which workdirs to keep."""
         workdirs = [workdir for group in self.task for workdir in group.workdirs()]
-        workdirs += [workdir for workers in self.service for workdir in workdirs_in(workers)]
+        workdirs += [workdir for workers in self.service for workdir in archives_in(workers)]
+        workdirs += [file.stored for group in self.task for file in group.item_files.values()]
         return workdir_labels(workdirs) | notify_labels(self.notify)
 
     def mounted_volumes(self) -> list[str]:

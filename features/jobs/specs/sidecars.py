@@ -157,8 +157,10 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return tuple(dict.fromkeys(name for command in commands for name in command.needed_secrets))
 
     def workdirs(self) -> list[str]:
-        """The workdirs of the task and of its sidecars."""
-        return [shape.workdir for shape in (self, *self.sidecar) if shape.workdir]
+        """The workdirs and the stored files of the task and of its sidecars."""
+        shapes = (self, *self.sidecar)
+        stored = [file.stored for shape in shapes for file in shape.files if file.stored]
+        return [shape.workdir for shape in shapes if shape.workdir] + stored
 
     def needs(self, role: str) -> Needs:
         """Return what a task of this validated spec needs, for the query `fit`. A query has room for only so much."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import tempfile
-from typing import IO
+from io import BufferedRandom
+from typing import IO, Protocol
 
 from ....actors.file_cursor import PIECE_BYTES
 from ....protocol.errors import InvalidInput
@@ -13,10 +14,17 @@ from ....runtime.client import Client, new_id
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
 from ..workdirs import GONE, INCOMPLETE, PIECES_PER_MESSAGE
-from .packing import Folder
 
 
-def send_folder(cluster: Connection, role: str, folder: Folder, *, dry_run: bool = False) -> str:
+class Packable(Protocol):
+    """A `packing.Folder`, or a large file."""
+
+    def pack(self, file: BufferedRandom) -> WorkdirName:
+        """Write the content to the empty `file`, and return its name, without a team."""
+        ...
+
+
+def send_folder(cluster: Connection, role: str, folder: Packable, *, dry_run: bool = False) -> str:
     """Return the name under which a job in `role` finds the folder. Raises InvalidInput, Unavailable."""
     with tempfile.TemporaryFile() as archive:
         name = folder.pack(archive)
@@ -46,7 +54,7 @@ def claim_workdir(cluster: Connection, role: str, workdir: str) -> str:
 
 async def _upload(client: Client, role: str, name: WorkdirName, archive: IO[bytes]) -> None:
     archive.seek(0)
-    with activity("sending the workdir") as progress:
+    with activity("sending the files") as progress:
         for offset_bytes in range(0, name.size_bytes, PIECES_PER_MESSAGE * PIECE_BYTES):
             progress.fraction = offset_bytes / name.size_bytes
             pieces = [archive.read(PIECE_BYTES) for _ in range(PIECES_PER_MESSAGE)]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import threading
 from pathlib import Path
@@ -9,12 +10,11 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.job_client.shell.local_files import with_local_files
+from mesos_actor.features.job_client.shell.local_files import pack_local_file, with_local_files
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.isolation.pipeline.fetch import fetch
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
 from mesos_actor.protocol.messages.values import Volume
 
 
@@ -89,8 +89,6 @@ def test_the_same_content_is_the_same_text(tmp_path: Path) -> None:
     ("uri", "text"),
     [
         ("missing", "'missing': No such file or directory: missing; a relative path names a file of this host"),
-        ("big", "'big' has more than 4 MiB"),
-        ("directory", "'directory' has more than 4 MiB, packed if it is a directory.*most is '.git'"),
         ("pipe", "'pipe' is neither a file nor a directory"),
         ("\udce9.txt", "is not valid Unicode text; write it in UTF-8"),
         ("loop", "the link './up/out' leads to a directory that it is in"),
@@ -99,10 +97,6 @@ def test_the_same_content_is_the_same_text(tmp_path: Path) -> None:
     ],
 )
 def test_files_that_cannot_be_sent_are_refused_locally(tmp_path: Path, uri: str, text: str) -> None:
-    (tmp_path / "directory" / ".git").mkdir(parents=True)
-    (tmp_path / "directory" / "a").write_bytes(bytes(9))
-    for path in (tmp_path / "big", tmp_path / "directory" / ".git" / "pack"):
-        path.write_bytes(os.urandom(MAX_CARRIED_BYTES + 1))
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "\udce9.txt").touch()  # a name in Latin-1
     for name, to in {"loop/up": "../..", "lost": "/nowhere", "device": os.devnull}.items():
@@ -161,3 +155,12 @@ def test_sent_volumes_may_have_the_same_base_name(tmp_path: Path, monkeypatch: p
     sent = {f"./{uri.path}": uri.data for uri in command.uris}
     assert command.container is not None
     assert [sent[volume.host_path] for volume in command.container.volumes] == [b"x", b"y", b"y"]
+
+
+@pytest.mark.parametrize(("path", "text"), [("tree/.git/pack", "more than 1 MiB"), ("tree", "most is '.git'")])
+def test_what_is_above_the_limit_is_refused(tmp_path: Path, path: str, text: str) -> None:
+    (tmp_path / "tree" / ".git").mkdir(parents=True)
+    (tmp_path / "tree" / ".git" / "pack").write_bytes(os.urandom((1 << 20) + 1))
+
+    with pytest.raises(InvalidInput, match=text):
+        pack_local_file(path, io.BytesIO(), max_bytes=1 << 20)

@@ -1,0 +1,65 @@
+"""Sends the large files among a job's `uris` to the masters, in the way of a workdir."""
+
+from __future__ import annotations
+
+import copy
+import hashlib
+import io
+from typing import Any, NamedTuple
+
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.bounds import MAX_CARRIED_BYTES
+from ....protocol.validation.workdirs import MAX_ARCHIVE_BYTES, WorkdirName
+from ....runtime.connection import Connection
+from ...jobs.specs.fields import stored_files_in
+from ...results.shell.sending import find_workdir, send_folder
+from .local_files import MAX_SPEC_BYTES, TooLarge, inline_keys, pack_local_file
+
+
+class _LocalFile(NamedTuple):
+    path: str
+
+    def pack(self, file: io.BufferedRandom) -> WorkdirName:
+        pack_local_file(self.path, file, MAX_ARCHIVE_BYTES)
+        size_bytes = file.tell()
+        file.seek(0)
+        return WorkdirName(hashlib.file_digest(file, "sha256").hexdigest(), size_bytes)
+
+
+def with_sent_files(cluster: Connection, role: str, job: dict[str, Any], most: int, *, dry_run: bool) -> dict[str, Any]:
+    """Return a job's keys with its large files sent. The masters store `most`, and the others go into the definition if
+    they fit. Raises InvalidInput, Unavailable."""
+    job = copy.deepcopy(job)
+    files = list(stored_files_in(job))
+    sources = list(dict.fromkeys(file["stored"] for file in files))
+    keys = _inline_surplus(sources, most)
+    for source in sources:
+        if WorkdirName.parse(source):  # a rerun has checked that the files which it needs are still there
+            keys[source] = {"stored": find_workdir(cluster, role, source) or source}
+        elif source not in keys:
+            keys[source] = {"stored": send_folder(cluster, role, _LocalFile(source), dry_run=dry_run)}
+
+    for file in files:
+        file.update(keys.get(file["stored"], {}))  # groups may share one table
+    return job
+
+
+def _inline_surplus(sources: list[str], most: int) -> dict[str, dict[str, str]]:
+    keys: dict[str, dict[str, str]] = {}
+    size_bytes = 0
+    for source in sources:
+        if len(sources) - len(keys) > most and size_bytes < MAX_SPEC_BYTES and not WorkdirName.parse(source):
+            content = io.BytesIO()
+            try:
+                pack_local_file(source, content, MAX_CARRIED_BYTES)
+            except TooLarge:
+                continue
+            keys[source] = inline_keys(content.getvalue()) | {"stored": ""}
+            size_bytes += content.tell()
+
+    if len(sources) - len(keys) > most:
+        raise InvalidInput(
+            f"uris: the job has {len(sources):,} large files, and {most} can be sent; name their directory instead, or "
+            "give absolute paths or URLs"
+        )
+    return keys

@@ -499,6 +499,9 @@ class ZmqTransport:
             return
         dialled.is_absent = event == zmq.EVENT_CONNECT_RETRIED and not (dialled.up or dialled.failures)
         dialled.is_connected = event in (zmq.EVENT_CONNECTED, zmq.EVENT_HANDSHAKE_SUCCEEDED)
+        if dialled.is_absent and self._state.listener is None and isinstance(link.search, asyncio.TimerHandle):
+            link.search.cancel()  # a person waits for this client, and a route that has failed needs no head start
+            self._start_search(link)
         if event in (zmq.EVENT_CONNECT_RETRIED, zmq.EVENT_CONNECTED):
             return
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:

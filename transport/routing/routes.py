@@ -249,8 +249,9 @@ async def open_connection(address: str, request: socks.SocksRequest | None = Non
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         async with asyncio.timeout(PROBE_S):
             await loop.sock_connect(connection, (host.strip("[]"), port))
-            for said, wanted in ((socks.GREETING, socks.GREETED), (request.encode(), socks.GRANTED)) if request else ():
-                await loop.sock_sendall(connection, said)
+            if request is not None:  # sent with the greeting, which saves a round trip
+                await loop.sock_sendall(connection, socks.GREETING + request.encode())
+                wanted = socks.GREETED + socks.GRANTED
                 if await receive(connection, len(wanted)) != wanted:
                     raise ConnectionRefusedError(f"{address} does not relay this")
         on_error.pop_all()

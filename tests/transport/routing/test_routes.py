@@ -85,9 +85,8 @@ def test_a_link_follows_a_name_to_its_new_address(names: NameServer, before: lis
 
 def test_a_relay_is_used_only_while_the_direct_route_does_not_work(names: NameServer) -> None:
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        for answer in (socks.GREETED, socks.GRANTED):
-            await reader.read(300)
-            writer.write(answer)
+        await reader.read(300)
+        writer.write(socks.GREETED + socks.GRANTED)
         writer.close()
 
     async def find() -> None:
@@ -127,9 +126,8 @@ def test_a_bridge_outlasts_a_refusal_and_passes_on_the_last_words(monkeypatch: p
         assert bridge is not None and not stream.socks_proxy
         relay.accept()[0].close()
         with relay.accept()[0] as granted, granted.makefile("rb") as received:
-            for answer in (socks.GREETED, socks.GRANTED):
-                granted.recv(300)
-                granted.sendall(answer)
+            granted.recv(300)
+            granted.sendall(socks.GREETED + socks.GRANTED)
             peer, _ = stream.recv_multipart()
             stream.send_multipart([peer, b"first"])
             assert received.read(5) == b"first"

@@ -8,10 +8,9 @@ from itertools import accumulate
 
 import msgspec
 
+from ....protocol.flow import PIECE_BYTES
 from .wire import INLINE_CALL_BYTES, MODULES, PIECE, CallData, Part, Piece, Wanted
 
-PIECE_BYTES = 256 << 10
-"""Bytes sent in one message."""
 MAX_WANTED_BYTES = 8 << 20
 """Maximum bytes sent in reply to one request."""
 

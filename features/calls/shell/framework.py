@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 from ....actors.constraints import Constraint, first_unmet, with_constraints
-from ....actors.file_cursor import PIECE_BYTES
 from ....actors.framework import DEFAULT_REFUSE_S, Framework, executor_task
 from ....protocol.durations import FAILOVER_TIMEOUT_S
+from ....protocol.flow import PATIENCE_S, PIECE_BYTES
 from ....protocol.ids import AgentId, ExecutorId, FrameworkId, Role, id_number
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
 from ....protocol.messages.clients import Needs, QueryResult
@@ -37,7 +37,7 @@ from . import wire
 from .content import CallContent, Content
 from .leases import Leases
 from .output import show
-from .reads import MAX_READ_ATTEMPTS, READ, READ_RETRY_S, CallReads
+from .reads import MAX_READ_ATTEMPTS, READ, CallReads
 from .state import Borrower, Call, Returned, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
 from .wire import FileNote, LaneAddress, Wanted, begun_line
 from .workers import TICK_S, Dialer, Links, Received, Workers
@@ -610,7 +610,7 @@ class CallableFramework(Framework):
             return
         self.lost_calls[status.task_id] = lost._replace(attempts=0 if self.is_away else lost.attempts + 1)
         self.read_file(status, wire.BEGUN, 0, PIECE_BYTES, f"{LOST_CALL_TIMER}{status.task_id}")
-        self.set_timer(f"{LOST_CALL_TIMER}{status.task_id}", READ_RETRY_S)
+        self.set_timer(f"{LOST_CALL_TIMER}{status.task_id}", PATIENCE_S)
 
     def _on_begun(self, file: FileData) -> None:
         task_id = file.operation_id.removeprefix(LOST_CALL_TIMER)

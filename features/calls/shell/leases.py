@@ -9,13 +9,14 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from ....actors.framework import Framework
+from ....protocol.flow import PATIENCE_S
 from ....protocol.ids import TaskId
 from ....protocol.messages.containers import FileData
 from ....protocol.messages.values import Status
 from ....protocol.task_state import TaskState
 from ..lane import PIECE_BYTES, WINDOW_US, Reply, Request, Sender
 from .content import CallContent
-from .reads import MAX_READ_ATTEMPTS, READ_RETRY_S
+from .reads import MAX_READ_ATTEMPTS
 from .state import UNREAD, Borrower, Call, Returned, Submitter, Worker, is_missing
 from .wire import FILE, FORGET, RESULTS, channel_name, result_name
 from .workers import TICK_S, Links
@@ -30,7 +31,7 @@ RELEASE_TICKS = 6
 """No call waits for the slot of a released lease that has been quiet this long."""
 POLL_TICKS = 4
 """A lease with calls and no news is polled after half this time, and then at this interval."""
-READ_TICKS = round(READ_RETRY_S / TICK_S)
+READ_TICKS = round(PATIENCE_S / TICK_S)
 MAX_JOURNAL_BYTES = 16 << 20
 """A lease takes no calls once its journal is this long."""
 MAX_FAILED_LEASES = 3

@@ -31,6 +31,7 @@ from ....actors.executor import Executor
 from ....isolation.launcher.process_tree import boot_id
 from ....isolation.portable_calls import pidfd_open
 from ....protocol.errors import LocalError
+from ....protocol.flow import Download, Flow
 from ....protocol.ids import TaskId
 from ....protocol.messages.values import Statistics, Task
 from ....protocol.task_state import TaskState
@@ -46,9 +47,6 @@ from .process import Setup
 from .sharing import Gap, PartCache
 from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
 
-AHEAD_BYTES = 4 << 20
-"""Bytes requested at a time. More is requested when half has arrived."""
-ASK_AGAIN_S = 5.0
 LOOK_AGAIN_S = 0.05
 FETCH = "fetch/"
 """Prefix of the timer for a request's timeout; the task id follows."""
@@ -58,15 +56,12 @@ Ready = Callable[[TaskId, str], None]
 
 
 class _Fetch(msgspec.Struct, eq=False):
-    """The transfer of one file of a call. `asked_bytes` is the end of the range requested so far, and
-    `taken_bytes` of that received. Both count from the start of the pickle, also if only a `gap` in it is fetched."""
+    """The transfer of one file of a call. Offsets count from the start of the pickle, also for a `gap` in it."""
 
     what: str
-    end_bytes: int
+    download: Download
     file: BinaryIO
     digest: str = ""
-    asked_bytes: int = 0
-    taken_bytes: int = 0
     gap: Gap | None = None
 
 
@@ -80,6 +75,7 @@ class CallFiles:
         self._ready = ready
         self.initializer_bytes = 0
         self._fetches: dict[TaskId, _Fetch] = {}
+        self._flow = Flow()
         self._cache = CodeCache()
         self.parts = PartCache(sandbox)
         #: The calls whose modules or parts are being fetched for another call on this host.
@@ -113,13 +109,14 @@ class CallFiles:
             _unpack(archive, target)
         else:
             file = (self._sandbox / wire.MODULES / f"{task_id}.zip").open("wb")
-            self._begin(task_id, _Fetch(wire.MODULES, call.modules_bytes, file, call.modules))
+            self._begin(task_id, _Fetch(wire.MODULES, Download(self._flow, 0, call.modules_bytes), file, call.modules))
         return bool(archive)
 
     def _want_initializer(self, task_id: TaskId) -> bool:
         if not self.initializer_bytes or (self._sandbox / wire.INITIALIZER).exists():
             return True
-        self._begin(task_id, _Fetch(wire.INITIALIZER, self.initializer_bytes, self._create_file(task_id)))
+        download = Download(self._flow, 0, self.initializer_bytes)
+        self._begin(task_id, _Fetch(wire.INITIALIZER, download, self._create_file(task_id)))
         return False
 
     def _want_pickle(self, task_id: TaskId, call: CallData) -> bool:
@@ -127,7 +124,7 @@ class CallFiles:
             return self._want_parts(task_id, call)
         if not call.size_bytes or call_path(self._sandbox, task_id).exists():
             return True
-        self._begin(task_id, _Fetch(wire.CALLS, call.size_bytes, self._create_file(task_id)))
+        self._begin(task_id, _Fetch(wire.CALLS, Download(self._flow, 0, call.size_bytes), self._create_file(task_id)))
         return False
 
     def _want_parts(self, task_id: TaskId, call: CallData) -> bool:
@@ -139,9 +136,8 @@ class CallFiles:
 
         under_way = {part for fetch in self._fetches.values() if fetch.gap for part in fetch.gap.parts}
         if under_way.isdisjoint(gap.parts):
-            fetch = _Fetch(wire.CALLS, gap.end_bytes, self._create_file(task_id), gap=gap)
-            fetch.asked_bytes = fetch.taken_bytes = gap.begin_bytes
-            self._begin(task_id, fetch)
+            download = Download(self._flow, gap.begin_bytes, gap.end_bytes)
+            self._begin(task_id, _Fetch(wire.CALLS, download, self._create_file(task_id), gap=gap))
         else:
             self._wait(task_id, call)
         return False
@@ -158,24 +154,25 @@ class CallFiles:
         self._ask(task_id, fetch)
 
     def _ask(self, task_id: TaskId, fetch: _Fetch) -> None:
-        end = min(fetch.end_bytes, fetch.taken_bytes + AHEAD_BYTES)
-        self._executor.message(msgspec.msgpack.encode(Wanted(task_id, fetch.what, fetch.asked_bytes, end)))
-        fetch.asked_bytes = end
-        self._executor.set_timer(FETCH + task_id, ASK_AGAIN_S)
+        now_s = self._executor.now_s
+        for piece in fetch.download.next_requests(now_s):
+            self._executor.message(msgspec.msgpack.encode(Wanted(task_id, fetch.what, piece.start, piece.stop)))
+        self._executor.set_timer(FETCH + task_id, fetch.download.wait_s(now_s))
 
     def on_piece(self, data: bytes) -> None:
-        """Handle a piece. One that is out of order is requested again after the timeout."""
+        """Handle a piece."""
         piece = msgspec.msgpack.decode(data, type=Piece)
         task_id = TaskId(piece.task_id)
         fetch = self._fetches.get(task_id)
-        if fetch is None or piece.what != fetch.what or piece.offset_bytes != fetch.taken_bytes:
+        if fetch is None or piece.what != fetch.what:
             return
+        if len(piece.data) != fetch.download.sizes_bytes.get(piece.offset_bytes, len(piece.data)):
+            return  # a late answer for an earlier fetch
         try:
-            fetch.file.write(piece.data)
-            fetch.taken_bytes += len(piece.data)
-            if fetch.taken_bytes == fetch.end_bytes:
+            fetch.file.writelines(fetch.download.add(piece.offset_bytes, piece.data, self._executor.now_s))
+            if fetch.download.is_complete:
                 self._finish(task_id, fetch)
-            elif fetch.taken_bytes >= fetch.asked_bytes - AHEAD_BYTES // 2 and fetch.asked_bytes < fetch.end_bytes:
+            else:
                 self._ask(task_id, fetch)
         except OSError as error:
             self.drop(task_id)
@@ -203,7 +200,6 @@ class CallFiles:
         task_id = TaskId(name.removeprefix(FETCH))
         fetch = self._fetches.get(task_id)
         if fetch is not None:
-            fetch.asked_bytes = fetch.taken_bytes
             self._ask(task_id, fetch)
         elif call := self._waiting.pop(task_id, None):
             self.want(task_id, call)
@@ -213,6 +209,7 @@ class CallFiles:
         fetch = self._forget(task_id)
         if fetch is None:
             return self._waiting.pop(task_id, None) is not None
+        fetch.download.close()
         self._cache.put(fetch.digest, b"")
         fetch.file.close()
         Path(fetch.file.name).unlink(missing_ok=True)

@@ -8,8 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesos_actor.features.calls.shell import content as call_content
-from mesos_actor.features.calls.shell.content import PIECE_BYTES, CallContent, Content
+from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.wire import CALLS, INLINE_CALL_BYTES, MODULES, PIECE, CallData, Piece, Wanted
+from mesos_actor.protocol.flow import PIECE_BYTES
 
 
 @given(st.lists(st.binary(max_size=5), max_size=6), st.integers(0, 40), st.integers(0, 40))

@@ -12,7 +12,6 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import CancelTimer, Context, Send, SetTimer, Stop
-from mesos_actor.actors.file_cursor import PIECE_BYTES
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.features.calls.shell import framework as callable_framework
 from mesos_actor.features.calls.shell.content import CallContent, Content
@@ -33,6 +32,7 @@ from mesos_actor.features.calls.shell.wire import (
     Wanted,
     begun_line,
 )
+from mesos_actor.protocol.flow import PATIENCE_S, Flow
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,
@@ -458,23 +458,40 @@ def piece(task: Task, offset: int, data: bytes = b"", error: str = "") -> FileDa
     return FileData(OperationId(f"{task.task_id}/{offset}"), offset, 9, data, error)
 
 
-def test_a_long_result_is_read_in_pieces_and_then_forgotten() -> None:
+def test_a_long_result_is_read_in_pieces_and_only_a_lost_one_is_asked_for_again() -> None:
     bench = Bench()
     bench.submit(1)
     (task,) = bench.offer()
+    first = b"V" * Flow().piece_bytes
 
-    asked = sent(bench.update(task, TaskState.FINISHED, note(PIECE_BYTES + 3)), ReadFile)
-    assert [(ask.path, ask.offset_bytes) for ask in asked] == [("results/call-1", 0), ("results/call-1", PIECE_BYTES)]
-    first = b"V" * PIECE_BYTES
-    bench.get(piece(task, PIECE_BYTES, b"def"), SANDBOX)
-    bench.get(piece(task, 0, first), SANDBOX)
+    asked = sent(bench.update(task, TaskState.FINISHED, note(len(first) + 3)), ReadFile)
+    assert [(ask.path, ask.offset_bytes) for ask in asked] == [("results/call-1", 0), ("results/call-1", len(first))]
+    bench.get(piece(task, len(first), b"def"), SANDBOX)
+    assert sent(bench.timer("user/read/call-1"), ReadFile) == []
+    bench.ctx.now_us += int(PATIENCE_S * 1e6)
     (ask,) = sent(bench.timer("user/read/call-1"), ReadFile)
-    assert ask.offset_bytes == PIECE_BYTES
-    bench.get(piece(task, 0, first), SANDBOX)
-    effects = bench.get(piece(task, PIECE_BYTES, b"def"), SANDBOX)
+    assert ask.offset_bytes == 0
+    effects = bench.get(piece(task, 0, first), SANDBOX)
 
     assert bench.settled == {1: (first + b"def", "")}
     assert [message.data for message in sent(effects, ToExecutor)] == [FORGET + b"call-1"]
+
+
+def test_results_that_wait_behind_others_on_a_narrow_link_are_asked_for_once() -> None:
+    bench = Bench()
+    bench.submit(*range(MAX_READS))
+    tasks = bench.offer(cpus=100, mem=10_000)
+    asked = [ask for task in tasks for ask in sent(bench.update(task, TaskState.FINISHED, note(300_000)), ReadFile)]
+
+    for ask in asked:  # the list grows
+        bench.ctx.now_us += ask.length_bytes * 25  # 320 kbit/s
+        for task in tasks:
+            asked += sent(bench.timer(f"user/read/{task.task_id}"), ReadFile)
+        answer = FileData(ask.operation_id, ask.offset_bytes, 300_000, b"V" * ask.length_bytes)
+        asked += sent(bench.get(answer, SANDBOX), ReadFile)
+
+    assert sum(ask.length_bytes for ask in asked) == MAX_READS * 300_000
+    assert list(bench.settled.values()) == [(b"V" * 300_000, "")] * MAX_READS
 
 
 def test_a_result_that_cannot_be_read_fails_its_call_after_some_questions() -> None:
@@ -487,6 +504,7 @@ def test_a_result_that_cannot_be_read_fails_its_call_after_some_questions() -> N
     asked = 0
     while not bench.settled:
         assert asked < 10
+        bench.ctx.now_us += int(PATIENCE_S * 1e6)
         bench.timer("user/read/call-1")
         asked += 1
 
@@ -626,7 +644,11 @@ def test_a_large_result_is_not_given_up_while_the_masters_are_away_too() -> None
     (task,) = bench.offer()
     bench.update(task, TaskState.FINISHED, FILE + msgspec.msgpack.encode(FileNote("results/call-0", 1)))
     bench.effects(lambda: bench.driver.on_link_lost(bench.ctx, node_of(MASTER)))
-    asks = [ask for (ask,) in (sent(bench.timer("user/read/call-0"), ReadFile) for _ in range(120))]
+    asks = []
+    for _ in range(120):
+        bench.ctx.now_us += int(PATIENCE_S * 1e6)
+        asks += sent(bench.timer("user/read/call-0"), ReadFile)
+    assert len(asks) == 120
     bench.get(FileData(asks[-1].operation_id, 0, 1, VALUE), SANDBOX)
 
     assert bench.settled == {0: (VALUE, "")}

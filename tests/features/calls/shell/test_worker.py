@@ -44,13 +44,13 @@ from mesos_actor.features.calls.shell.wire import (
     framed,
 )
 from mesos_actor.features.calls.shell.worker import (
-    AHEAD_BYTES,
     CallableExecutor,
     CallOutcome,
     CallProcess,
     LaneServer,
     prepare,
 )
+from mesos_actor.protocol.flow import FIRST_WINDOW_BYTES
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, Node, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.executors import (
@@ -210,16 +210,19 @@ def answer(worker: Worker, content: CallContent, asked: list[Wanted], lose: int 
 
 def test_a_long_call_is_fetched_piece_by_piece_and_then_run(tmp_path: Path) -> None:
     worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
-    data = os.urandom(AHEAD_BYTES + 5)
+    data = os.urandom((4 << 20) + 5)
     content = CallContent(Content([cloudpickle.dumps((hash, (data,), {}))]))
 
     asked = questions(worker.give("t1", content))
-    assert [(one.what, one.begin_bytes, one.end_bytes) for one in asked] == [(CALLS, 0, AHEAD_BYTES)]
-    assert answer(worker, content, asked, lose=1) == []
+    assert (asked[0].what, asked[0].begin_bytes, asked[-1].end_bytes) == (CALLS, 0, FIRST_WINDOW_BYTES)
+    asked = answer(worker, content, asked, lose=1)
+    while asked:
+        asked = answer(worker, content, asked)
+    worker.ctx.now_us += 10_000_000
     worker.ctx.effects = []
     worker.driver.on_timer(worker.ctx, "user/fetch/t1")
     asked = questions(worker.ctx.effects)
-    assert asked
+    assert [wanted.begin_bytes for wanted in asked] == [0]
     while asked:
         asked = answer(worker, content, asked)
 
@@ -284,13 +287,15 @@ def test_a_slot_waits_for_the_parts_that_another_fetches(tmp_path: Path, is_kill
     if is_killed:
         worker.get(KillExecutorTask(TaskId("t1"), 0))
     else:
-        answer(worker, content, asked)
+        while asked:
+            asked = answer(worker, content, asked)
         assert value(worker.result()) == hash((data,))
     worker.driver.on_timer(worker.ctx, "user/fetch/t2")
     asked = questions(worker.ctx.effects)
-    answer(worker, content, asked)
-
     assert bool(asked) == is_killed
+    while asked:
+        asked = answer(worker, content, asked)
+
     assert value(worker.result()) == hash((data,))
 
 
@@ -322,7 +327,7 @@ def test_the_submitters_modules_are_fetched_once_for_a_host(tmp_path: Path, monk
 @pytest.mark.parametrize("ending", [KillExecutorTask(TaskId("t1"), 5_000), ShutdownYourself(5_000)])
 def test_a_call_that_is_ended_while_it_is_fetched_has_not_begun(tmp_path: Path, ending: Message) -> None:
     worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
-    worker.give("t1", CallContent(Content([bytes(AHEAD_BYTES)])))
+    worker.give("t1", CallContent(Content([bytes(4 << 20)])))
 
     (status,) = told_by(worker.get(ending))
 

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import sys
 import time
+from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
-from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -20,6 +21,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
+from ...protocol.flow import MAX_WINDOW_BYTES, Download, Flow
 from ...protocol.messages.operations import RunTransfer, TransferReport
 from ...protocol.resources.bundle import MIB
 from ...transport.lane import LaneDialer, LaneListener
@@ -32,12 +34,11 @@ from .reading import read_volume, survey_volumes
 from .records import CHUNK_BYTES, Data, Record, Survey, digested_parts
 from .writing import VolumeWriter
 
-WINDOW = 16
+WINDOW = MAX_WINDOW_BYTES // CHUNK_BYTES
 MAX_FRAME_BYTES = 4 * CHUNK_BYTES
 MAX_FRAME_RECORDS = 1_000
 NUMBER_BYTES = 8
 POLL_S = 0.02
-FIRST_REPEAT_S = 2.5
 SILENCE_S = 60.0
 """The target gives up when no frame has come for so long."""
 _SOURCE = "source"
@@ -157,47 +158,44 @@ def _batches(side: Side) -> Generator[list[Record], None, None]:
 
 
 class _Download:
-    """Fetches the source's frames in order."""
+    """Fetches the source's frames in order. To the flow control, each frame is a piece of CHUNK_BYTES."""
 
     def __init__(self, side: Side, dialer: LaneDialer) -> None:
         self._side = side
         self._dialer = dialer
         self._inbox: asyncio.Queue[bytes] = asyncio.Queue(2 * WINDOW)
-        self._early: dict[int, bytes] = {}
-        self._unasked = 0
+        self._flow = Flow.between_hosts(MAX_WINDOW_BYTES)
+        self._download = Download(self._flow, 0, CHUNK_BYTES, CHUNK_BYTES)
+        self._arrived: deque[bytes] = deque()
         self._endpoint = side.order.peer.endpoint
         problem = dialer.dial(_SOURCE, self._endpoint, side.order.peer.key, _keep_newest(self._inbox))
         if problem:
             raise InvalidInput(f"cannot connect to the old host: {problem}")
 
-    async def fetch(self, number: int, ahead: int) -> memoryview:
-        """Return the next frame, and ask for `ahead` frames from it on."""
-        wanted = range(number, number + ahead)
-        self._ask(range(self._unasked, wanted.stop))
-        self._unasked = wanted.stop
+    async def fetch(self) -> memoryview:
+        """Return the next frame. Those after the survey are asked for only from the second call on."""
+        if self._download.is_complete:
+            self._download = Download(self._flow, CHUNK_BYTES, sys.maxsize, CHUNK_BYTES)
 
         began_s = time.monotonic()
-        repeat_s = FIRST_REPEAT_S
-        while number not in self._early:
+        while not self._arrived:
+            # After a wait for our disk, frames that seem overdue may only be unread.
+            if self._flow.is_idle or time.monotonic() - began_s >= POLL_S:
+                self._ask()
             frame = await _next_frame(self._side, self._inbox)
-            waited_s = time.monotonic() - began_s
-            if frame is not None and int.from_bytes(frame[:NUMBER_BYTES]) in wanted:
-                self._early[int.from_bytes(frame[:NUMBER_BYTES])] = frame
-            if number in self._early:
-                break
-            if waited_s > SILENCE_S:
+            if frame is not None:
+                offset_bytes = int.from_bytes(frame[:NUMBER_BYTES]) * CHUNK_BYTES
+                self._arrived += self._download.add(offset_bytes, frame, time.monotonic())
+                self._ask()
+            if not self._arrived and time.monotonic() - began_s > SILENCE_S:
                 raise InvalidInput(
                     f"{self._endpoint} has sent nothing for {SILENCE_S:.0f} s, directly or through a master"
                 )
-            if waited_s > repeat_s:
-                repeat_s *= 2
-                self._ask(wanted)
-        return memoryview(self._early.pop(number))[NUMBER_BYTES:]
+        return memoryview(self._arrived.popleft())[NUMBER_BYTES:]
 
-    def _ask(self, numbers: range) -> None:
-        for number in numbers:
-            if number not in self._early:
-                self._dialer.send(_SOURCE, number.to_bytes(NUMBER_BYTES))
+    def _ask(self) -> None:
+        for piece in self._download.next_requests(time.monotonic()):
+            self._dialer.send(_SOURCE, (piece.start // CHUNK_BYTES).to_bytes(NUMBER_BYTES))
 
 
 async def receive(side: Side) -> None:
@@ -206,7 +204,7 @@ async def receive(side: Side) -> None:
         side.update(key=dialer.key)
         await side.wait_until(lambda: side.order.peer.endpoint)
         download = _Download(side, dialer)
-        survey = msgpack.decode(await download.fetch(0, 1), type=Survey)
+        survey = msgpack.decode(await download.fetch(), type=Survey)
         _check_room(side, survey)
         owners = Owners(survey, side.order.users, side.surroundings.ranges)
         side.update(is_ready=True)
@@ -214,8 +212,8 @@ async def receive(side: Side) -> None:
 
         decoder = msgpack.Decoder(list[Record])
         with closing(VolumeWriter(side.volumes, owners)) as writer:
-            for number in count(1):
-                records = decoder.decode(await download.fetch(number, WINDOW))
+            while True:
+                records = decoder.decode(await download.fetch())
                 if not records:
                     break
                 if any(lacking(space_of(volume), side.surroundings.low_bytes)[0] for volume in side.volumes):

@@ -21,6 +21,7 @@ from mesos_actor.isolation.transfer.owners import Owners
 from mesos_actor.isolation.transfer.reading import read_volume, survey_volumes
 from mesos_actor.isolation.transfer.records import MAX_DEPTH, Begin, Data, Finish, HardLink, Record, Survey, UnixAccount
 from mesos_actor.isolation.transfer.writing import VolumeWriter
+from mesos_actor.protocol import flow
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.operations import RunTransfer, TransferReport, VolumeMove
@@ -178,7 +179,8 @@ def test_lost_frames_are_sent_again(old: Path, new: Path, monkeypatch: pytest.Mo
     numbers = count()
     send = LaneListener.send
     monkeypatch.setattr(LaneListener, "send", lambda self, frame: next(numbers) % 5 and send(self, frame))
-    monkeypatch.setattr(link, "FIRST_REPEAT_S", 0.05)
+    monkeypatch.setattr(flow, "HOSTS_PATIENCE_S", 0.05)
+    monkeypatch.setattr(flow, "HOSTS_BYTES_PER_S", 1 << 60)
 
     sent, received = asyncio.run(transfer(old, new))
 

@@ -14,9 +14,8 @@ from typing import NamedTuple
 
 from ..protocol.backoff import Backoff
 from ..protocol.messages.containers import FileData
+from ..protocol.resources.text import size_text
 
-PIECE_BYTES = 256 << 10
-"""The usual size of one read."""
 MIN_POLL_S = 0.05
 MAX_POLL_S = 1.0
 """Bounds of the pause between two reads of a file that does not grow."""
@@ -65,6 +64,12 @@ class FileCursor:
         """The bytes that were left to read at the time of the latest answer."""
         return self._size_bytes - self.offset_bytes
 
+    def next_range(self, ahead_bytes: int, piece_bytes: int) -> range:
+        """Return what to read after the `ahead_bytes` that are asked for already; empty if the file is not known to
+        have more. Such a read is of use only if it begins at the cursor when its turn comes."""
+        begin = self.offset_bytes + ahead_bytes
+        return range(begin, min(begin + piece_bytes, self._size_bytes)) if self.offset_bytes >= 0 else range(0)
+
     def skip_to_last(self, tail_bytes: int) -> int:
         """Move forward until at most `tail_bytes` are left to read. Returns the number of bytes skipped."""
         skipped_bytes = max(0, self.lag_bytes - tail_bytes)
@@ -74,3 +79,13 @@ class FileCursor:
     def next_pause_s(self) -> float:
         """Return how long to wait after a read that brought nothing. The pauses grow until the file does."""
         return self._pauses_s.next()
+
+
+def dropped_text(task_id: str, path: str, size_bytes: int) -> str:
+    """Return the notice that part of a task's output is no longer stored."""
+    return f"{size_text(size_bytes)} of {task_id}'s {path} are not kept any more; what follows is newer"
+
+
+def truncated_text(task_id: str, path: str) -> str:
+    """Return the notice that a task has truncated the file that is being followed."""
+    return f"{task_id} has truncated its {path}, so output may be missing; let it append (>>, tee -a)"

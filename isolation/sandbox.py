@@ -18,7 +18,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ..protocol.errors import InvalidInput
-from ..protocol.ids import Address, ContainerId, Principal
+from ..protocol.flow import PIECE_BYTES
+from ..protocol.ids import Address, ContainerId, OperationId, Principal
 from ..protocol.messages.base import Message
 from ..protocol.messages.bounds import MAX_FEW
 from ..protocol.messages.containers import (
@@ -39,6 +40,7 @@ from ..protocol.messages.containers import (
 )
 from ..protocol.ports import Outlet
 from ..protocol.senders import Sender, may_send
+from ..protocol.shared_reads import with_others
 from ..runtime.removal_text import removal_error
 from .curve_files import CurveFiles
 from .directory_pages import DirectoryPages
@@ -130,10 +132,16 @@ def _opened(sandbox: str, path: str, flags: int) -> contextlib.AbstractContextMa
 def _entry(name: bytes, about: os.stat_result) -> DirectoryEntry:
     owner = owner_names(about.st_uid, about.st_gid)
     text = name.decode(errors="replace")
-    return DirectoryEntry(text, about.st_mode, about.st_nlink, about.st_size, int(about.st_mtime), *owner)
+    return DirectoryEntry(
+        text, about.st_mode, about.st_nlink, about.st_size, int(about.st_mtime), *owner, _version(about)
+    )
 
 
-MAX_READ_BYTES = 256 << 10
+def _version(about: os.stat_result) -> str:
+    return f"{about.st_ino:x}:{about.st_mtime_ns:x}" if about.st_size else ""
+
+
+MAX_READ_BYTES = PIECE_BYTES
 """Maximum file bytes per reply."""
 MAX_WAITING_READS = 1_000
 """Reads that may wait for a team's thread."""
@@ -147,6 +155,7 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
 
 
 _BOOT_ID = boot_id()
+_NO_ID = OperationId("")
 
 
 class ReadError(Exception):
@@ -160,6 +169,21 @@ def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) ->
     discarded. A negative `offset_bytes` counts from the end. Raises ReadError unless `path` is a regular file inside
     the sandbox.
     """
+    piece = _read_checked(sandbox, path, offset_bytes, length_bytes)
+    return piece.offset_bytes, piece.size_bytes, piece.data
+
+
+def read_files(sandbox: str, request: ReadFile) -> FileData:
+    """Return the answer to `request`. Never raises."""
+    try:
+        piece = _read_checked(sandbox, request.path, request.offset_bytes, request.length_bytes)
+    except ReadError as error:
+        return FileData(request.operation_id, request.offset_bytes, 0, error=str(error))
+    answer = replace(piece, operation_id=request.operation_id, boot_id=_BOOT_ID)
+    return with_others(request, answer, partial(read_files, sandbox))
+
+
+def _read_checked(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> FileData:
     if not path or "\0" in path or len(path.encode(errors="replace")) > MAX_PATH_BYTES:
         raise ReadError(f"path: {path!r:.80} is not the name of a file in a sandbox")
     if length_bytes < 0:
@@ -170,25 +194,26 @@ def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) ->
         return _read_file(sandbox, path, offset_bytes, length_bytes)
     except OSError as error:
         if error.errno == errno.ENOENT and _former_file(sandbox, path):
-            return max(0, offset_bytes), 0, b""
+            return FileData(_NO_ID, max(0, offset_bytes), 0)
         if error.errno == errno.EXDEV:
             raise ReadError(f"path: {path!r} leads out of the sandbox") from None
         raise ReadError(f"path: cannot read {path!r}: {error.strerror}") from None
 
 
-def _read_file(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> tuple[int, int, bytes]:
+def _read_file(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> FileData:
     if path in STREAMS and (span := _of_stream(sandbox, path, offset_bytes, length_bytes)) is not None:
-        return span.begin_bytes, span.size_bytes, span.data
+        return FileData(_NO_ID, span.begin_bytes, span.size_bytes, span.data)
     with _opened(sandbox, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY) as descriptor:
         found = os.fstat(descriptor)
         if not stat.S_ISREG(found.st_mode):
             raise ReadError(f"path: {path!r} is not a regular file")
         begin = max(0, found.st_size + offset_bytes) if offset_bytes < 0 else offset_bytes
         if begin < found.st_size:
-            return begin, found.st_size, os.pread(descriptor, min(length_bytes, MAX_READ_BYTES), begin)
+            data = os.pread(descriptor, min(length_bytes, MAX_READ_BYTES, found.st_size - begin), begin)
+            return FileData(_NO_ID, begin, found.st_size, data, version=_version(os.fstat(descriptor)))
     if begin > found.st_size and path in STREAMS and (span := _of_stream(sandbox, path, begin, length_bytes)):
-        return span.begin_bytes, span.size_bytes, span.data  # just rotated, not truncated by the task
-    return begin, found.st_size, b""
+        return FileData(_NO_ID, span.begin_bytes, span.size_bytes, span.data)  # just rotated, not truncated by the task
+    return FileData(_NO_ID, begin, found.st_size, version=_version(found))
 
 
 def _of_stream(sandbox: str, name: str, offset_bytes: int, length_bytes: int) -> Span | None:
@@ -257,24 +282,22 @@ class FileSandbox:
             self._readers.run(partial(self._read, message), partial(self._outlet.send, sender), message.team_name)
 
     def _read(self, message: ReadFile) -> FileData:
-        sandbox = ""
         try:
             sandbox = sandbox_of(self._work_dir, message.framework_id, message.container_id)
-            if message.path == CURVE:
-                return self._read_curve(sandbox, message)
-            begin, size, data = read_piece(sandbox, message.path, message.offset_bytes, message.length_bytes)
-        except (InvalidInput, ReadError) as error:
-            text = str(error)
-            if sandbox and not self._is_readable(sandbox):
-                text = removal_error(self._removals.find(sandbox, message.container_id))
-            return FileData(message.operation_id, message.offset_bytes, 0, error=text)
-        return FileData(message.operation_id, begin, size, data, boot_id=_BOOT_ID)
+        except InvalidInput as error:
+            return FileData(message.operation_id, message.offset_bytes, 0, error=str(error))
+
+        answer = self._read_curve(sandbox, message) if message.path == CURVE else read_files(sandbox, message)
+        if answer.error and not self._is_readable(sandbox):
+            return replace(answer, error=removal_error(self._removals.find(sandbox, message.container_id)))
+        return answer
 
     def _read_curve(self, sandbox: str, message: ReadFile) -> FileData:
         try:
             data = self._curves.read(sandbox)
         except OSError as error:
-            raise ReadError(f"cannot read the task's curve: {error.strerror}") from None
+            text = f"cannot read the task's curve: {error.strerror}"
+            return FileData(message.operation_id, message.offset_bytes, 0, error=text)
         return FileData(message.operation_id, 0, len(data), data, boot_id=_BOOT_ID)
 
     def _add_samples(self, message: AddSamples) -> str:

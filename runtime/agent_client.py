@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Callable
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from contextlib import aclosing, closing
 from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
-from ..actors.file_cursor import PIECE_BYTES, FileCursor
+from ..actors.file_cursor import FileCursor
+from ..protocol.durations import rounded_up
 from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from ..protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, SLOWEST_BYTES_PER_S, STORE_WINDOW_BYTES, Flow
 from ..protocol.ids import Address, FrameworkId
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Query, QueryResult
 from ..protocol.messages.containers import (
+    ASK_LATER,
     NOT_SAVED,
     REMOVED,
     DirectoryEntry,
@@ -28,6 +33,7 @@ from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
 from ..protocol.messages.scheduler import Refused
 from ..protocol.task_state import TERMINAL, TaskState
 from .client import Client, new_id
+from .progress import tell_once
 from .removal_text import removal_error, utc_text
 
 if TYPE_CHECKING:
@@ -38,8 +44,10 @@ if TYPE_CHECKING:
 MAX_SILENCES = 3
 """A client with a failover timeout asks a silent agent so often. After a short outage, two requests can be lost."""
 START_POLL_S = 0.2
+OUTAGE_POLL_S = 0.5
 
 Answer = TypeVar("Answer", FileData, FileList)
+Request = TypeVar("Request", bound=ReadFile | ListFiles)
 
 
 def check_path(path: str, option: str) -> None:
@@ -66,8 +74,20 @@ class SandboxClient:
         self.framework_id: FrameworkId = task["framework_id"]
         if not task["container_id"]:
             raise NotFound(f"task {self.task_id!r} has no sandbox to read from; it is {task['state'].lower()}")
+        self.container_id = task["container_id"]
         self.client = client
+        self.is_patient = False
+        """Whether a silent or busy agent is awaited for the client's whole failover timeout."""
         self._task = task
+        #: Whether the latest answer came from the masters' saved results.
+        self._is_saved = False
+
+    @property
+    def flow(self) -> Flow:
+        """The flow from whoever has the files."""
+        if self._is_saved:
+            return self.client.downloads.of(self.client.known_leader, STORE_WINDOW_BYTES)
+        return self.client.downloads.of(self._task["agent_address"])
 
     async def _refresh(self) -> None:
         task = await read_task(self.client, self.task_id, self.framework_id)
@@ -76,6 +96,10 @@ class SandboxClient:
             # A new leader learns of a task when its agent returns, which may also happen between two questions.
             hosts = await self.client.query("agents", {"agent_id": self._task["agent_id"]})
             is_host_awaited = any(host["state"] == "recovering" for host in hosts)
+            for host in hosts:
+                if host["state"] == "active":  # the agent may have restarted at another address
+                    self._task = self._task.copy()
+                    self._task["agent_address"] = host["address"]
             task = await read_task(self.client, self.task_id, self.framework_id)
 
         if task is not None:
@@ -85,7 +109,7 @@ class SandboxClient:
             self._task["state"] = TaskState.GONE
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
-        answer = await self._ask_holder(request)
+        answer = await (self._ask_patiently if self.is_patient else self._ask_holder)(request)
         subject = f"{request.path or '.'} of {self.task_id}"
         if isinstance(answer, Refused) and answer.reason == "unauthorized" and (removed := await self._why_removed()):
             raise ResultLost(f"{subject}: {removed}")
@@ -99,6 +123,47 @@ class SandboxClient:
             error = ResultLost if answer.error.startswith(REMOVED) else NotFound
             raise error(f"{subject}: {answer.error}")
         return answer
+
+    async def _ask_patiently(self, request: ReadFile | ListFiles) -> Message:
+        limit_s = self.client.failover_timeout_s
+        deadline_s = time.monotonic() + limit_s
+        while True:
+            try:
+                answer = await self._ask_holder(request)
+            except Unavailable:
+                if time.monotonic() >= deadline_s:
+                    raise
+                tell_once(f"no contact with the host of {self.task_id}; trying for {rounded_up(limit_s)}")
+            else:
+                if not _is_busy(answer) or time.monotonic() >= deadline_s:
+                    return answer
+            await self.client.sleep(OUTAGE_POLL_S)
+
+    async def ask_each(
+        self, requests: Iterator[Request], kind: type[Answer]
+    ) -> AsyncGenerator[tuple[Request, Answer | NotFound], None]:
+        """Yield each request with its answer, in order, while further ones are on their way. Needs an asyncio loop, and
+        an earlier request that has found out who has the files."""
+        from .pipeline import Pipeline  # commands that only read a little do without asyncio
+
+        with closing(Pipeline[Request](self.client)) as pipeline:
+            while True:
+                while pipeline.has_room(self.flow) and (request := next(requests, None)) is not None:
+                    holder = self.client.known_leader if self._is_saved else self._task["agent_address"]
+                    size_bytes = request.length_bytes if isinstance(request, ReadFile) else MIN_PIECE_BYTES
+                    pipeline.send(holder, self.flow, request, size_bytes)
+                if not pipeline:
+                    return
+
+                answer = await pipeline.wait()
+                asked = pipeline.pop()
+                if isinstance(answer, kind) and not answer.error:
+                    yield asked, answer
+                    continue
+                try:  # a single request finds the files again, or the words for the error
+                    yield asked, await self._ask(asked, kind)
+                except NotFound as error:
+                    yield asked, error
 
     async def _why_removed(self) -> str:
         """An agent forgets a job's owner after the job's last sandbox, and then refuses even the owner's reads."""
@@ -120,6 +185,7 @@ class SandboxClient:
         """Ask the agent, or the leader if the agent has left, is silent, or no longer has the sandbox."""
         agent_id = self._task["agent_id"]
         of_leader = replace(request, agent_id=agent_id, operation_id=new_id())
+        self._is_saved = True
         if not self._task["agent_address"]:
             return await self.client.read_saved(of_leader)
         if agent_id in self.client.silent_agents and (saved := await self._find_saved(of_leader)):
@@ -139,6 +205,7 @@ class SandboxClient:
         # A new agent at the same address knows neither the sandbox nor its owner.
         if not isinstance(answer, FileData | FileList) or answer.error.startswith(REMOVED):
             return await self._find_saved(of_leader) or answer
+        self._is_saved = False
         return answer
 
     async def _find_saved(self, request: ReadFile | ListFiles) -> Message | None:
@@ -154,6 +221,9 @@ class SandboxClient:
         """Return None if the agent has left the cluster."""
         agent = self._task["agent_address"]
         timeout_s = self.client.timeout_s
+        flow = self.client.downloads.of(agent)
+        if isinstance(request, ReadFile) and flow.heard_s > 0:  # the answer may have to wait behind others
+            timeout_s = max(timeout_s, (flow.open_bytes + request.length_bytes) // SLOWEST_BYTES_PER_S)
         silences = 0
         while agent:
             answer = await self.client.ask(agent, request, request.operation_id, timeout_s)
@@ -173,8 +243,16 @@ class SandboxClient:
 
     async def read(self, path: str, offset_bytes: int, length_bytes: int = PIECE_BYTES) -> FileData:
         """Return part of a file; a negative offset counts from the end."""
-        where = self._task["container_id"], self.framework_id
-        return await self._ask(ReadFile(*where, path, offset_bytes, length_bytes, new_id()), FileData)
+        return await self._ask(self.read_request(path, offset_bytes, length_bytes), FileData)
+
+    def read_request(self, path: str, offset_bytes: int, length_bytes: int, others: tuple[str, ...] = ()) -> ReadFile:
+        """Return a request for `ask_each`."""
+        where = self._task["container_id"], self.framework_id, path
+        return ReadFile(*where, offset_bytes, length_bytes, new_id(), agent_id=self._task["agent_id"], others=others)
+
+    def list_request(self, path: str, after: str = "") -> ListFiles:
+        """Return a request for `ask_each`."""
+        return ListFiles(new_id(), self.framework_id, self._task["container_id"], path, after, self._task["agent_id"])
 
     async def await_start(self) -> None:
         """Return once the task has started or ended."""
@@ -182,13 +260,11 @@ class SandboxClient:
             await self.client.sleep(START_POLL_S)
             await self._refresh()
 
-    async def entries(self, path: str) -> tuple[list[DirectoryEntry], bool]:
-        """Return (the entries of a directory, True), or ([the entry of a file], False)."""
+    async def entries(self, path: str, after: str = "") -> tuple[list[DirectoryEntry], bool]:
+        """Return (the entries of a directory, True), or ([the entry of a file], False). `after` skips pages."""
         found: list[DirectoryEntry] = []
-        after = ""
         while True:
-            request = ListFiles(new_id(), self.framework_id, self._task["container_id"], path, after)
-            page = await self._ask(request, FileList)
+            page = await self._ask(self.list_request(path, after), FileList)
             found += page.entries
             if not (after := page.next):
                 return found, page.is_directory
@@ -240,7 +316,7 @@ class SandboxClient:
         is_last_round = not follow or self._task["state"] in TERMINAL
         first_size_bytes = 0
         while True:
-            answer = await self.read(path, cursor.offset_bytes)
+            answer = await self.read(path, cursor.offset_bytes, self.flow.piece_bytes)
             first_size_bytes = first_size_bytes or answer.size_bytes
             piece = cursor.advance(answer)
             if piece.skipped_bytes:
@@ -248,6 +324,10 @@ class SandboxClient:
 
             if piece.data:
                 yield piece.data
+                if cursor.lag_bytes > 0:
+                    async with aclosing(self._catch_up(path, cursor)) as rest:
+                        async for data in rest:
+                            yield data
                 if not follow and cursor.offset_bytes >= first_size_bytes:
                     return  # a file that keeps growing has no other end
             elif piece.was_truncated:
@@ -258,6 +338,30 @@ class SandboxClient:
                 await self._refresh()
                 is_last_round = self._task["state"] in TERMINAL
                 await self.client.sleep(0 if is_last_round else cursor.next_pause_s())
+
+    def read_requests(self, path: str, begin_bytes: int, end_bytes: int) -> Iterator[ReadFile]:
+        """Yield the requests for a range of a file, each of the size that suits the link by then."""
+        while begin_bytes < end_bytes:
+            length_bytes = min(self.flow.piece_bytes, end_bytes - begin_bytes)
+            yield self.read_request(path, begin_bytes, length_bytes)
+            begin_bytes += length_bytes
+
+    async def _catch_up(self, path: str, cursor: FileCursor) -> AsyncGenerator[bytes, None]:
+        """Yield the bytes that the file is known to have after the cursor, until it is rotated or truncated."""
+        requests = self.read_requests(path, cursor.offset_bytes, cursor.offset_bytes + cursor.lag_bytes)
+        async with aclosing(self.ask_each(requests, FileData)) as answers:
+            async for _, answer in answers:
+                if isinstance(answer, NotFound):
+                    raise answer
+                if answer.offset_bytes != cursor.offset_bytes or not answer.data:
+                    return
+                yield cursor.advance(answer).data
+
+
+def _is_busy(answer: Message) -> bool:
+    if isinstance(answer, FileData | FileList):
+        return answer.error.endswith(ASK_LATER)
+    return isinstance(answer, Refused) and answer.reason == "full"
 
 
 async def send_signal(client: Client, task: TaskRow, number: int) -> None:

@@ -12,6 +12,7 @@ import math
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 from ..actors.leader_search import LeaderSearch
@@ -41,6 +42,7 @@ from .config_values import MAX_MASTERS, host_and_port, name_of
 from .progress import activity, tell_once
 
 if TYPE_CHECKING:
+    from ..protocol.flow import Flows
     from ..protocol.messages.access import Join
     from ..protocol.messages.clients import Order, ResolveImage
     from ..protocol.messages.containers import FindRemovals, ListFiles, ReadFile, SendWorkdir
@@ -143,6 +145,25 @@ class Client:
         """The keys in use, once the client is entered; None without security."""
         return self._channel.keys
 
+    @property
+    def known_leader(self) -> Address:
+        """The master that has last answered as the leader."""
+        return self._leader
+
+    @cached_property
+    def downloads(self) -> Flows:
+        """The flow of bulk data from each peer."""
+        from ..protocol.flow import Flows
+
+        return Flows()
+
+    @cached_property
+    def uploads(self) -> Flows:
+        """The flow of bulk data to each peer. Many links are much narrower in this direction."""
+        from ..protocol.flow import Flows
+
+        return Flows()
+
     async def renew_keys(self) -> None:
         """Store the leader's `cluster.pub` if ours is due, so that a user who has joined follows a rotation. If that
         fails, the next client tries again."""
@@ -227,7 +248,7 @@ class Client:
         if not isinstance(answer, OperationResult):
             raise MesosActorError(f"the master answered an order with {type(answer).__name__}")
         if not answer.ok:
-            raise _refusal(answer.reason, answer.text)
+            raise refusal_error(answer.reason, answer.text)
         return answer
 
     async def read_saved(self, request: ReadFile | ListFiles | FindRemovals) -> Message:
@@ -295,7 +316,7 @@ class Client:
             _, answer = await self.first_answer(ask, upload_s)
 
         if isinstance(answer, Refused):
-            raise _refusal(answer.reason, answer.text)
+            raise refusal_error(answer.reason, answer.text)
         if answer is not None:
             return answer
         where = "" if self._is_nobody_there() else f" at {', '.join(map(name_of, self.masters))}"
@@ -396,7 +417,7 @@ def _is_put_off(answer: Message | None) -> bool:
     return isinstance(answer, Refused) and (answer.reason, answer.about) == ("unavailable", "SubmitJob")
 
 
-def _refusal(reason: str, text: str) -> MesosActorError:
+def refusal_error(reason: str, text: str) -> MesosActorError:
     """Convert a master's refusal into an exception."""
     if reason in NOT_NOW:
         return Unavailable(text or reason)

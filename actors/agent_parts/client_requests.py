@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from ...protocol.flow import PIECE_BYTES
 from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, id_number, local
 from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from ...protocol.messages.containers import (
@@ -44,7 +45,7 @@ DEADLINE_US = 10_000_000
 """Timeout for a port's reply; after it, the request is dropped to make room for others."""
 USAGE_MAX_AGE_US = 1_000_000
 """A measurement of the containers is reused for this long (Mesos: 15 s)."""
-MAX_READ_BYTES = 256 * 1024
+MAX_READ_BYTES = PIECE_BYTES
 """Limit on the file data in one reply."""
 
 

@@ -10,12 +10,13 @@ from typer import Argument, Option
 
 from ...features.job_client.shell.results import copy_from_job
 from ...features.jobs.shell.names import resolve
+from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...runtime.agent_client import SandboxClient, check_path
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .file_transfer import in_sandbox, print_file
-from .options import CLUSTER, AsJson, Group, JobOrTask, OfJob, Raw, TaskName, whole
+from .options import CLUSTER, AsJson, FailoverTimeout, Group, JobOrTask, OfJob, Raw, TaskName, whole
 from .output import Column, age, print_rows, size
 
 COLUMNS = (
@@ -45,7 +46,8 @@ def ls(
 ) -> None:
     """List a directory of a task's sandbox."""
     entries, _ = in_sandbox(cluster, task, job, lambda box: box.entries(path))
-    print_rows([asdict(entry) for entry in entries], COLUMNS, as_json, f"{path} is empty")
+    rows = [{key: value for key, value in asdict(entry).items() if key != "version"} for entry in entries]
+    print_rows(rows, COLUMNS, as_json, f"{path} is empty")
 
 
 def cat(
@@ -81,16 +83,20 @@ def cp(
     path: InSandbox,
     target: Annotated[str, Argument(help="A file or directory of this host.")],
     job: OfJob = "",
+    failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Copy a file or a directory from a task's sandbox to this host.
 
     If the job has several instances, the files of each one's newest attempt go to TARGET/INSTANCE/, and the command
-    fails if any are missing. Existing files are replaced. To send files to a task, use --uri of run and submit.
+    fails if any are missing. Existing files are replaced. An interrupted copy goes on where it stopped when the
+    command is repeated. To send files to a task, use --uri of run and submit.
     """
 
     async def copy(client: Client) -> None:
-        await copy_from_job(client, await resolve(client, name, job), path, target, is_single_direct=True)
+        source = await resolve(client, name, job)
+        client.failover_timeout_s = failover_timeout_s
+        await copy_from_job(client, source, path, target, is_single_direct=True)
 
     cluster.call(copy)
 

@@ -4,6 +4,8 @@ The agent accepts the input in chunks as the task consumes it, and we read no fa
 offset, so a duplicate is delivered once, and a restarted agent resumes at the task's position. A retried task needs its
 input from the beginning: a file is read again, and the first REPEATABLE_BYTES of a pipe are buffered. If more was read
 from a pipe, the run fails instead.
+
+The only buffer on the host is the task's pipe, which holds one chunk. So one chunk is on its way at a time.
 """
 
 from __future__ import annotations
@@ -14,12 +16,10 @@ from typing import NamedTuple
 from ...actors.file_cursor import MAX_POLL_S
 from ...actors.framework import Framework
 from ...protocol.backoff import Backoff
+from ...protocol.flow import PIECE_BYTES, Flow
 from ...protocol.messages.containers import STDIN, FileData
-from .reads import GIVE_UP_S
 from .runs import Attempt
 
-PIECE_BYTES = 256 << 10
-"""The largest chunk that is read and sent."""
 PROBE_BYTES = 4 << 10
 """Size of the chunk that probes a full pipe; small, so that a slow reader costs little."""
 REPEATABLE_BYTES = 1 << 20
@@ -117,11 +117,13 @@ class Feeder:
         self._room_bytes = PIECE_BYTES
         self._room_waits_s = Backoff(ROOM_LEAST_S, MAX_POLL_S)
         self._refusals = 0
+        self._flow = Flow()
 
     def start(self, attempt: Attempt) -> None:
         """Feed this attempt from the first byte."""
         self.attempt = attempt
         self.taken_bytes = 0
+        self._flow = Flow()
         self.send()
 
     def stop(self) -> None:
@@ -144,14 +146,16 @@ class Feeder:
         if self.attempt is None or self.attempt.status is None:
             return
 
-        piece = self.window.piece(self.taken_bytes, self._room_bytes)
+        self._flow.lose(self._sent)  # unless it was answered
+        piece = self.window.piece(self.taken_bytes, min(self._room_bytes, self._flow.window_bytes))
         if piece is not None:
             data, is_last = piece
             self._sent += 1
             self._piece_bytes = len(data)
             name = f"{FEED}/{self._sent}"
             self._framework.write_file(self.attempt.status, STDIN, data, self.taken_bytes, is_last, name)
-            self._framework.set_timer(FEED, GIVE_UP_S)
+            self._flow.add(self._sent, len(data), self._framework.now_s)
+            self._framework.set_timer(FEED, self._flow.wait_s(self._sent, self._framework.now_s))
         elif not self._is_reading:
             self._is_reading = True
             self._read(self.taken_bytes)
@@ -186,6 +190,7 @@ class Feeder:
             self._framework.reconcile({location.task_id: location.agent_id})
             self._framework.set_timer(FEED, MAX_POLL_S)
         else:
+            self._flow.answer(self._sent, self._piece_bytes, self._framework.now_s)
             taken = min(file.size_bytes - self.taken_bytes, self._piece_bytes)
             self.taken_bytes += taken
             self._refusals = 0

@@ -10,24 +10,35 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from ...actors.file_cursor import PIECE_BYTES, FileCursor
+from ...actors.file_cursor import FileCursor
 from ...actors.framework import Framework
+from ...protocol.flow import Flow, Flows
 from ...protocol.messages.containers import FileData
 from .results import CommandState
 from .runs import Attempt, Chunk, CommandRun
 
-GIVE_UP_S = 5.0
-"""An unanswered request to an agent is repeated after this time."""
 MAX_IN_FLIGHT = 128
-"""Limit on unanswered requests to agents; further reads wait for their turn."""
+"""Limit on the reads that await an agent's answer; further reads wait for their turn."""
 PATIENCE_S = 15.0
 """How long a failing read is retried, unless it follows a running command or the masters are away too. An agent
 restarts within this time."""
+ABSENT_S = 10.0
+"""A failing read fails again within this time, unless this host has slept."""
 TIMER = "read/"
 """Prefix of the timers, followed by the number of the request."""
 BAD_PATH = "path: "
 """How an agent's error begins if the file is missing or is no regular file. A running command may still create it."""
 STREAMS = ("stdout", "stderr")
+
+
+@dataclass(slots=True, eq=False)
+class _Request:
+    number: str
+    piece: range
+    flow: Flow
+    is_final: bool
+    """Whether the attempt had ended when the request was sent."""
+    answer: FileData | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -41,6 +52,8 @@ class OutputCursor:
     attempt: Attempt | None = None
     unreadable: Attempt | None = None
     """The attempt of the last error. A further read continues after it."""
+    ahead: deque[_Request] = field(default_factory=deque)
+    """The requests for the chunks after the next one."""
 
 
 @dataclass(slots=True, eq=False)
@@ -68,6 +81,9 @@ class Reads:
         self._pausing: dict[CommandRun, dict[str, _Read]] = {}
         self._paused_jobs: dict[str, CommandRun] = {}
         self._requests = 0
+        #: By number. The driver ends each request with an answer, if only an error.
+        self._unanswered: dict[str, _Request] = {}
+        self._flows = Flows()
         self.closed = False
 
     def read(self, cursor: OutputCursor, reply: Callable[[Chunk], None]) -> None:
@@ -102,17 +118,40 @@ class Reads:
             cursor = read.cursor
             attempt = cursor.attempt = cursor.attempt or cursor.run.attempt
             if attempt and attempt.started and attempt is not cursor.unreadable:
-                self._requests += 1
-                read.is_final = attempt.end is not None
-                self._in_flight[str(self._requests)] = read
-                self._ask(str(self._requests), cursor)
+                self._begin(read, attempt)
             else:
                 self._at_end(read)
 
-    def _ask(self, number: str, cursor: OutputCursor) -> None:
+    def _begin(self, read: _Read, attempt: Attempt) -> None:
+        cursor = read.cursor
+        flow = self._flows.of(attempt.location.agent_id)
+        offset_bytes = cursor.position.offset_bytes
+        if cursor.ahead and cursor.ahead[0].piece.start != offset_bytes:  # the file was rotated or truncated
+            _drop_ahead(cursor)
+        if not cursor.ahead:
+            self._ask(cursor, flow, range(offset_bytes, offset_bytes + flow.piece_bytes))
+        while flow.has_room(ahead_bytes := cursor.ahead[-1].piece.stop - offset_bytes):
+            piece = cursor.position.next_range(ahead_bytes, flow.piece_bytes)
+            if not piece:
+                break
+            self._ask(cursor, flow, piece)
+
+        request = cursor.ahead.popleft()
+        read.is_final = request.is_final
+        if request.answer is not None:
+            self._answered(read, request.answer)
+        else:
+            self._in_flight[request.number] = read
+            self._framework.set_timer(TIMER + request.number, flow.wait_s(request.number, self._framework.now_s))
+
+    def _ask(self, cursor: OutputCursor, flow: Flow, piece: range) -> None:
         assert cursor.attempt is not None and cursor.attempt.status is not None
-        self._framework.read_file(cursor.attempt.status, cursor.path, cursor.position.offset_bytes, PIECE_BYTES, number)
-        self._framework.set_timer(TIMER + number, GIVE_UP_S)
+        self._requests += 1
+        request = _Request(str(self._requests), piece, flow, is_final=cursor.attempt.end is not None)
+        self._unanswered[request.number] = request
+        cursor.ahead.append(request)
+        flow.add(request.number, len(piece), self._framework.now_s)
+        self._framework.read_file(cursor.attempt.status, cursor.path, piece.start, len(piece), request.number)
 
     def _at_end(self, read: _Read) -> None:
         """The cursor's attempt has no more bytes: go on to the next attempt, wait for news of the job, or finish."""
@@ -120,6 +159,7 @@ class Reads:
         if cursor.follow and cursor.attempt is not None and cursor.attempt.next is not None:
             cursor.attempt = cursor.attempt.next
             cursor.position = FileCursor()
+            _drop_ahead(cursor)
             self._queued.append(read)
         elif cursor.follow and cursor.run.result is None:
             self._parked.setdefault(cursor.run, []).append(read)
@@ -128,17 +168,26 @@ class Reads:
 
     def on_file(self, file: FileData) -> None:
         """Handle an agent's answer."""
-        read = self._in_flight.pop(file.operation_id, None)
-        if read is None:
+        request = self._unanswered.pop(file.operation_id, None)
+        if request is None:
             return
-        self._framework.cancel_timer(TIMER + file.operation_id)
-        if file.error:
-            self._failed(file.operation_id, read, file.error)
+        request.answer = file
+        if file.error and not file.error.startswith(BAD_PATH):
+            request.flow.lose(request.number)
         else:
+            request.flow.answer(request.number, len(file.data), self._framework.now_s)
+
+        read = self._in_flight.pop(request.number, None)
+        if read is not None:
+            self._framework.cancel_timer(TIMER + request.number)
             self._answered(read, file)
-        self._send_queued()
+            self._send_queued()
 
     def _answered(self, read: _Read, file: FileData) -> None:
+        if file.error:
+            self._failed(file.operation_id, read, file.error)
+            return
+
         read.failing_since_s = None
         piece = read.cursor.position.advance(file)
         if piece.data:
@@ -156,7 +205,8 @@ class Reads:
         now_s = self._framework.now_s
         attempt = cursor.attempt
         assert attempt is not None
-        was_absent = self._framework.is_away or now_s - read.failed_s > 2 * GIVE_UP_S  # as when this host has slept
+        _drop_ahead(cursor)
+        was_absent = self._framework.is_away or now_s - read.failed_s > ABSENT_S
         if read.failing_since_s is None or was_absent or (cursor.follow and attempt.end is None):
             read.failing_since_s = now_s
         read.failed_s = now_s
@@ -190,6 +240,17 @@ class Reads:
         """End a pause, or give up on an unanswered request."""
         if number in self._paused_jobs:
             self._resume(number)
-        elif (read := self._in_flight.pop(number, None)) is not None:
-            self._failed(number, read, "its agent does not answer")
+        elif number in self._in_flight:
+            flow = self._unanswered[number].flow
+            if wait_s := flow.wait_s(number, self._framework.now_s):
+                self._framework.set_timer(TIMER + number, wait_s)
+            else:
+                flow.lose(number)
+                self._failed(number, self._in_flight.pop(number), "its agent does not answer")
         self._send_queued()
+
+
+def _drop_ahead(cursor: OutputCursor) -> None:
+    while cursor.ahead:
+        request = cursor.ahead.pop()
+        request.flow.cancel(request.number)

@@ -17,6 +17,7 @@ from ...actors.agent import Agent
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.composition import on_event, timer
 from ...protocol.environment import INDEX
+from ...protocol.flow import STORE_WINDOW_BYTES, Flow
 from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, id_number
 from ...protocol.messages.agents import Vacate, Vacated
 from ...protocol.messages.base import Record
@@ -28,7 +29,7 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..history.accountant import Accountant
 from ..jobs.batch.output_names import result_path
-from .upload import STREAMS, Sandbox, Steps, Upload, normalize
+from .upload import ENTRY_BYTES, STREAMS, Sandbox, Steps, Upload, normalize
 
 KEY_PREFIX = "results/"
 ROUND_TIMER = "results-round"
@@ -36,8 +37,6 @@ RESEND_TIMER = "results-resend"
 ROUND_SANDBOXES = 100
 LOG_PAUSE_US = SECOND_US
 """Outside a drain, this pause between two rounds of logs limits what a flood of short tasks costs."""
-RESEND_US = 2 * SECOND_US
-MAX_RESEND_US = 16 * SECOND_US
 RETRY_US = 30 * SECOND_US
 """How often a drain offers refused results again."""
 HISTORY_PATIENCE_US = 30 * SECOND_US
@@ -62,8 +61,11 @@ class Saver:
         self._steps: Steps[None] | None = None
         self._upload = Upload()
         self._round: list[Sandbox] = []
-        self._sent: SaveResults | None = None
-        self._resend_us = RESEND_US
+        self._flow = Flow.between_hosts(STORE_WINDOW_BYTES)
+        #: The messages without an answer, oldest first, and the one that waits for room.
+        self._sent: dict[OperationId, SaveResults] = {}
+        self._unsent: SaveResults | None = None
+        self._refused: set[ContainerId] = set()
         self._retry_at_us = 0
         self._is_round_due = False
         #: The leader's latest order, until it is answered.
@@ -218,7 +220,7 @@ class Saver:
         self._advance(ctx, None)
         return True
 
-    def _advance(self, ctx: Context, answer: FileData | FileList | ResultsSaved | None) -> None:
+    def _advance(self, ctx: Context, answer: FileData | FileList | None) -> None:
         assert self._steps is not None
         try:
             request = self._steps.send(answer)
@@ -227,34 +229,76 @@ class Saver:
             return
 
         if isinstance(request, SaveResults):
-            self._sent = replace(request, operation_id=OperationId(f"{ctx.rng.getrandbits(64):x}"))
-            self._resend_us = RESEND_US
-            self.send(ctx, "")
+            self._unsent = request
+            self._send_next(ctx)
         else:
             self._agent.requests.read_own(ctx, request, self._advance)
 
+    def _send_next(self, ctx: Context) -> None:
+        if self._unsent is None:
+            return
+        if self._sent and not (_may_overlap(self._unsent) and self._flow.has_room(self._flow.open_bytes)):
+            return
+
+        pieces = tuple(piece for piece in self._unsent.pieces if piece.container_id not in self._refused)
+        message = SaveResults(OperationId(f"{ctx.rng.getrandbits(64):x}"), pieces)
+        self._unsent = None
+        if pieces:
+            self._sent[message.operation_id] = message
+            self._send(ctx, message, is_repeat=False)
+            self._set_timer(ctx)
+        if _may_overlap(message):
+            self._advance(ctx, None)
+
+    def _send(self, ctx: Context, message: SaveResults, is_repeat: bool) -> None:
+        self._flow.add(message.operation_id, _size_bytes(message), ctx.now_us / SECOND_US, is_repeat=is_repeat)
+        if self._agent.registration.connected:
+            ctx.send(self._agent.registration.master, message)
+
+    def _set_timer(self, ctx: Context) -> None:
+        if self._sent and self._agent.registration.connected:
+            wait_s = min(self._flow.wait_s(name, ctx.now_us / SECOND_US) for name in self._sent)
+            ctx.set_timer(RESEND_TIMER, int(wait_s * SECOND_US))
+        else:
+            ctx.cancel_timer(RESEND_TIMER)
+
     @on_event("registered")
     def on_registered(self, ctx: Context, _message: object) -> None:
-        self.send(ctx, "")
+        self._flow = Flow.between_hosts(STORE_WINDOW_BYTES)
+        self.resend(ctx, "")
         if self._agent.settings.ephemeral:
             self._continue(ctx)
 
     @timer(RESEND_TIMER)
-    def send(self, ctx: Context, _rest: str) -> None:
-        if self._sent is not None and self._agent.registration.connected:
-            ctx.send(self._agent.registration.master, self._sent)
-            ctx.set_timer(RESEND_TIMER, self._resend_us)
-            self._resend_us = min(MAX_RESEND_US, 2 * self._resend_us)
+    def resend(self, ctx: Context, _rest: str) -> None:
+        overdue = [name for name in self._sent if not self._flow.wait_s(name, ctx.now_us / SECOND_US)]
+        if overdue:
+            self._flow.lose(overdue[0])
+        for name in overdue:
+            self._send(ctx, self._sent[name], is_repeat=True)
+        if self._sent:
+            self._set_timer(ctx)
 
     @handles(ResultsSaved, sender=Sender.LEADER)
     def on_saved(self, ctx: Context, _sender: Address, message: ResultsSaved) -> None:
-        if self._sent is not None and self._sent.operation_id == message.operation_id:
-            self._sent = None
-            ctx.cancel_timer(RESEND_TIMER)
-            self._advance(ctx, message)
+        sent = self._sent.pop(message.operation_id, None)
+        self._flow.answer(message.operation_id, 0 if sent is None else _size_bytes(sent), ctx.now_us / SECOND_US)
+        if sent is None:
+            return
+
+        self._set_timer(ctx)
+        self._upload.problems.update(message.refused)
+        self._refused.update(name for name, _ in message.refused)
+        if _may_overlap(sent):
+            self._send_next(ctx)
+        else:
+            self._advance(ctx, None)
 
     def _end_round(self, ctx: Context) -> None:
         self._steps = None
+        self._refused.clear()
+        while self._sent:  # the rest of a file that was given up
+            self._flow.cancel(self._sent.popitem()[0])
         problems = self._upload.problems
         for sandbox in self._round:
             name = sandbox.container_id
@@ -272,3 +316,14 @@ class Saver:
             self._done.intersection_update(task.container_id for task in self._workload.ended)
         self._retry_at_us = ctx.now_us + RETRY_US
         self._continue(ctx)
+
+
+def _may_overlap(message: SaveResults) -> bool:
+    """Whether other messages may be on their way with this one. A file's first piece decides whether the file has room,
+    and a listing says that all before it is saved, so those travel alone."""
+    return all(isinstance(piece.answer, FileData) and piece.position > 0 for piece in message.pieces)
+
+
+def _size_bytes(message: SaveResults) -> int:
+    answers = (piece.answer for piece in message.pieces)
+    return sum(len(answer.data) if isinstance(answer, FileData) else ENTRY_BYTES for answer in answers)

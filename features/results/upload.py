@@ -12,7 +12,7 @@ from typing import Any, TypeAlias, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ...actors.file_cursor import PIECE_BYTES
+from ...protocol.flow import PIECE_BYTES
 from ...protocol.ids import ContainerId, FrameworkId, OperationId
 from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.containers import (
@@ -26,7 +26,6 @@ from ...protocol.messages.containers import (
     ListFiles,
     ReadFile,
     ResultPiece,
-    ResultsSaved,
     SaveResults,
 )
 from ...protocol.messages.values import FrameworkInfo
@@ -34,14 +33,14 @@ from ...protocol.validation.output_limit import HEAD_BYTES, head_of
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[ReadFile | ListFiles | SaveResults, Any, T]
-"""Yields requests without an id, and is sent their answers."""
+"""Yields requests without an id, and is sent the answers to reads and listings."""
 
 STREAMS = ("stdout", "stderr")
 LOGS = (STEP_LOG, *STREAMS)
 LOG_END_BYTES = 64 << 10
 MAX_ENTRIES = 10_000
 """The files and directories of one task."""
-MESSAGE_BYTES = 512 << 10
+MESSAGE_BYTES = 2 * PIECE_BYTES
 """Pieces are sent once they have this size."""
 ENTRY_BYTES = 1_000
 """What a piece or a directory's entry counts towards that size, besides its data."""
@@ -69,7 +68,7 @@ class Upload:
 
     def __init__(self) -> None:
         self.problems: dict[ContainerId, str] = {}
-        """Why a sandbox is not saved completely."""
+        """Why a sandbox is not saved completely. The caller adds the masters' refusals."""
         self._pieces: list[ResultPiece] = []
         self._size_bytes = 0
         #: For the current sandbox: directory -> name -> entry.
@@ -185,7 +184,6 @@ class Upload:
 
     def _flush(self) -> Steps[None]:
         if self._pieces:
-            saved: ResultsSaved = yield SaveResults(_UNSET, tuple(self._pieces))
-            self.problems.update(saved.refused)
+            yield SaveResults(_UNSET, tuple(self._pieces))
         self._pieces = []
         self._size_bytes = 0

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import on_event, timer
-from ...actors.file_cursor import PIECE_BYTES
+from ...protocol.flow import PIECE_BYTES
 from ...protocol.ids import Address, AgentId, Role, local
 from ...protocol.messages.bounds import MAX_CARRIED_BYTES
 from ...protocol.messages.containers import (

@@ -6,7 +6,9 @@ delay a launch, or report an OOM kill.
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
+
+from msgspec import Meta
 
 from ..ids import Address, AgentId, ContainerId, FrameworkId, OperationId, Principal, TaskId, Term
 from ..ownership import LOCAL, TRUSTED
@@ -308,6 +310,9 @@ class ContainerUsage(Message, frozen=True):
 # -- agent and clients to the sandbox port --------------------------------------------------------------------------
 
 
+MAX_OTHERS = 64
+
+
 class ReadFile(Message, frozen=True):
     """Read part of a file in a container's sandbox. `path` is relative to the sandbox (`stdout`, `stderr`, `out/x`) and
     must not leave it. Answer: FileData."""
@@ -323,6 +328,8 @@ class ReadFile(Message, frozen=True):
     """Set by the agent while the access table is enforced: the sandbox's team, whose reads delay no other's."""
     agent_id: Id[AgentId] = AgentId("")
     """For the leader, which answers from the results that this agent has saved."""
+    others: Annotated[tuple[Id[str], ...], Meta(max_length=MAX_OTHERS)] = ()
+    """The paths of further small files, to be read whole within what `path` leaves of `length_bytes`."""
 
 
 REMOVED = "its sandbox is not there any more"
@@ -364,6 +371,10 @@ class FileData(Message, frozen=True):
     """In an answer to WriteFile: no more can be written (end of stream, closed by the command, or `error`)."""
     boot_id: Id[str] = ""
     """In an answer to ReadFile: the host's boot id. A file from an earlier boot may lack its last writes."""
+    version: Id[str] = ""
+    """The file's `DirectoryEntry.version` after the read."""
+    others: Few[Data | None] = ()
+    """The contents of `ReadFile.others`. A file that is None here, or left out at the end, needs a read of its own."""
 
 
 STEP_LOG = ".slurm/steps.log"
@@ -385,6 +396,9 @@ class DirectoryEntry(Value, frozen=True):
     modified_s: int
     user: Id[str]
     group: Id[str]
+    version: Id[str] = ""
+    """`INODE:MTIME`. The first part changes when the file is replaced, and the second when it is written. An empty
+    file has none."""
 
 
 class ListFiles(Message, frozen=True):

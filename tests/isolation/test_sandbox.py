@@ -16,6 +16,7 @@ from unittest import mock
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from mesos_actor.isolation import empty_sandboxes
 from mesos_actor.isolation.disk.fullness import Space
@@ -150,8 +151,9 @@ def files(tmp_path: Path) -> Iterator[Files]:
 def test_a_blocked_read_delays_only_its_team(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
     unlocked = threading.Event()
 
-    def read_piece(_sandbox: str, path: str, *_range: int) -> tuple[int, int, bytes]:
-        return 0, 0, path.encode() if path == "ads" or unlocked.wait(PATIENCE_S) else b"too late"
+    def read_files(_sandbox: str, read: ReadFile) -> FileData:
+        data = read.path.encode() if read.path == "ads" or unlocked.wait(PATIENCE_S) else b"too late"
+        return FileData(read.operation_id, 0, 0, data)
 
     async def play() -> None:
         for team in ("lab", "ads"):
@@ -163,7 +165,7 @@ def test_a_blocked_read_delays_only_its_team(files: Files, monkeypatch: pytest.M
                 await asyncio.sleep(0.001)
             unlocked.set()
 
-    monkeypatch.setattr("mesos_actor.isolation.sandbox.read_piece", read_piece)
+    monkeypatch.setattr("mesos_actor.isolation.sandbox.read_files", read_files)
     files.loop.run_until_complete(asyncio.wait_for(play(), PATIENCE_S))
 
     assert [one.data for one in files.answers if isinstance(one, FileData)] == [b"ads", b"lab"]
@@ -183,7 +185,8 @@ def test_a_blocked_read_delays_only_its_team(files: Files, monkeypatch: pytest.M
 def test_piece_of_a_file(files: Files, offset: int, length: int, begin: int, data: bytes) -> None:
     files.make(A)
 
-    assert files.read("stdout", offset, length) == FileData(OperationId("r"), begin, 10, data, boot_id=boot_id())
+    answer = replace(files.read("stdout", offset, length), version="")
+    assert answer == FileData(OperationId("r"), begin, 10, data, boot_id=boot_id())
 
 
 def test_a_sandbox_that_was_removed_is_told_apart_from_a_file_that_never_was(files: Files) -> None:

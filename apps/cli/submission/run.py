@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Annotated
 from msgspec.structs import replace
 from typer import Argument, Option
 
+from ....actors.file_cursor import dropped_text, truncated_text
 from ....actors.framework_parts.absence import expiry_text, leaving_text
 from ....features.commands.instances import INTERRUPT, FailedInstance, InstanceScheduler
 from ....features.commands.reads import STREAMS
 from ....features.commands.results import CommandLocation, CommandState
 from ....features.commands.runs import Attempt, Chunk
 from ....features.job_client.shell import advice, own_variables
-from ....features.job_client.shell.copying import dropped_text, truncated_text
 from ....features.job_client.shell.local_files import checked_batch, with_local_files
 from ....features.jobs.batch.attempts import InstanceRecord
 from ....features.jobs.batch.output_names import DISCARD, file_name
@@ -550,6 +550,7 @@ def _fetch_declared_files(batch: Foreground, cluster: Connection) -> None:
 
     if batch.interrupted:  # the hint on how to run the rest leaves these instances out
         _tell("fetching the files of the finished instances; Ctrl-C leaves at once")
+    cluster = cluster._replace(failover_timeout_s=batch.failover_timeout_s)
     if not cluster.call(lambda client: fetch_declared(client, batch.declared)):
         batch.output_lost = True
 

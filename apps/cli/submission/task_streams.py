@@ -24,8 +24,9 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 
-from ....features.commands.input import PIECE_BYTES, InputRead
+from ....features.commands.input import InputRead
 from ....protocol.errors import LocalError
+from ....protocol.flow import PIECE_BYTES
 from ....protocol.ids import TaskId
 from ....runtime.standard_streams import OutputLost, silence
 

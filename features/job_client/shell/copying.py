@@ -1,28 +1,40 @@
-"""Reads files of a sandbox, and copies them to this host."""
+"""Reads files of a sandbox, and copies them to this host.
+
+A copy first lists all files. Then one sequence of requests covers them, so that the link stays full from one file to
+the next: a large file takes many requests, and small files share one. A file that turns out to differ from its listing
+is listed and copied again.
+"""
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
-from collections.abc import AsyncIterator, Sequence
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
 from pathlib import Path
 
-from ....protocol.errors import MesosActorError, NotFound
+from ....actors.file_cursor import dropped_text, truncated_text
+from ....protocol.durations import rounded_up
+from ....protocol.errors import MesosActorError, NotFound, Unavailable
+from ....protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES
+from ....protocol.messages.bounds import MAX_ID_CHARS
+from ....protocol.messages.containers import MAX_OTHERS, STEP_LOG, DirectoryEntry, FileData, FileList, ReadFile
 from ....protocol.resources.text import size_text
 from ....protocol.validation.output_limit import gap_line
 from ....runtime.agent_client import SandboxClient
-from ....runtime.client import new_id
-from ....runtime.progress import activity, tell
+from ....runtime.progress import Activity, activity, tell
+from .partial_copies import Journal, PartialFile, check_replaceable
 
-
-def dropped_text(task_id: str, path: str, size_bytes: int) -> str:
-    """Return the notice that part of a task's output is no longer stored."""
-    return f"{size_text(size_bytes)} of {task_id}'s {path} are not kept any more; what follows is newer"
-
-
-def truncated_text(task_id: str, path: str) -> str:
-    """Return the notice that a task has truncated the file that is being followed."""
-    return f"{task_id} has truncated its {path}, so output may be missing; let it append (>>, tee -a)"
+LOGS = ("stdout", "stderr", STEP_LOG)
+"""These files may have gaps, after a rotation or among saved results, so a listing does not tell their size."""
+MAX_ROUNDS = 4
+"""How often a file that keeps changing is tried."""
+RATE_S = 10
+"""The rate that is shown is that of so many seconds."""
 
 
 def read_pieces(sandbox: SandboxClient, path: str, offset_bytes: int, follow: bool) -> AsyncIterator[bytes]:
@@ -38,81 +50,354 @@ def read_pieces(sandbox: SandboxClient, path: str, offset_bytes: int, follow: bo
 
 async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exact: bool = False) -> Path:
     """Copy a file or a directory tree, as `cp -r` does, or with `is_exact` as `cp -rT`. Links and special files within
-    a tree are skipped with a notice. Returns the path of the copy. Raises MesosActorError; for an unreadable part, only
-    after the rest is copied."""
+    a tree are skipped with a notice. Goes on where an interrupted copy has stopped. Returns the path of the copy.
+    Raises MesosActorError; for an unreadable part, only after the rest is copied."""
     target = Path(destination)
-    unread = 0
     try:
         if not is_exact and (target.is_dir() or destination.endswith("/")):
             target /= Path(source).name
-        pending = await _copy_entry(sandbox, source, target, 0)
         with activity(f"copying {source}") as shown:
-            while pending:
-                shown.text = f"copying {source}: {len(pending):,} entries left"
-                try:
-                    pending += await _copy_entry(sandbox, *pending.pop())
-                except NotFound as error:  # removed since the listing, or its name is not UTF-8
-                    tell(f"{str(error)!r}")
-                    unread += 1
+            await _Copy(sandbox, Progress(shown, source)).run(source, target)
     except OSError as error:
-        raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}") from None
-    if unread:
-        raise MesosActorError(f"{unread} of the entries in {source!r} could not be read; the others are copied")
+        advice = "; make room, and repeat the command to go on" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
+        raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}{advice}") from None
     return target
-
-
-async def _copy_entry(sandbox: SandboxClient, source: str, target: Path, mode: int) -> list[tuple[str, Path, int]]:
-    """Copy a file, or create a directory and return these arguments for its entries. `mode` is 0 if unknown."""
-    if stat.S_ISREG(mode):
-        await copy_files(sandbox, [source], target, mode)
-        return []
-    entries, is_directory = await sandbox.entries(source)
-    if not is_directory:
-        await copy_files(sandbox, [source], target, entries[0].mode)
-        return []
-    target.mkdir(exist_ok=True)
-    below = []
-    for entry in entries:
-        if entry.name in ("", ".", "..") or "/" in entry.name or "\0" in entry.name:
-            raise MesosActorError(f"the agent lists {entry.name!r}, which is not a file name")
-        path = str(Path(source, entry.name))
-        local = target / entry.name
-        if local.is_symlink():  # the task chooses the names, and must not write through a link of ours
-            raise MesosActorError(f"{str(local)!r} is a link; remove it, or copy to another directory")
-        if stat.S_ISDIR(entry.mode) or stat.S_ISREG(entry.mode):
-            below.append((path, local, entry.mode))
-        else:
-            tell(f"{path!r} is a link or a special file, and is not copied")
-    return below
 
 
 async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path, mode: int) -> int:
     """Copy files of a sandbox, one after the other, into `target`, which is replaced only once the copy is complete.
     Returns how many bytes are missing because the agent has rotated them away. Raises MesosActorError, OSError."""
-    if target.is_symlink() or (target.exists() and not target.is_file()):
-        raise MesosActorError(f"{str(target)!r} is not a regular file; name another, or use `files cat`")
+    check_replaceable(target)
+    with activity(f"copying {paths[0]}") as shown:
+        return await _copy_streams(sandbox, paths, PartialFile(Journal(), target, mode, ""), Progress(shown, paths[0]))
 
+
+async def _copy_streams(sandbox: SandboxClient, paths: Sequence[str], partial: PartialFile, progress: Progress) -> int:
     def dropped(count: int) -> None:
         gaps.append(count)
-        if file.tell():
-            file.write(gap_line(count))
+        partial.set_resumable(is_resumable=False)
+        if partial.size_bytes:
+            partial.write(gap_line(count))
         tell(dropped_text(sandbox.task_id, path, count))
 
     def truncated() -> None:
+        partial.set_resumable(is_resumable=False)
         raise MesosActorError(f"{' or '.join(map(repr, paths))} was truncated during the copy; copy it again")
 
-    partial = target.with_name(f".{new_id()}.part")
     gaps = list[int]()
+    offset_bytes = partial.size_bytes
     try:
-        with (
-            os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode & 0o777), "wb") as file,
-            activity(f"copying {paths[0]}") as shown,
-        ):
-            for path in paths:
-                async for piece in sandbox.pieces(path, 0, follow=False, on_dropped=dropped, on_truncated=truncated):
-                    file.write(piece)
-                    shown.text = f"copying {path}: {size_text(file.tell())}"
-        partial.replace(target)
-    finally:
-        partial.unlink(missing_ok=True)
+        for path in paths:
+            pieces = sandbox.pieces(path, offset_bytes, follow=False, on_dropped=dropped, on_truncated=truncated)
+            async for piece in pieces:
+                sandbox.is_patient = True
+                partial.write(piece)
+                progress.add(len(piece), time.monotonic())
+            offset_bytes = 0
+        partial.finish()
+    except BaseException:
+        partial.interrupt()
+        raise
     return sum(gaps)
+
+
+class Progress:
+    """Writes a copy's share, rate and remaining time into the progress line."""
+
+    def __init__(self, shown: Activity, name: str) -> None:
+        self._shown = shown
+        self._name = name
+        self._done_bytes = self._total_bytes = 0
+        #: (time, bytes done), about once a second.
+        self._marks: deque[tuple[float, int]] = deque(maxlen=RATE_S)
+
+    def expect(self, total_bytes: int, done_bytes: int) -> None:
+        """Begin to count anew."""
+        self._total_bytes = total_bytes
+        self._done_bytes = done_bytes
+        self._marks.clear()
+
+    def add(self, size_bytes: int, now_s: float) -> None:
+        """Count bytes that have arrived."""
+        self._done_bytes += size_bytes
+        if not self._marks or now_s >= self._marks[-1][0] + 1:
+            self._marks.append((now_s, self._done_bytes))
+
+        text = size_text(self._done_bytes)
+        left_bytes = self._total_bytes - self._done_bytes
+        if left_bytes > 0:
+            text += f" of {size_text(self._total_bytes)}"
+        since_s, since_bytes = self._marks[0]
+        if now_s > since_s and self._done_bytes > since_bytes:
+            bytes_per_s = (self._done_bytes - since_bytes) / (now_s - since_s)
+            text += f", {size_text(int(bytes_per_s))}/s"
+            if left_bytes > 0:
+                text += f", {rounded_up(left_bytes / bytes_per_s)} left"
+        self._shown.fraction = self._done_bytes / self._total_bytes if left_bytes > 0 else None
+        self._shown.text = f"{text}: {self._name}"
+
+
+@dataclass(slots=True)
+class _File:
+    path: str
+    target: Path
+    entry: DirectoryEntry
+    kept_bytes: int = 0
+    """What an interrupted copy has left of it."""
+
+    @property
+    def is_log(self) -> bool:
+        return os.path.normpath(self.path) in LOGS
+
+
+class _Copy:
+    """One call of `copy_out`."""
+
+    def __init__(self, sandbox: SandboxClient, progress: Progress) -> None:
+        self._sandbox = sandbox
+        self._progress = progress
+        self._journal = Journal()
+        self._partial: PartialFile | None = None
+        #: By path: the files of this round, and those among them that need another.
+        self._files: dict[str, _File] = {}
+        self._again: dict[str, _File] = {}
+        self._is_tree = False
+        self._unread = 0
+
+    async def run(self, source: str, target: Path) -> None:
+        entries, self._is_tree = await self._sandbox.entries(source)
+        self._sandbox.is_patient = True  # only now: a host that is down from the start is reported soon
+        if self._is_tree:
+            await self._list_tree(source, target, entries)
+            self._journal.open(target, "")
+        else:
+            self._add_file(source, target, entries[0])
+            if entries[0].size_bytes > PIECE_BYTES:
+                self._journal.open(target.parent, target.name)
+
+        is_interrupted = True
+        try:
+            await self._copy_all()
+            is_interrupted = False
+        except NotFound:
+            is_interrupted = False
+            raise
+        except Unavailable as error:
+            raise Unavailable(f"{error}; repeat the command to go on with the copy") from None
+        finally:
+            if self._partial is not None:
+                self._partial.interrupt()
+            self._journal.close(is_needed=is_interrupted)
+
+        for path in self._files:
+            self._skip(MesosActorError(f"{path!r} keeps changing; copy it when the task has finished writing it"))
+        if self._unread:
+            raise MesosActorError(
+                f"{self._unread} of the entries in {source!r} could not be read; the others are copied"
+            )
+
+    def _skip(self, error: MesosActorError) -> None:
+        """Leave out an entry, such as one that was removed since the listing, or whose name is not UTF-8."""
+        if not self._is_tree:
+            raise error
+        tell(f"{str(error)!r}")
+        self._unread += 1
+
+    # -- listing
+
+    async def _list_tree(self, source: str, target: Path, entries: Sequence[DirectoryEntry]) -> None:
+        folders = self._add_folder(source, target, entries)
+        while folders:
+            level, folders = folders, {}
+            async with aclosing(self._sandbox.ask_each(map(self._sandbox.list_request, level), FileList)) as pages:
+                async for request, page in pages:
+                    try:
+                        folders |= await self._add_listed(request.path, level[request.path], page)
+                    except NotFound as error:
+                        self._skip(error)
+
+    async def _add_listed(self, source: str, target: Path, page: FileList | NotFound) -> dict[str, Path]:
+        if isinstance(page, NotFound):
+            raise page
+        if not page.is_directory:
+            self._add_file(source, target, page.entries[0])
+            return {}
+        rest = (await self._sandbox.entries(source, page.next))[0] if page.next else []
+        return self._add_folder(source, target, [*page.entries, *rest])
+
+    def _add_folder(self, source: str, target: Path, entries: Sequence[DirectoryEntry]) -> dict[str, Path]:
+        """Create a folder, note its files, and return the targets of its folders by their paths."""
+        target.mkdir(exist_ok=True)
+        folders = {}
+        for entry in entries:
+            if entry.name in ("", ".", "..") or "/" in entry.name or "\0" in entry.name:
+                raise MesosActorError(f"the agent lists {entry.name!r}, which is not a file name")
+            path = os.path.normpath(f"{source or '.'}/{entry.name}")
+            local = target / entry.name
+            if stat.S_ISREG(entry.mode):
+                self._add_file(path, local, entry)
+            elif local.is_symlink():  # the task chooses the names, and must not write through a link of ours
+                raise MesosActorError(f"{str(local)!r} is a link; remove it, or copy to another directory")
+            elif stat.S_ISDIR(entry.mode):
+                folders[path] = local
+            else:
+                tell(f"{path!r} is a link or a special file, and is not copied")
+        return folders
+
+    def _add_file(self, path: str, target: Path, entry: DirectoryEntry) -> None:
+        check_replaceable(target)
+        self._files[path] = _File(path, target, entry)
+
+    # -- copying
+
+    async def _copy_all(self) -> None:
+        """Leaves in `_files` those that have changed in every round."""
+        for number in range(MAX_ROUNDS):
+            files = self._plan_round()
+            requests = self._requests([file for file in files if not file.is_log], may_share=number == 0)
+            async with aclosing(self._sandbox.ask_each(requests, FileData)) as answers:
+                async for request, answer in answers:
+                    await self._take_answer(request, answer)
+            for file in files:
+                if file.is_log:
+                    await self._copy_log(file)
+            await self._list_again()
+
+    def _origin_of(self, file: _File) -> str:
+        return f"{self._sandbox.container_id} {file.entry.version} {file.entry.size_bytes} {file.path}"
+
+    def _plan_round(self) -> list[_File]:
+        """Return the files that an earlier copy has not finished."""
+        files = []
+        done_bytes = 0
+        for file in self._files.values():
+            if self._journal.is_finished(file.target, self._origin_of(file)):
+                done_bytes += file.entry.size_bytes
+            else:
+                file.kept_bytes = self._journal.kept_bytes(file.target, self._origin_of(file))
+                done_bytes += file.kept_bytes
+                files.append(file)
+
+        if done_bytes:
+            tell(f"going on with an interrupted copy, of which {size_text(done_bytes)} are here")
+        self._progress.expect(sum(file.entry.size_bytes for file in self._files.values()), done_bytes)
+        return files
+
+    async def _list_again(self) -> None:
+        again, self._again = self._again, {}
+        self._files = {}
+        async with aclosing(self._sandbox.ask_each(map(self._sandbox.list_request, again), FileList)) as pages:
+            async for request, page in pages:
+                if isinstance(page, NotFound):
+                    self._skip(page)
+                elif page.is_directory:
+                    self._skip(NotFound(f"{request.path!r} has become a directory during the copy; copy it again"))
+                else:
+                    self._add_file(request.path, again[request.path].target, page.entries[0])
+
+    def _requests(self, files: list[_File], may_share: bool) -> Iterator[ReadFile]:
+        waiting = deque(files)
+        while waiting:
+            file = waiting.popleft()
+            length_bytes = max(0, file.entry.size_bytes - file.kept_bytes)
+            piece_bytes = self._sandbox.flow.piece_bytes
+            if length_bytes > piece_bytes:
+                for request in self._sandbox.read_requests(file.path, file.kept_bytes, file.entry.size_bytes):
+                    if file.path in self._again or file.path not in self._files:
+                        break
+                    yield request
+                continue
+
+            others: list[str] = []
+            while may_share and waiting and len(others) < MAX_OTHERS and _fits(waiting[0], piece_bytes - length_bytes):
+                length_bytes += waiting[0].entry.size_bytes
+                others.append(waiting.popleft().path)
+            yield self._sandbox.read_request(file.path, file.kept_bytes, length_bytes, tuple(others))
+
+    async def _take_answer(self, request: ReadFile, answer: FileData | NotFound) -> None:
+        file = self._files.get(request.path)
+        if file is not None and file.path not in self._again:
+            try:
+                await self._take_piece(file, request, answer)
+            except NotFound as error:
+                self._discard()
+                del self._files[file.path]
+                self._skip(error)
+
+        contents = iter(() if isinstance(answer, NotFound) else answer.others)
+        shared_bytes = 0
+        for path in request.others:
+            content = next(contents, None)
+            if content is None:
+                self._again[path] = self._files[path]
+            else:
+                self._partial = self._begin(self._files[path])
+                self._partial.write(content)
+                self._finish()
+                shared_bytes += len(content)
+        if shared_bytes:
+            self._progress.add(shared_bytes, time.monotonic())
+
+    async def _take_piece(self, file: _File, request: ReadFile, answer: FileData | NotFound) -> None:
+        if isinstance(answer, NotFound):
+            raise answer
+        partial = self._partial = self._partial or self._begin(file)
+        partial_end_bytes = request.offset_bytes + len(answer.data)
+        is_whole = request.offset_bytes == 0 and partial_end_bytes == answer.size_bytes
+        is_last = partial_end_bytes >= file.entry.size_bytes
+        is_short = len(answer.data) < request.length_bytes and not is_last
+        is_replaced = answer.version.partition(":")[0] != file.entry.version.partition(":")[0]
+        if not is_whole and (is_short or is_replaced or answer.size_bytes < file.entry.size_bytes):
+            self._start_again(file)
+            return
+
+        partial.write(answer.data)
+        self._progress.add(len(answer.data), time.monotonic())
+        if is_whole or (is_last and await self._is_intact(file, partial, answer)):
+            self._finish()
+            del self._files[file.path]
+        elif is_last:
+            self._start_again(file)
+
+    async def _is_intact(self, file: _File, partial: PartialFile, last: FileData) -> bool:
+        """Whether the source is as it was listed, or has grown like a log, which might never be at rest."""
+        if last.size_bytes == file.entry.size_bytes:
+            return last.version == file.entry.version
+
+        head = await self._sandbox.read(file.path, 0, min(MIN_PIECE_BYTES, partial.size_bytes))
+        if not head.data or not partial.begins_with(head.data):
+            return False
+        tell(f"{file.path!r} is still being written; the copy has its first {size_text(partial.size_bytes)}")
+        return True
+
+    async def _copy_log(self, file: _File) -> None:
+        try:
+            await _copy_streams(self._sandbox, [file.path], self._begin(file), self._progress)
+        except NotFound as error:
+            self._skip(error)
+
+    def _begin(self, file: _File) -> PartialFile:
+        partial = PartialFile(self._journal, file.target, file.entry.mode, self._origin_of(file), file.kept_bytes)
+        if file.entry.size_bytes > MIN_PIECE_BYTES:
+            partial.set_resumable(is_resumable=True)
+        return partial
+
+    def _finish(self) -> None:
+        assert self._partial is not None
+        self._partial.finish()
+        self._partial = None
+
+    def _discard(self) -> None:
+        if self._partial is not None:
+            self._partial.discard()
+            self._partial = None
+
+    def _start_again(self, file: _File) -> None:
+        tell(f"{file.path!r} has changed during the copy")
+        self._discard()
+        self._again[file.path] = file
+
+
+def _fits(file: _File, room_bytes: int) -> bool:
+    """Whether a file can be one of `ReadFile.others`."""
+    return not file.kept_bytes and file.entry.size_bytes <= room_bytes and len(file.path) <= MAX_ID_CHARS

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
+from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, MesosActorError
 from ....protocol.ids import id_number
 from ....protocol.rows.jobs import Applied, JobRow
@@ -293,7 +294,9 @@ class Job:
         """
 
         async def copy(client: Client) -> dict[str, Path]:
-            return await copy_from_job(client, await self._find_target(client, instance), path, str(directory))
+            target = await self._find_target(client, instance)
+            client.failover_timeout_s = FAILOVER_TIMEOUT_S
+            return await copy_from_job(client, target, path, str(directory))
 
         return self._cluster.call(copy)
 

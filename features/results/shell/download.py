@@ -12,10 +12,11 @@ from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import IO
 
-from ....actors.file_cursor import PIECE_BYTES
+from msgspec.structs import replace
+
 from ....isolation.pipeline.fetch import reopened, verify
 from ....isolation.pipeline.helper_process import FetchError
-from ....protocol.backoff import Backoff
+from ....protocol.flow import PIECE_BYTES, STORE_WINDOW_BYTES, Download, Flow
 from ....protocol.ids import Address, FrameworkId, OperationId, Principal, local
 from ....protocol.messages.base import Message
 from ....protocol.messages.containers import ReadWorkdir, WorkdirPiece
@@ -26,9 +27,6 @@ from ....protocol.validation.workdirs import WorkdirName
 
 ACCEPTS: Mapping[type[Message], Sender] = {WorkdirPiece: Sender.PORT}
 AGENT = local("agent")
-PIECES_IN_FLIGHT = 4
-FIRST_RESEND_S = 1.0
-MAX_RESEND_S = 8.0
 STALL_S = 600
 """A download outlasts a change of leader, and any outage that its host outlasts."""
 _POLL_S = 0.1
@@ -38,8 +36,11 @@ class WorkdirsPort:
     """`download` is the agent's `Sources.download_workdir`."""
 
     def __init__(self) -> None:
-        #: Each open request -> where its thread waits for the answer.
-        self._inboxes: dict[OperationId, SimpleQueue[WorkdirPiece]] = {}
+        #: The token of each download -> where its thread waits for answers. A request's id is `TOKEN-OFFSET`.
+        self._inboxes: dict[str, SimpleQueue[WorkdirPiece]] = {}
+        #: Shared by the threads of all downloads, under the lock.
+        self._flow = Flow.between_hosts(STORE_WINDOW_BYTES)
+        self._lock = threading.Lock()
         self._is_closed = False
 
     def start(self, outlet: Outlet) -> None:
@@ -54,7 +55,7 @@ class WorkdirsPort:
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
             return
 
-        inbox = self._inboxes.pop(message.operation_id, None)
+        inbox = self._inboxes.get(message.operation_id.partition("-")[0])
         if inbox is not None:
             inbox.put(message)
 
@@ -69,49 +70,46 @@ class WorkdirsPort:
             raise FetchError("the folder was never sent; submit the job with the command mesos-actor")
 
         token = os.urandom(8).hex()
-        offsets = range(0, name.size_bytes, PIECE_BYTES)
-        requests = [
-            ReadWorkdir(OperationId(f"{token}-{offset}"), framework_id, str(name), offset) for offset in offsets
-        ]
+        template = ReadWorkdir(OperationId(token), framework_id, str(name), 0)
+        download = Download(self._flow, 0, name.size_bytes, PIECE_BYTES)
         with tempfile.TemporaryFile(dir=directory) as file:
+            self._inboxes[token] = SimpleQueue()
             try:
-                for first in range(0, len(requests), PIECES_IN_FLIGHT):
-                    self._copy(requests[first : first + PIECES_IN_FLIGHT], file, cancelled)
+                self._copy(template, download, file, cancelled)
             finally:
-                for request in requests:
-                    self._inboxes.pop(request.operation_id, None)
+                del self._inboxes[token]
+                with self._lock:
+                    download.close()
 
             file.flush()
             with reopened(file.fileno()) as content:
                 verify(content, name.sha256)
             return reopened(file.fileno())
 
-    def _copy(self, requests: list[ReadWorkdir], file: IO[bytes], cancelled: threading.Event) -> None:
-        unanswered = {request.operation_id: request for request in requests}
-        inbox: SimpleQueue[WorkdirPiece] = SimpleQueue()
-        self._inboxes.update(dict.fromkeys(unanswered, inbox))
-        pauses_s = Backoff(FIRST_RESEND_S, MAX_RESEND_S)
-        resend_s = time.monotonic()
-        deadline_s = resend_s + STALL_S
-
-        while unanswered:
+    def _copy(self, template: ReadWorkdir, download: Download, file: IO[bytes], cancelled: threading.Event) -> None:
+        token = template.operation_id
+        heard_s = time.monotonic()
+        while not download.is_complete:
             if cancelled.is_set() or self._is_closed:
                 raise FetchError("cancelled")
-            if time.monotonic() >= deadline_s:
+            if time.monotonic() >= heard_s + STALL_S:
                 raise FetchError(f"the masters have not answered for {STALL_S} s; see: mesos-actor status")
-            if time.monotonic() >= resend_s:
-                resend_s = time.monotonic() + pauses_s.next()
-                for request in unanswered.values():
-                    self._loop.call_soon_threadsafe(self._send, request)
+            with self._lock:
+                offsets = [piece.start for piece in download.next_requests(time.monotonic())]
+            for offset in offsets:
+                request = replace(template, operation_id=OperationId(f"{token}-{offset}"), offset_bytes=offset)
+                self._loop.call_soon_threadsafe(self._send, request)
 
             try:
-                piece = inbox.get(timeout=_POLL_S)
+                answer = self._inboxes[token].get(timeout=_POLL_S)
             except Empty:
                 continue
-            if piece.error:
-                raise FetchError(piece.error)
-            file.seek(unanswered.pop(piece.operation_id).offset_bytes)
-            file.write(piece.data)
+            if answer.error:
+                raise FetchError(answer.error)
+            heard_s = time.monotonic()
+            with self._lock:
+                pieces = download.add(int(answer.operation_id.partition("-")[2]), answer.data, heard_s)
+            file.writelines(pieces)
 
     def _send(self, request: ReadWorkdir) -> None:
         if not self._is_closed:

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import tempfile
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
 from io import BufferedRandom
 from typing import IO, Protocol
 
-from ....actors.file_cursor import PIECE_BYTES
-from ....protocol.errors import InvalidInput
+from ....protocol.errors import InvalidInput, Unavailable
+from ....protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, STORE_WINDOW_BYTES
 from ....protocol.messages.containers import SendWorkdir
+from ....protocol.messages.questions import OperationResult
 from ....protocol.validation.workdirs import WorkdirName
-from ....runtime.client import Client, new_id
+from ....runtime.client import Client, new_id, refusal_error
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
-from ..workdirs import GONE, INCOMPLETE, PIECES_PER_MESSAGE
+from ..workdirs import GONE, INCOMPLETE
+
+MAX_ATTEMPTS = 10
+"""How often the sending begins again without a piece having been stored."""
 
 
 class Packable(Protocol):
@@ -29,13 +35,17 @@ def send_folder(cluster: Connection, role: str, folder: Packable, *, dry_run: bo
     with tempfile.TemporaryFile() as archive:
         name = folder.pack(archive)
 
-        async def send(client: Client) -> str:
+        async def send_if_tiny(client: Client) -> OperationResult:
             stored = await client.order(SendWorkdir(new_id(), role, str(name)))
-            if stored.reason == INCOMPLETE and not dry_run:
-                await _upload(client, role, name, archive)
-            return stored.data.decode()
+            if stored.reason == INCOMPLETE and not dry_run and name.size_bytes <= MIN_PIECE_BYTES:
+                return await client.order(next(_pieces(role, name, archive, 0)))
+            return stored
 
-        return cluster.ask(send)
+        # Asking, and sending a tiny folder, start faster without a loop.
+        stored = cluster.ask(send_if_tiny)
+        if stored.reason == INCOMPLETE and not dry_run:
+            cluster.call(lambda client: _upload(client, role, name, archive))
+        return stored.data.decode()
 
 
 def find_workdir(cluster: Connection, role: str, workdir: str) -> str:
@@ -52,10 +62,42 @@ def claim_workdir(cluster: Connection, role: str, workdir: str) -> str:
     return name
 
 
+def _pieces(role: str, name: WorkdirName, archive: IO[bytes], begin_bytes: int) -> Iterator[SendWorkdir]:
+    archive.seek(begin_bytes)
+    for offset_bytes in range(begin_bytes, name.size_bytes, PIECE_BYTES):
+        yield SendWorkdir(new_id(), role, str(name), offset_bytes, (archive.read(PIECE_BYTES),))
+
+
 async def _upload(client: Client, role: str, name: WorkdirName, archive: IO[bytes]) -> None:
-    archive.seek(0)
+    stored_bytes = 0
+    attempts = 0
     with activity("sending the files") as progress:
-        for offset_bytes in range(0, name.size_bytes, PIECES_PER_MESSAGE * PIECE_BYTES):
-            progress.fraction = offset_bytes / name.size_bytes
-            pieces = [archive.read(PIECE_BYTES) for _ in range(PIECES_PER_MESSAGE)]
-            await client.order(SendWorkdir(new_id(), role, str(name), offset_bytes, tuple(filter(None, pieces))))
+        while stored_bytes < name.size_bytes:
+            if attempts == MAX_ATTEMPTS:
+                raise Unavailable(
+                    "the masters do not confirm the files; check the network, and see: mesos-actor masters"
+                )
+            attempts += 1
+            await client.order(SendWorkdir(new_id(), role, str(name)))  # finds the leader, which may have changed
+            async for size_bytes in _send_to_leader(client, _pieces(role, name, archive, stored_bytes)):
+                attempts = 0
+                stored_bytes += size_bytes
+                progress.fraction = stored_bytes / name.size_bytes
+
+
+async def _send_to_leader(client: Client, pieces: Iterator[SendWorkdir]) -> AsyncIterator[int]:
+    """Yield the size of each piece that is stored, in order, until one is lost."""
+    from ....runtime.pipeline import Pipeline
+
+    leader = client.known_leader
+    flow = client.uploads.of(leader, STORE_WINDOW_BYTES)
+    with closing(Pipeline[SendWorkdir](client)) as pipeline:
+        while True:
+            while pipeline.has_room(flow) and (piece := next(pieces, None)) is not None:
+                pipeline.send(leader, flow, piece, len(piece.chunks[0]))
+            answer = await pipeline.wait() if pipeline else None
+            if not isinstance(answer, OperationResult):
+                return
+            if not answer.ok:
+                raise refusal_error(answer.reason, answer.text)
+            yield len(pipeline.pop().chunks[0])

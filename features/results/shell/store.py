@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from ....actors.file_cursor import PIECE_BYTES
+from ....protocol.flow import PIECE_BYTES
 from ....protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
 from ....protocol.messages.containers import (
     CollectWorkdirs,
@@ -28,6 +28,7 @@ from ....protocol.messages.containers import (
     SendWorkdir,
 )
 from ....protocol.messages.values import FrameworkInfo
+from ....protocol.shared_reads import with_others
 from ....protocol.validation.workdirs import WorkdirName
 from ..upload import STREAMS, normalize
 from ..workdirs import INCOMPLETE, WORKDIRS
@@ -145,6 +146,8 @@ class ResultStore:
             answer = self._list(sandbox, path, request.after or "0")
         else:
             answer = self._read(sandbox, path, request)
+            if answer is not None:
+                answer = with_others(request, answer, lambda other: self._read(sandbox, normalize(other.path), other))
         if answer is None:
             return None
         return replace(answer, operation_id=request.operation_id), msgpack.decode(owner, type=FrameworkInfo)

@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.features.commands.input import PIECE_BYTES, REPEATABLE_BYTES, InputBuffer, InputRead
+from mesos_actor.features.commands.input import REPEATABLE_BYTES, InputBuffer, InputRead
+from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.messages.containers import FileData, WriteFile
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.simulation.world import containers as fake

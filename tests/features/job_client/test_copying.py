@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import os
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from mesos_actor.features.job_client.shell.copying import copy_out
+from mesos_actor.features.job_client.shell.copying import Progress, copy_out
+from mesos_actor.features.job_client.shell.partial_copies import PartialFile
 from mesos_actor.isolation import sandbox as sandbox_listing
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
-from mesos_actor.isolation.sandbox import ReadError, read_piece
-from mesos_actor.protocol.errors import MesosActorError, NotFound
+from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.flow import Flows
 from mesos_actor.protocol.messages.containers import FileData, FileList, ListFiles, ReadFile
 from mesos_actor.runtime import agent_client as sandbox_client
 from mesos_actor.runtime.agent_client import SandboxClient
+from mesos_actor.runtime.progress import Activity
 
 
 @pytest.fixture
@@ -34,13 +38,13 @@ def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SandboxClient:
     async def ask(_to: str, request: ReadFile | ListFiles, *_: object) -> FileData | FileList:
         if isinstance(request, ListFiles):
             return sandbox_listing.list_files(str(top), request)
-        try:
-            piece = read_piece(str(top), request.path, request.offset_bytes, request.length_bytes)
-        except ReadError as error:
-            return FileData(request.operation_id, 0, 0, b"", error=str(error))
-        return FileData(request.operation_id, *piece)
+        return sandbox_listing.read_files(str(top), request)
 
-    client: Any = SimpleNamespace(ask=ask, timeout_s=1, silent_agents=set())
+    async def query(*_: object) -> list[Any]:
+        return [task | {"launched_us": 1}]
+
+    client: Any = SimpleNamespace(ask=ask, query=query, sleep=lambda _: asyncio.sleep(0), downloads=Flows())
+    vars(client).update(timeout_s=1, failover_timeout_s=0, outages=0, silent_agents=set(), known_leader="leader")
     task: Any = dict.fromkeys(("task_id", "framework_id", "container_id", "agent_id", "agent_address", "state"), "x")
     return SandboxClient(client, task)
 
@@ -126,7 +130,7 @@ def test_following_goes_on_while_a_new_leader_waits_for_the_agent(
         if state == "FINISHED":
             (tmp_path / "sandbox/out/b").write_text("b!")
         row = dict.fromkeys(("container_id", "agent_id", "agent_address", "launched_us"), "x")
-        return [row | {"state": state}] if state else []
+        return [row | {"state": state, "address": "x"}] if state else []
 
     async def follow() -> bytes:
         pieces = sandbox.pieces("out/b", 0, follow=True, on_dropped=print, on_truncated=print)
@@ -134,3 +138,150 @@ def test_following_goes_on_while_a_new_leader_waits_for_the_agent(
 
     vars(sandbox.client).update(query=query, sleep=lambda _: asyncio.sleep(0))
     assert asyncio.run(follow()) == expected
+
+
+# -- large copies, and what disturbs them
+
+MIB = 1 << 20
+
+
+def watch_reads(sandbox: SandboxClient, is_lost: Callable[[ReadFile], bool] = lambda _read: False) -> list[ReadFile]:
+    """Return the list of the reads that are answered from now on."""
+    ask = vars(sandbox.client).setdefault("plain_ask", sandbox.client.ask)
+    reads = []
+
+    async def watched(to: str, request: ReadFile | ListFiles, *_: object) -> object:
+        if isinstance(request, ReadFile):
+            if is_lost(request):
+                return None
+            reads.append(request)
+        return await ask(to, request)
+
+    vars(sandbox.client).update(ask=watched)
+    return reads
+
+
+def contents(folder: Path) -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in folder.iterdir()}
+
+
+@pytest.fixture
+def models(sandbox: SandboxClient, tmp_path: Path) -> Path:
+    (folder := tmp_path / "sandbox/models").mkdir()
+    for name in "ab":
+        (folder / name).write_bytes(os.urandom(2 * MIB))
+    return folder
+
+
+def interrupt_copy(sandbox: SandboxClient, tmp_path: Path) -> None:
+    watch_reads(sandbox, lambda read: read.path == "models/b" and read.offset_bytes >= MIB)
+    with pytest.raises(Unavailable, match="repeat the command"):
+        asyncio.run(copy_out(sandbox, "models", str(tmp_path)))
+    assert not (tmp_path / "models/b").exists()
+
+
+def test_small_files_share_requests(sandbox: SandboxClient, tmp_path: Path) -> None:
+    (folder := tmp_path / "sandbox/many").mkdir()
+    for number in range(100):
+        (folder / str(number)).write_bytes(os.urandom(number))
+    reads = watch_reads(sandbox)
+
+    assert contents(asyncio.run(copy_out(sandbox, "many", str(tmp_path)))) == contents(folder)
+    assert len(reads) == 2
+
+
+def test_a_shared_read_stays_in_the_sandbox_and_within_its_length(sandbox: SandboxClient, tmp_path: Path) -> None:
+    (tmp_path / "secret").write_text("s")
+    request = sandbox.read_request("out/a", 0, 4, ("../secret", "out/up/secret", "out/b", "out/deep/c"))
+    assert sandbox_listing.read_files(str(tmp_path / "sandbox"), request).others == (None, None, b"b", None)
+
+
+def test_a_copy_outlasts_an_outage(sandbox: SandboxClient, models: Path, tmp_path: Path) -> None:
+    sandbox.client.failover_timeout_s = 600
+    losses = iter([False] * 5 + [True] * 100)
+    reads = watch_reads(sandbox, lambda _read: next(losses, False))
+
+    assert contents(asyncio.run(copy_out(sandbox, "models", str(tmp_path)))) == contents(models)
+    assert sum(read.length_bytes for read in reads) == 4 * MIB
+
+
+def test_a_repeated_copy_goes_on_where_it_stopped(sandbox: SandboxClient, models: Path, tmp_path: Path) -> None:
+    interrupt_copy(sandbox, tmp_path)
+    reads = watch_reads(sandbox)
+
+    assert contents(asyncio.run(copy_out(sandbox, "models", str(tmp_path)))) == contents(models)
+    assert sum(read.length_bytes for read in reads) <= MIB
+
+
+@pytest.mark.parametrize("changed", ["sandbox/models/a", "sandbox/models/b", "models/a"])
+def test_a_repeated_copy_keeps_nothing_that_has_changed(
+    sandbox: SandboxClient, models: Path, tmp_path: Path, changed: str
+) -> None:
+    interrupt_copy(sandbox, tmp_path)
+    (tmp_path / changed).write_bytes(bytes(2 * MIB))
+    os.utime(tmp_path / changed, (1, 1))
+    watch_reads(sandbox)
+
+    assert contents(asyncio.run(copy_out(sandbox, "models", str(tmp_path)))) == contents(models)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+@pytest.mark.parametrize("new_mib", [0, 1, 2, 3])
+def test_a_source_that_changes_is_copied_again(
+    sandbox: SandboxClient, models: Path, tmp_path: Path, new_mib: int, is_replaced: bool
+) -> None:
+    def change(_read: ReadFile) -> bool:
+        if len(reads) == 3:
+            written = models / ("new" if is_replaced else "a")
+            written.write_bytes(bytes(new_mib * MIB))
+            os.utime(written.replace(models / "a"), (1, 1))
+        return False
+
+    reads: list[ReadFile] = watch_reads(sandbox, change)
+    assert contents(asyncio.run(copy_out(sandbox, "models", str(tmp_path)))) == contents(models)
+
+
+@pytest.mark.parametrize("mode", ["ab", "r+b"])
+def test_a_file_that_never_rests_is_copied_only_if_it_grows(
+    sandbox: SandboxClient, models: Path, tmp_path: Path, mode: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    def change(_read: ReadFile) -> bool:
+        with (models / "a").open(mode) as file:
+            file.write(b"x")
+        os.utime(models / "a", (1, len(reads)))
+        return False
+
+    before = (models / "a").read_bytes()
+    reads: list[ReadFile] = watch_reads(sandbox, change)
+    if mode == "ab":
+        assert asyncio.run(copy_out(sandbox, "models/a", str(tmp_path))).read_bytes() == before
+        assert "is still being written" in caplog.text
+    else:
+        with pytest.raises(MesosActorError, match="keeps changing"):
+            asyncio.run(copy_out(sandbox, "models/a", str(tmp_path)))
+        assert [path.name for path in tmp_path.iterdir()] == ["sandbox"]
+
+
+def test_a_full_disk_is_named(
+    sandbox: SandboxClient, models: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(PartialFile, "write", lambda _self, data: Path("/dev/full").write_bytes(data))
+    with pytest.raises(MesosActorError, match="No space left on device; make room"):
+        asyncio.run(copy_out(sandbox, "models/a", str(tmp_path)))
+    assert not (tmp_path / "a").exists()
+
+
+def test_two_copies_to_one_target_do_not_mix(sandbox: SandboxClient, models: Path, tmp_path: Path) -> None:
+    async def copy_both() -> None:
+        await asyncio.gather(*(copy_out(sandbox, f"models/{name}", str(tmp_path / "copy")) for name in "ab"))
+
+    asyncio.run(copy_both())
+    assert (tmp_path / "copy").read_bytes() in contents(models).values()
+
+
+def test_progress_has_the_share_the_rate_and_the_remaining_time() -> None:
+    progress = Progress(shown := Activity(""), "model")
+    progress.expect(100 * MIB, 46 * MIB)
+    progress.add(2 * MIB, 0)
+    progress.add(2 * MIB, 1)
+    assert (shown.fraction, shown.text) == (0.5, "50.0 MiB of 100 MiB, 2.0 MiB/s, 25 s left: model")

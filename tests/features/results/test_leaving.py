@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.clients import MarkAgentGone
 from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, ReadFile, ResultsSaved, SaveResults
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.simulation.cluster.agents import SimAgent
-from mesos_actor.testing import InvariantViolation, SimCluster, cluster
+from mesos_actor.testing import Chances, InvariantViolation, SeededPlan, SimCluster, cluster
 from tests.features.jobs.job_cluster import answer_to, ask, data_of, outcome, rows, submit
 from tests.simulation.cluster.drain_scene import drain, fail_over, load
 
@@ -284,3 +284,17 @@ def test_hosts_that_came_and_went_leave_no_rows_keys_or_records(hosts: int) -> N
     assert registry.size_bytes <= 1.1 * before_bytes
     assert not problems(sim)
     print(f"{before_bytes} -> {registry.size_bytes} bytes")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_a_large_file_is_saved_whole_although_its_messages_overlap_and_get_lost(seed: int) -> None:
+    sim = cluster(1, seed=seed, plan=SeededPlan(seed, Chances(drop=0.05, double=0.05, delay=0.2)))
+    task = min(leave_results(sim), key=lambda task: task["task_id"])
+    for files in sim.agents[0].survivors.files.values():
+        files["r00"] = 8 * CONTENT
+
+    drain(sim, mark_gone=True)
+    until_gone(sim)
+
+    assert read(sim, task, "r00") == 8 * CONTENT

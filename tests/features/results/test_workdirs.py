@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.file_cursor import PIECE_BYTES
 from mesos_actor.features.results import workdirs
 from mesos_actor.features.results.shell import port, store
 from mesos_actor.features.results.shell.catch_up import CatchUp
+from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, Role, local
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message

@@ -1,0 +1,188 @@
+"""The local side of a copy: files that get their names only when complete, and the journal for going on later.
+
+An interrupted copy leaves two hidden files: `.mesos-actor-KEY.part`, and a journal that says which version of which
+source that file and each finished one came from. The journal holds only digests, never a path to act on.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import hashlib
+import os
+import stat
+from pathlib import Path
+from typing import BinaryIO
+
+from ....protocol.errors import MesosActorError
+
+PREFIX = ".mesos-actor-"
+_FLAGS = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
+
+
+def _digest(*parts: object) -> str:
+    return hashlib.blake2b(ascii(parts).encode(), digest_size=12).hexdigest()
+
+
+def _describe(path: Path) -> os.stat_result | None:
+    try:
+        return path.lstat()
+    except FileNotFoundError:
+        return None
+
+
+def _is_own(about: os.stat_result | None) -> bool:
+    """The names can be guessed, so in a folder such as /tmp another user may have made the file."""
+    return about is not None and stat.S_ISREG(about.st_mode) and (about.st_uid, about.st_nlink) == (os.geteuid(), 1)
+
+
+def check_replaceable(target: Path) -> None:
+    """Raise MesosActorError unless `target` is a regular file or missing. Raises OSError."""
+    about = _describe(target)
+    if about is not None and stat.S_ISLNK(about.st_mode):
+        raise MesosActorError(f"{str(target)!r} is a link; remove it, or copy to another directory")
+    if about is not None and not stat.S_ISREG(about.st_mode):
+        raise MesosActorError(f"{str(target)!r} is not a regular file; name another, or use `files cat`")
+
+
+class Journal:
+    """What the copies to one target have achieved. Without `open` it keeps nothing. The methods raise OSError."""
+
+    def __init__(self) -> None:
+        self._name = os.urandom(12).hex()
+        self._path = Path()
+        self._file: BinaryIO | None = None
+        #: The key of a local file -> the digest of its state.
+        self._earlier: dict[str, str] = {}
+
+    @property
+    def is_open(self) -> bool:
+        return self._file is not None
+
+    def open(self, folder: Path, name: str) -> None:
+        """Use the journal of the file `name` in `folder`, or with "" that of the whole folder. If another copy uses
+        that journal, this one stays closed."""
+        path = folder / f"{PREFIX}{_digest(name)}.journal"
+        before = _describe(path)
+        if before is not None and not _is_own(before):
+            return
+
+        with contextlib.ExitStack() as undo:
+            exclusive = os.O_EXCL if before is None else 0
+            try:
+                file = undo.enter_context(os.fdopen(os.open(path, _FLAGS | exclusive, 0o600), "r+b", buffering=0))
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except (FileExistsError, BlockingIOError):
+                return
+            except OSError:  # as on a file system without locks; if nothing can be written, the copy will say so
+                path.unlink(missing_ok=True)
+                return
+            if not os.fstat(file.fileno()).st_nlink:  # the other copy has just finished
+                return
+
+            for line in file.read().decode(errors="replace").splitlines():
+                key, _, state = line.partition(" ")
+                self._earlier[key] = state
+            undo.pop_all()
+        self._name = name
+        self._path = path
+        self._file = file
+
+    def close(self, is_needed: bool) -> None:
+        """Remove the journal, unless it `is_needed` for going on later."""
+        if self._file is not None:
+            with self._file:
+                if not is_needed or not self._file.tell():
+                    self._path.unlink(missing_ok=True)
+
+    def key_of(self, target: Path) -> str:
+        """Return what stands for a local file in the journal, and in the name of its partial file."""
+        return _digest(self._name, target.parts[len(self._path.parts) - 1 :])
+
+    def record(self, key: str, state: str) -> None:
+        """Replace what is known of a local file."""
+        self._earlier.pop(key, None)
+        line = f"\n{key} {state}".encode()  # the newline comes first, because a full disk may have cut the last line
+        while self._file is not None and line:
+            line = line[self._file.write(line) :]
+
+    def is_finished(self, target: Path, origin: str) -> bool:
+        """Whether an earlier copy has made `target` from `origin`, and nobody has changed it since."""
+        about = _describe(target) if self._earlier else None
+        return about is not None and self._earlier.get(self.key_of(target)) == _finished_state(origin, about)
+
+    def kept_bytes(self, target: Path, origin: str) -> int:
+        """Return how much of `origin` an earlier copy has left in the partial file of `target`."""
+        if not self._earlier or self._earlier.get(key := self.key_of(target)) != _digest(origin):
+            return 0
+        about = _describe(_partial_path(target, key))
+        return about.st_size if about is not None and _is_own(about) else 0
+
+
+def _finished_state(origin: str, about: os.stat_result) -> str:
+    return _digest(origin, about.st_size, about.st_mtime_ns)
+
+
+def _partial_path(target: Path, key: str) -> Path:
+    return target.with_name(f"{PREFIX}{key}.part")
+
+
+class PartialFile:
+    """The future content of `target`. `origin` names the source and its version, and `kept_bytes` is 0 or what the
+    journal has said. End with `finish`, `discard` or `interrupt`. Raises OSError."""
+
+    def __init__(self, journal: Journal, target: Path, mode: int, origin: str, kept_bytes: int = 0) -> None:
+        self.size_bytes = kept_bytes
+        self._journal = journal
+        self._target = target
+        self._mode = mode & 0o777
+        self._origin = origin
+        self._key = journal.key_of(target)
+        self._path = _partial_path(target, self._key)
+        self._is_resumable = bool(kept_bytes)
+        descriptor = os.open(self._path, _FLAGS & ~os.O_CREAT) if kept_bytes else self._create()
+        self._file = os.fdopen(descriptor, "r+b", buffering=0)
+
+    def _create(self) -> int:
+        mode = self._mode | 0o600  # a later copy must be able to open it
+        try:
+            return os.open(self._path, _FLAGS | os.O_EXCL, mode)
+        except FileExistsError:
+            self._path.unlink()
+            return os.open(self._path, _FLAGS | os.O_EXCL, mode)
+
+    def set_resumable(self, is_resumable: bool) -> None:
+        """Say whether the content is the beginning of the source. Call this before writing."""
+        self._journal.record(self._key, _digest(self._origin) if is_resumable else "")
+        self._is_resumable = is_resumable and self._journal.is_open
+
+    def write(self, data: bytes) -> None:
+        """Append all of `data`."""
+        self.size_bytes += len(data)
+        while data:
+            data = data[self._file.write(data) :]
+
+    def begins_with(self, data: bytes) -> bool:
+        """Whether the content begins with these bytes."""
+        return os.pread(self._file.fileno(), len(data), 0) == data
+
+    def finish(self) -> None:
+        """Replace the target."""
+        about = os.fstat(self._file.fileno())
+        if self._mode & 0o600 != 0o600:
+            os.fchmod(self._file.fileno(), about.st_mode & self._mode)
+        self._file.close()  # a network file system reports a full disk only now
+        self._path.replace(self._target)
+        self._journal.record(self._key, _finished_state(self._origin, about))
+
+    def discard(self) -> None:
+        """Remove the content."""
+        self._path.unlink(missing_ok=True)
+        self._file.close()
+
+    def interrupt(self) -> None:
+        """Keep the content if a later copy can go on with it."""
+        if self._is_resumable and self.size_bytes:
+            self._file.close()
+        else:
+            self.discard()

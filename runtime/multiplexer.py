@@ -136,10 +136,10 @@ class Multiplexer:
 
     # -- to the peer --------------------------------------------------------------------------------------------------
 
-    def pop_batch(self) -> bytes:
+    def pop_batch(self, max_bytes: int = BATCH_BYTES) -> bytes:
         """Return the next batch; empty if there is nothing to send."""
         parts = []
-        room_bytes = BATCH_BYTES
+        room_bytes = max_bytes
         for _ in range(MAX_FRAMES):
             if room_bytes < HEADER.size + MAX_REASON_BYTES:
                 break

@@ -16,6 +16,7 @@ from ...protocol import environment
 from ...protocol.access import AGENT_USER
 from ...protocol.errors import MesosActorError
 from ...protocol.fair_bounds import evicted
+from ...protocol.flow import MIN_PIECE_BYTES
 from ...protocol.ids import Address, ContainerId, OperationId, Principal, local, node_of
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainerExited, LaunchContainer
@@ -95,10 +96,10 @@ class _NotOwner(ExecRefused):
 
 
 class _Slot(NamedTuple):
-    """What a request shares with its repeats. Only writes have an offset, because only they overlap."""
+    """What a request shares with its repeats. `place` is a write's offset, or a read's number."""
 
     kind: type[Message]
-    offset_bytes: int = 0
+    place: int | None = None
 
 
 class ExecSession(msgspec.Struct):
@@ -112,7 +113,7 @@ class ExecSession(msgspec.Struct):
     kind: type[Opening]
     is_read: bool = True
     waiting: dict[_Slot, tuple[OperationId, OnResult]] = {}
-    """The newest unanswered request in each slot. The port ends a session that has too many writes."""
+    """The newest unanswered request in each slot. The port ends a session that has too many."""
     end: ExecResult | None = None
     on_end: OnResult | None = None
     """Called once with `end`, whether or not a request is waiting."""
@@ -408,7 +409,7 @@ class ExecSessions:
         if isinstance(request, WriteExec) and len(request.data) > max_bytes:
             raise ExecRefused("invalid", f"data: {len(request.data)} bytes; send at most {max_bytes} at a time")
         if isinstance(request, ReadExec):
-            _check_read_size(request.max_bytes, CHUNK_BYTES if session.is_step else MAX_READ_BYTES)
+            _check_read(request, session.is_step)
         if isinstance(request, ControlExec):
             _check_signal(request.signal)
             if request.hang_up:
@@ -428,8 +429,12 @@ class ExecSessions:
         then: OnResult,
     ) -> None:
         operation_id = self._next_id()
-        offset_bytes = request.offset_bytes if isinstance(request, WriteExec) else 0
-        session.waiting[_Slot(type(request), offset_bytes)] = (operation_id, then)
+        place = None
+        if isinstance(request, WriteExec):
+            place = request.offset_bytes
+        elif isinstance(request, ReadExec):
+            place = request.number
+        session.waiting[_Slot(type(request), place)] = (operation_id, then)
         ctx.send(EXEC, replace(request, operation_id=operation_id))
 
     @handles(ExecResult, sender=Sender.PORT)
@@ -525,9 +530,14 @@ def _no_port_text(task: Task, word: str) -> str:
     return f"{task.task_id} has no port {word:.100}; choose among {own:.500}, or add it to the job's `ports`"
 
 
-def _check_read_size(size_bytes: int, limit_bytes: int) -> None:
-    if not CHUNK_BYTES <= size_bytes <= limit_bytes:
-        raise ExecRefused("invalid", f"max_bytes: {size_bytes}; ask for {CHUNK_BYTES} to {limit_bytes}")
+def _check_read(read: ReadExec, is_step: bool) -> None:
+    limit_bytes = MAX_READ_BYTES if read.number is None else BATCH_BYTES
+    if is_step:  # a host has many more of these than of other sessions
+        limit_bytes = CHUNK_BYTES
+        if read.number is not None:
+            raise ExecRefused("invalid", "number: a step has one read open at a time; leave the number out")
+    if not MIN_PIECE_BYTES <= read.max_bytes <= limit_bytes:
+        raise ExecRefused("invalid", f"max_bytes: {read.max_bytes}; ask for {MIN_PIECE_BYTES} to {limit_bytes}")
 
 
 def _check_signal(number: int) -> None:

@@ -98,7 +98,8 @@ class Forwarding(Streams):
             then(work())
 
     def _next_output(self) -> tuple[bytes, bool]:
-        return self.multiplexer.pop_batch(), False
+        assert self._reading is not None
+        return self.multiplexer.pop_batch(self._reading.max_bytes), False
 
     def _watch_output(self, is_wanted: bool) -> None:
         """Do nothing: the multiplexer always reports output."""

@@ -21,7 +21,6 @@ from ...protocol.errors import MesosActorError
 from ...protocol.ids import Address, Principal
 from ...protocol.messages.base import Message
 from ...protocol.messages.exec_sessions import (
-    CHUNK_BYTES,
     CloseExec,
     ControlExec,
     EndAttachment,
@@ -104,9 +103,11 @@ class Attachment(Streams):
         self._read()
 
     def _next_output(self) -> tuple[bytes, bool]:
+        assert self._reading is not None
+        max_bytes = self._reading.max_bytes
         for name in () if self._is_signalled else list(self._offsets_bytes):
             try:
-                begin, size, data = read_piece(self._sandbox, name, self._offsets_bytes.pop(name), CHUNK_BYTES)
+                begin, size, data = read_piece(self._sandbox, name, self._offsets_bytes.pop(name), max_bytes)
             except ReadError as error:
                 raise CommandError(f"cannot follow the task's output: {error}") from None
             # Now last, so that neither stream starves the other. The task may have truncated the file.

@@ -1,7 +1,7 @@
 """One exec session in the agent's process: starts the supervisor on a thread, and connects the command's streams.
 
 Output is read only when the client asks for it, and input is confirmed only when it is written, so a session buffers
-at most one chunk of output and MAX_WRITES chunks of input.
+at most MAX_READS chunks of output and MAX_WRITES chunks of input.
 
 A task can hold the lock of its pipes and files for any time, and even non-blocking calls wait for it. So they are read,
 written and closed on a thread of the task's tenant.
@@ -27,14 +27,13 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TypeVar
 
-from msgspec.structs import replace
-
 import mesos_actor
 
 from ...protocol.errors import InvalidInput, MesosActorError
 from ...protocol.ids import OperationId
 from ...protocol.messages.exec_sessions import (
     CHUNK_BYTES,
+    MAX_READ_BYTES,
     ControlExec,
     ExecResult,
     ReadExec,
@@ -48,9 +47,12 @@ from ..pipeline.threads import Threads
 from ..pipeline.usage import SUPERVISED
 from ..portable_calls import memfd_create, pidfd_open
 from .input_queue import InputQueue
+from .output_queue import OutputQueue
 from .target import Targets
 
 MAX_WINDOW = 0xFFFF
+QUIET_S = 0.1
+"""After so long without output, the reads that may not wait get empty pieces."""
 MAX_WAITING_CALLS = 256
 """While this many wait for a tenant's thread, it gets no new session."""
 T = TypeVar("T")
@@ -103,9 +105,10 @@ class Streams(ABC):
         self._descriptors: set[int] = set()
         #: The descriptors that take the input and the window size; -1: none.
         self._input = self._terminal = -1
+        self._reads = OutputQueue()
+        #: The read whose turn it is. The thread looks at this, and never at the queue.
         self._reading: ReadExec | None = None
-        self._last_output = ExecResult(OperationId(""), name)
-        self._read_bytes = 0
+        self._quiet_timer: asyncio.TimerHandle | None = None
         self._writes = InputQueue()
         #: The rest of the write whose turn it is.
         self._unwritten = b""
@@ -175,14 +178,35 @@ class Streams(ABC):
     # -- output -------------------------------------------------------------------------------------------------------
 
     def _on_read(self, request: ReadExec) -> None:
-        if request.offset_bytes == self._read_bytes:
-            self._reading = request
-            self._watch_output(is_wanted=True)
-            self._read()
-        elif request.offset_bytes == self._read_bytes - len(self._last_output.data):
-            self._send(replace(self._last_output, operation_id=request.operation_id))
-        else:
-            self._answer(request.operation_id, f"offset_bytes: {request.offset_bytes}; expected {self._read_bytes}")
+        try:
+            repeated = self._reads.add(request)
+        except InvalidInput as error:
+            self._answer(request.operation_id, str(error))
+            return
+
+        if repeated is not None:
+            self._send(repeated)
+        elif self._reading is None:
+            self._begin_read()
+
+    def _begin_read(self) -> None:
+        if self._quiet_timer is not None:
+            self._quiet_timer.cancel()
+        self._reading = self._reads.peek()
+        if self._reading is not None and not self._reading.may_wait:
+            self._quiet_timer = self._loop.call_later(QUIET_S, self._on_quiet)
+        self._watch_output(self._reading is not None)
+        self._read()
+
+    def _on_quiet(self) -> None:
+        if self._is_closed:
+            return
+        if self._is_looking:
+            self._quiet_timer = self._loop.call_later(QUIET_S, self._on_quiet)
+            return
+        while (read := self._reads.peek()) is not None and not read.may_wait:
+            self._send(self._reads.answer())
+        self._begin_read()
 
     def _read(self) -> None:
         if self._reading is not None and not self._is_looking:
@@ -205,13 +229,8 @@ class Streams(ABC):
             self._read()
 
     def _reply(self, data: bytes, is_stderr: bool) -> None:
-        assert self._reading is not None
-        request, self._reading = self._reading, None
-        self._watch_output(is_wanted=False)
-        self._read_bytes += len(data)
-        status = None if data else self._wait_status
-        self._last_output = ExecResult(request.operation_id, request.session, data, is_stderr, status)
-        self._send(self._last_output)
+        self._send(self._reads.answer(data, is_stderr, self._wait_status))
+        self._begin_read()
 
     # -- input --------------------------------------------------------------------------------------------------------
 
@@ -466,6 +485,7 @@ class SessionProcess(Streams):
     def _next_output(self) -> tuple[bytes, bool]:
         assert self._reading is not None
         max_bytes = self._reading.max_bytes
+        pipe_bytes = max_bytes if self._reading.may_wait else MAX_READ_BYTES  # such reads come in bursts
         for descriptor in list(self._outputs):
             try:
                 data = os.read(descriptor, max_bytes)
@@ -475,7 +495,7 @@ class SessionProcess(Streams):
                 data = b""  # EIO is a terminal's end of file
             is_stderr = self._outputs.pop(descriptor)
             if data:
-                _widen_pipe(descriptor, max_bytes)
+                _widen_pipe(descriptor, pipe_bytes)
                 self._outputs[descriptor] = is_stderr  # now last, so that neither stream starves the other
                 return data, is_stderr
         return b"", False

@@ -13,9 +13,11 @@ from .values import Command
 CHUNK_BYTES = 64 << 10
 """The usual size of a piece of input or output, and the limit for a step."""
 BATCH_BYTES = 256 << 10
-"""Limit on the input of one WriteExec, and on the output of one ExecResult of a forward."""
+"""Limit on the input of one WriteExec, and on the output for one numbered ReadExec."""
 MAX_READ_BYTES = 1 << 20
-"""Limit on `ReadExec.max_bytes`."""
+"""Limit on the output for a ReadExec without a number."""
+MAX_READS = 16
+"""How many pieces of a session's output may be asked for beyond `ReadExec.offset_bytes`."""
 MAX_WRITES = 8
 """How many WriteExec of a session may be unanswered."""
 
@@ -88,7 +90,12 @@ class ReadExec(Message, frozen=True):
     offset_bytes: int
     """Output received so far, both streams together."""
     max_bytes: int = CHUNK_BYTES
-    """How much of a command's output the answer may have; from CHUNK_BYTES to MAX_READ_BYTES."""
+    """How much of a command's output the answer may have."""
+    number: int | None = None
+    """Which piece of the output, from 0, so that several reads can be open; not for a step. A numbered piece may be
+    empty. None: the piece at `offset_bytes`."""
+    may_wait: bool = True
+    """False: if no output comes at once, the piece is empty. So a quiet command takes no room in a client's window."""
 
 
 class WriteExec(Message, frozen=True):

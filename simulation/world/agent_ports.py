@@ -10,6 +10,7 @@ import msgspec
 from ...isolation.checks.port import Probe
 from ...isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
 from ...isolation.exec_sessions.input_queue import InputQueue
+from ...isolation.exec_sessions.output_queue import OutputQueue
 from ...isolation.pipeline.helper_process import FetchError
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, Principal, local
@@ -68,7 +69,8 @@ class FakeSession(msgspec.Struct):
     spawn: SpawnExec | OpenAttachment | OpenForward
     wait_status: int | None
     data: bytes = b""
-    reading: ReadExec | None = None
+    read_bytes: int = 0
+    reads: OutputQueue = msgspec.field(default_factory=OutputQueue)
     writes: InputQueue = msgspec.field(default_factory=InputQueue)
 
 
@@ -105,7 +107,11 @@ class FakeExec(AnsweringPort):
 
 def _serve(session: FakeSession, request: ReadExec | WriteExec | ControlExec) -> Iterator[ExecResult]:
     if isinstance(request, ReadExec):
-        session.reading = request
+        try:
+            if (repeated := session.reads.add(request)) is not None:
+                yield repeated
+        except InvalidInput as error:
+            yield ExecResult(request.operation_id, request.session, error=str(error))
     elif isinstance(request, WriteExec):
         yield from _write(session, request)
     else:
@@ -131,11 +137,12 @@ def _write(session: FakeSession, request: WriteExec) -> Iterator[ExecResult]:
 
 
 def _output(session: FakeSession) -> Iterator[ExecResult]:
-    if (read := session.reading) is not None:
-        data = session.data[read.offset_bytes :]
-        if data or session.wait_status is not None:
-            session.reading = None
-            yield ExecResult(read.operation_id, read.session, data, wait_status=None if data else session.wait_status)
+    while (read := session.reads.peek()) is not None:
+        data = session.data[session.read_bytes :][: read.max_bytes]
+        if read.may_wait and not data and session.wait_status is None:
+            return
+        session.read_bytes += len(data)
+        yield session.reads.answer(data, wait_status=session.wait_status)
 
 
 def passes_by_default(order: StartCheck) -> bool:

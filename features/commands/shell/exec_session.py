@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import math
 import os
 import select
@@ -23,6 +24,7 @@ from ....protocol.ids import Address
 from ....protocol.messages.exec_sessions import (
     BATCH_BYTES,
     CHUNK_BYTES,
+    MAX_READS,
     MAX_WRITES,
     AttachContainer,
     ControlExec,
@@ -34,6 +36,7 @@ from ....protocol.messages.exec_sessions import (
 )
 from ....runtime.agent_client import result_of
 from ....runtime.client import Client, new_id
+from ....runtime.pipeline import Pipeline
 
 T = TypeVar("T")
 Request = StartExec | AttachContainer | ReadExec | WriteExec | ControlExec
@@ -41,8 +44,8 @@ Request = StartExec | AttachContainer | ReadExec | WriteExec | ControlExec
 REPEAT_S = 5.0
 """Interval of keep-alives, and of repeats of an unanswered request. The agent's lease is six times as long."""
 RECONNECT_S = 0.2
-PROMPT_S = 1.0
-"""While answers come within this time, more data is put in flight."""
+BULK_BYTES = 2 << 10
+"""After a piece of output of this size, more is expected, and is asked for ahead."""
 DETACH_KEYS = b"\x10\x11"
 """Ctrl-P Ctrl-Q, as in Docker and in Mesos' command line."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGWINCH)
@@ -73,6 +76,9 @@ async def ask_until_answered(client: Client, agent: Address, request: Request, l
         if (result := result_of(answer)) is not None:
             return result
         await asyncio.sleep(RECONNECT_S)
+        if isinstance(request, ControlExec):  # a link that has just become narrow still has the old window to deliver
+            heard_s = max(client.downloads.of(agent).heard_s, client.uploads.of(agent).heard_s)
+            deadline = max(deadline, heard_s + limit_s)
     raise Unavailable(f"the agent at {agent} did not answer within {limit_s:g} s")
 
 
@@ -92,59 +98,88 @@ class Notices:
         self._last = result.notice
 
 
-class InputSender:
-    """Sends the input of the session `name`, with several chunks in flight.
+class SessionStreams:
+    """Moves the input and the output of the session `name`. Requests are repeated without limit, so the caller's
+    keep-alives must notice a silent agent. Raises MesosActorError for a refusal."""
 
-    The window grows only while the answers are prompt. On a slow link, a full window would hold the keep-alives up, and
-    would be repeated before it has arrived.
-    """
-
-    def __init__(self, name: str, ask: Callable[[WriteExec], Awaitable[ExecResult]]) -> None:
+    def __init__(
+        self, client: Client, agent: Address, name: str, notices: Notices | None = None, is_step: bool = False
+    ) -> None:
+        self._client = client
+        self._agent = agent
         self._name = name
-        self._ask = ask
-        self._window_bytes = CHUNK_BYTES
-        self._unanswered: list[WriteExec] = []
-        self._has_answer = asyncio.Event()
-        self._has_ended = False
+        self._notices = notices
+        self._is_step = is_step
+
+    async def receive(self, write: Callable[[ExecResult], Awaitable[None]]) -> int:
+        """Pass each piece of output to `write`, and return the command's wait status."""
+        flow = self._client.downloads.of(self._agent)
+        numbers = itertools.count()
+        offset_bytes = 0
+        is_bulk = False
+        with contextlib.closing(Pipeline[ReadExec](self._client, MAX_READS)) as reads:
+            while True:
+                while is_bulk and reads.has_room(flow):
+                    read = ReadExec(new_id(), self._name, offset_bytes, flow.piece_bytes, next(numbers), may_wait=False)
+                    reads.send(self._agent, flow, read, read.max_bytes)
+                if not reads:
+                    number = None if self._is_step else next(numbers)
+                    read = ReadExec(new_id(), self._name, offset_bytes, min(CHUNK_BYTES, flow.piece_bytes), number)
+                    reads.send(self._agent, flow, read, 0)
+
+                result = await self._next_result(reads)
+                if result.wait_status is not None:
+                    return result.wait_status
+                offset_bytes += len(result.data)
+                is_bulk = len(result.data) >= BULK_BYTES and not self._is_step
+                if result.data:
+                    await write(result)
 
     async def send(self, read: Callable[[int], Awaitable[bytes]]) -> None:
-        """Send what `read(max_bytes)` returns, up to and including an empty chunk, or until the session has ended.
-        Raises what `read` and `ask` raise."""
-        offset_bytes = 0
-        try:
-            async with asyncio.TaskGroup() as group:
-                while room_bytes := await self._wait_for_room():
-                    data = await read(room_bytes)
-                    write = WriteExec(new_id(), self._name, offset_bytes, data)
-                    self._unanswered.append(write)
-                    group.create_task(self._deliver(write))
-                    offset_bytes += len(data)
-                    if not data:
-                        break
-        except ExceptionGroup as errors:
-            raise errors.exceptions[0] from None
+        """Send what `read(max_bytes)` returns, up to and including an empty chunk, or until the session has ended."""
+        flow = self._client.uploads.of(self._agent)
+        writes = Pipeline[WriteExec](self._client, MAX_WRITES)
+        has_sent = asyncio.Event()
+        has_answer = asyncio.Event()
 
-    async def _wait_for_room(self) -> int:
-        """Return how many bytes the next chunk may have; 0 if the session has ended."""
-        while not self._has_ended:
-            room_bytes = self._window_bytes - sum(len(write.data) for write in self._unanswered)
-            if room_bytes > 0 and len(self._unanswered) < MAX_WRITES:
-                return min(room_bytes, BATCH_BYTES)
-            self._has_answer.clear()
-            await self._has_answer.wait()
-        return 0
+        async def send_writes() -> None:
+            offset_bytes = 0
+            while True:
+                while not writes.has_room(flow):
+                    has_answer.clear()
+                    await has_answer.wait()
+                data = await read(min(flow.piece_bytes, CHUNK_BYTES if self._is_step else BATCH_BYTES))
+                writes.send(self._agent, flow, WriteExec(new_id(), self._name, offset_bytes, data), len(data))
+                has_sent.set()
+                offset_bytes += len(data)
+                if not data:
+                    return
 
-    async def _deliver(self, write: WriteExec) -> None:
-        sent_s = time.monotonic()
-        result = await self._ask(write)
-        if time.monotonic() - sent_s < PROMPT_S:
-            self._window_bytes = min(self._window_bytes + len(write.data), MAX_WRITES * BATCH_BYTES)
-        else:
-            self._window_bytes = max(self._window_bytes // 2, CHUNK_BYTES)
+        async def await_answers() -> None:
+            while True:
+                while not writes:
+                    has_sent.clear()
+                    await has_sent.wait()
+                is_last = not writes.oldest.data
+                result = await self._next_result(writes)
+                if is_last or result.wait_status is not None:
+                    return
+                has_answer.set()
 
-        self._has_ended |= result.wait_status is not None
-        self._unanswered.remove(write)
-        self._has_answer.set()
+        with contextlib.closing(writes):
+            await run_beside(await_answers(), send_writes())
+
+    async def _next_result(self, pipeline: Pipeline[ReadExec] | Pipeline[WriteExec]) -> ExecResult:
+        repeats = 0
+        while (result := result_of(await pipeline.wait())) is None:
+            if repeats:
+                await asyncio.sleep(RECONNECT_S)
+            repeats += 1
+            pipeline.repeat()
+        pipeline.pop()
+        if self._notices is not None:
+            self._notices.show(result)
+        return result
 
 
 async def run_beside(main: Awaitable[T], *others: Awaitable[None]) -> T:
@@ -180,9 +215,12 @@ class ExecSession:
         self._agent = agent
         self._shown = shown
         self._source = source
+        self._is_step = False
 
     async def ask(self, request: Request, limit_s: float = math.inf) -> ExecResult:
         """Repeat the request until it is answered."""
+        if isinstance(request, StartExec):
+            self._is_step = request.is_step
         result = await ask_until_answered(self._client, self._agent, request, limit_s)
         if self.notices is not None:
             self.notices.show(result)
@@ -190,16 +228,17 @@ class ExecSession:
 
     async def run(self, interactive: bool) -> int:
         """Return a shell's status. Reads and writes wait without limit; the keep-alives notice a silent agent."""
+        streams = SessionStreams(self._client, self._agent, self.name, self.notices, self._is_step)
         others = [self._control()]
         if interactive:
-            others.append(self._copy_input())
-        return shell_status(await run_beside(self._copy_output(), *others))
+            others.append(self._copy_input(streams))
+        return shell_status(await run_beside(self._copy_output(streams), *others))
 
-    async def _copy_output(self) -> int:
-        offset_bytes = 0
+    async def _copy_output(self, streams: SessionStreams) -> int:
         is_broken = False
-        while (result := await self.ask(ReadExec(new_id(), self.name, offset_bytes))).wait_status is None:
-            offset_bytes += len(result.data)
+
+        async def write(result: ExecResult) -> None:
+            nonlocal is_broken
             descriptor = 2 if result.is_stderr else 1
             try:
                 await on_thread(write_output, descriptor, self._shown(descriptor, result.data))
@@ -209,13 +248,15 @@ class ExecSession:
             except OSError as error:
                 await self._kill()
                 raise MesosActorError(f"the command's output cannot be written: {error.strerror}") from None
-        return signal.SIGPIPE if is_broken else result.wait_status
+
+        wait_status = await streams.receive(write)
+        return signal.SIGPIPE if is_broken else wait_status
 
     async def _kill(self) -> None:
         await self.ask(ControlExec(new_id(), self.name, signal=int(signal.SIGKILL)))
 
-    async def _copy_input(self) -> None:
-        await InputSender(self.name, self.ask).send(self._read_input)
+    async def _copy_input(self, streams: SessionStreams) -> None:
+        await streams.send(self._read_input)
         if self.keys is not None and self.keys.are_typed:
             await self._kill()
 
@@ -225,7 +266,7 @@ class ExecSession:
             try:
                 # A thread that waited in `read` would outlive this session, and take the next one's input.
                 await on_thread(select.select, [self._source], [], [])
-                data = await on_thread(os.read, self._source, min(max_bytes, CHUNK_BYTES))
+                data = await on_thread(os.read, self._source, max_bytes)
             except OSError as error:
                 await self._kill()
                 raise MesosActorError(f"standard input cannot be read: {error.strerror}") from None

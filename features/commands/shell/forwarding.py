@@ -16,19 +16,20 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from ....protocol.errors import MesosActorError, Unavailable
-from ....protocol.messages.exec_sessions import BATCH_BYTES, ControlExec, ReadExec, StartForward, WriteExec
+from ....protocol.messages.exec_sessions import BATCH_BYTES, ControlExec, ExecResult, StartForward
 from ....protocol.messages.scheduler import Refused
 from ....protocol.messages.values import NamedPort
 from ....protocol.task_state import TaskState
 from ....runtime.agent_client import agent_of, read_task, result_of
 from ....runtime.client import Client, new_id
 from ....runtime.multiplexer import MAX_CONNECTIONS, Multiplexer
-from .exec_session import REPEAT_S, ask_until_answered
+from .exec_session import REPEAT_S, SessionStreams, ask_until_answered, run_beside
 
 if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
 
 WINDOW_BYTES = 8 * BATCH_BYTES
+"""What is buffered for a connection whose program does not read, so that it stops no other connection."""
 LOOK_S = 1.0
 """How often the leader is asked about the task."""
 ACCEPT_AGAIN_S = 0.05
@@ -89,7 +90,9 @@ class Tunnel:
 
     async def run(self) -> None:
         """Move the data until the session ends, or until the tunnel is retired and idle."""
-        loops = [asyncio.create_task(loop) for loop in (self._receive(), self._send(), self._keep_alive())]
+        streams = SessionStreams(self._client, self._agent, self._name)
+        moving = run_beside(streams.receive(self._feed), streams.send(self._next_batch))
+        loops: list[asyncio.Task[object]] = [asyncio.create_task(moving), asyncio.create_task(self._keep_alive())]
         try:
             done, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
             await asyncio.gather(*done)
@@ -105,24 +108,14 @@ class Tunnel:
         request = ControlExec(new_id(), self._name, signal=int(signal.SIGKILL))
         await self._client.ask(self._agent, request, request.operation_id, CLOSE_S)
 
-    async def _receive(self) -> None:
-        offset_bytes = 0
-        while True:
-            result = await ask_until_answered(self._client, self._agent, ReadExec(new_id(), self._name, offset_bytes))
-            if result.wait_status is not None:
-                return
-            offset_bytes += len(result.data)
-            self._multiplexer.feed(result.data)
+    async def _feed(self, result: ExecResult) -> None:
+        self._multiplexer.feed(result.data)
 
-    async def _send(self) -> None:
-        offset_bytes = 0
-        while True:
-            await self._has_output.wait()
+    async def _next_batch(self, max_bytes: int) -> bytes:
+        while not (batch := self._multiplexer.pop_batch(max_bytes)):
             self._has_output.clear()
-            while batch := self._multiplexer.pop_batch():
-                request = WriteExec(new_id(), self._name, offset_bytes, batch)
-                await ask_until_answered(self._client, self._agent, request)
-                offset_bytes += len(batch)
+            await self._has_output.wait()
+        return batch
 
     async def _keep_alive(self) -> None:
         limit_s = REPEAT_S + self._client.timeout_s

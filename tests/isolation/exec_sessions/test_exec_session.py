@@ -27,6 +27,7 @@ from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import (
     BATCH_BYTES,
+    MAX_READS,
     MAX_WRITES,
     ControlExec,
     ExecResult,
@@ -233,6 +234,17 @@ def test_a_detached_process_is_measured_although_its_environment_is_gone() -> No
         pids = {own_id("c"): bench.task.pid}
         until(lambda: measure(pids, 0)[0].cpu_time_ms >= 100, "its work is seen")
         assert measure(pids, 0)[0].processes == 2
+
+
+def test_reads_ahead_are_bounded_and_a_quiet_command_does_not_hold_them() -> None:
+    with beside() as bench:
+        bench.start(shell("exec cat"))
+        for number in reversed(range(MAX_READS)):
+            bench.session.on_request(ReadExec(OperationId(str(number)), "s", 0, number=number, may_wait=False))
+
+        for number in range(MAX_READS):
+            assert bench.next() == ExecResult(OperationId(str(number)), "s")
+        assert "reads may be ahead" in bench.ask(ReadExec(ID, "s", 0, number=2 * MAX_READS)).error
 
 
 def test_writes_in_flight_may_arrive_backwards_and_twice() -> None:

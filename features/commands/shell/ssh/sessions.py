@@ -6,18 +6,14 @@ import asyncio
 import contextlib
 import math
 import signal
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import asyncssh
 
 from .....protocol.messages.exec_sessions import (
-    CHUNK_BYTES,
-    MAX_READ_BYTES,
     ControlExec,
     ExecResult,
-    ReadExec,
     StartExec,
     Window,
 )
@@ -25,11 +21,10 @@ from .....protocol.messages.values import Command
 from .....runtime.agent_client import agent_of
 from .....runtime.client import Client, new_id
 from ..exec_session import (
-    PROMPT_S,
     REPEAT_S,
-    InputSender,
     Notices,
     Request,
+    SessionStreams,
     ask_until_answered,
     run_beside,
     shell_status,
@@ -70,8 +65,9 @@ class ChannelSession:
         start = StartExec(new_id(), self._name, self._container_id, command, terminal, keeps_detached=True)
         try:
             await self._ask_soon(start)
-            sending = InputSender(self._name, self._ask).send(self._read_input)
-            return await run_beside(self._copy_output(), sending, self._keep_alive(), self._watch_channel())
+            streams = SessionStreams(self._client, self._agent, self._name, self._notices)
+            others = (streams.send(self._read_input), self._keep_alive(), self._watch_channel())
+            return shell_status(await run_beside(streams.receive(self._write_output), *others))
         except BaseException:
             # Otherwise the command would run, and count against its user, until the lease ends.
             request = ControlExec(new_id(), self._name, hang_up=True)
@@ -87,25 +83,10 @@ class ChannelSession:
     async def _ask_soon(self, request: Request) -> None:
         await self._ask(request, SILENCE_S)
 
-    async def _copy_output(self) -> int:
-        offset_bytes = 0
-        max_bytes = CHUNK_BYTES
-        while True:
-            asked_s = time.monotonic()
-            result = await self._ask(ReadExec(new_id(), self._name, offset_bytes, max_bytes))
-            if result.wait_status is not None:
-                return shell_status(result.wait_status)
-
-            # One read is in flight, so its size sets the rate. A slow link must deliver it before it is repeated.
-            if time.monotonic() - asked_s < PROMPT_S:
-                max_bytes = min(max(max_bytes, 3 * len(result.data)), MAX_READ_BYTES)
-            else:
-                max_bytes = max(max_bytes // 2, CHUNK_BYTES)
-
-            offset_bytes += len(result.data)
-            write = self._write_error if result.is_stderr else self._writer.write
-            write(result.data)
-            await self._writer.drain()
+    async def _write_output(self, result: ExecResult) -> None:
+        write = self._write_error if result.is_stderr else self._writer.write
+        write(result.data)
+        await self._writer.drain()
 
     async def _read_input(self, max_bytes: int) -> bytes:
         """asyncssh raises a channel's requests at their place in its input."""

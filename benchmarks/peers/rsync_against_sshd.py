@@ -21,6 +21,7 @@ import sys
 import threading
 import time
 from collections import defaultdict
+from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.measuring import fresh_cluster, quiet
@@ -52,12 +53,17 @@ def open_tun(name: str) -> int:
     return descriptor
 
 
-def carry_packets(source: int, target: int, delay_s: float) -> None:
+@dataclass
+class Link:
+    round_trip_s: float
+
+
+def carry_packets(source: int, target: int, link: Link) -> None:
     packets: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
 
     def receive() -> None:
         while packet := os.read(source, MTU_BYTES):
-            packets.put((time.monotonic() + delay_s, packet))
+            packets.put((time.monotonic() + link.round_trip_s / 2, packet))
 
     def deliver() -> None:
         while True:
@@ -70,7 +76,7 @@ def carry_packets(source: int, target: int, delay_s: float) -> None:
         threading.Thread(target=work, daemon=True).start()
 
 
-def connect_laptop(round_trip_s: float) -> None:
+def connect_laptop(round_trip_s: float) -> Link:
     near = open_tun("near")
     far = open_tun("far")
     run("ip", "netns", "add", "laptop")
@@ -79,8 +85,10 @@ def connect_laptop(round_trip_s: float) -> None:
         run(*ip, "link", "set", "lo", "up")
         run(*ip, "address", "add", f"{address}/24", "dev", device)
         run(*ip, "link", "set", device, "mtu", str(MTU_BYTES), "up")
-    carry_packets(near, far, round_trip_s / 2)
-    carry_packets(far, near, round_trip_s / 2)
+    link = Link(round_trip_s)
+    carry_packets(near, far, link)
+    carry_packets(far, near, link)
+    return link
 
 
 def start_sshd(key: Path) -> str:
@@ -123,6 +131,13 @@ def measure(config: Path, mib: int, rounds: int) -> None:
         print(f"{way}, MiB a second: job {ours:.1f}, sshd {theirs:.1f}, ratio {ours / theirs:.2f}")
 
 
+def run_again_in_namespaces() -> None:
+    # All that the benchmark starts or mounts ends with these namespaces. The shell reaps their orphans.
+    unshare = ("unshare", "--net", "--pid", "--kill-child", "--mount-proc")
+    script = 'mount -t tmpfs -o mode=755 none /run && "$@" --is-inside; exit $?'
+    raise SystemExit(subprocess.call((*unshare, "sh", "-c", script, "-", sys.executable, *sys.orig_argv[1:])))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for name, default in (("--mib", 256), ("--delay-ms", 30), ("--rounds", 3)):
@@ -130,10 +145,7 @@ def main() -> None:
     parser.add_argument("--is-inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if not options.is_inside:
-        # All that the benchmark starts or mounts ends with these namespaces. The shell reaps their orphans.
-        unshare = ("unshare", "--net", "--pid", "--kill-child", "--mount-proc")
-        script = 'mount -t tmpfs -o mode=755 none /run && "$@" --is-inside; exit $?'
-        raise SystemExit(subprocess.call((*unshare, "sh", "-c", script, "-", sys.executable, *sys.orig_argv[1:])))
+        run_again_in_namespaces()
 
     print(quiet())
     connect_laptop(options.delay_ms / 1_000)

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from ...isolation.memory_use import read_cgroup_memory
+
 
 class Room(NamedTuple):
     """What must be free below every limit."""
@@ -51,7 +53,7 @@ def _has_room_in(cgroup: Path, needed: Room) -> bool:
 
     for name in ("memory.max", "memory.high"):
         max_bytes = _read_limit(cgroup / name)
-        if max_bytes is not None and max_bytes - _held_bytes(cgroup) < needed.memory_bytes:
+        if max_bytes is not None and max_bytes - read_cgroup_memory(str(cgroup)).held_bytes < needed.memory_bytes:
             return False
     return True
 
@@ -62,10 +64,3 @@ def _read_limit(path: Path) -> int | None:
     except (FileNotFoundError, PermissionError):  # the controller is off, or a cgroup above a task is hidden from it
         return None
     return None if text == "max" else int(text)
-
-
-def _held_bytes(cgroup: Path) -> int:
-    """The memory in use, without the cache of files, which the kernel takes back before it kills."""
-    counters = dict(line.split() for line in (cgroup / "memory.stat").read_text().splitlines())
-    cache_bytes = int(counters["active_file"]) + int(counters["inactive_file"])
-    return int((cgroup / "memory.current").read_text()) - cache_bytes

@@ -34,6 +34,7 @@ from cgroupspy.interfaces import (
 from cgroupspy.nodes import Node
 
 from ..launcher.cgroup_members import write_file
+from ..memory_use import CgroupMemory, read_cgroup_memory
 
 _READ_BYTES = 65_536
 _BYTES_READ = re.compile(rb" rbytes=(\d+)")
@@ -48,8 +49,10 @@ class CgroupTotals(msgspec.Struct, frozen=True, kw_only=True):
     cpu_us: int
     throttled_us: int
     memory_peak_bytes: int
-    """0 before Linux 5.19."""
+    """With the cache of files. 0 before Linux 5.19."""
     memory_max_events: int
+    oom_events: int = 0
+    """How often its own limit was reached with nothing left to reclaim."""
     oom_kills: int
     """Processes killed by the OOM killer."""
     pids_max_events: int
@@ -61,13 +64,18 @@ class CgroupTotals(msgspec.Struct, frozen=True, kw_only=True):
 class CgroupUsage(CgroupTotals, frozen=True, kw_only=True):
     """The totals and the present usage of a running container."""
 
-    memory_bytes: int | None
+    memory: CgroupMemory | None
     pids: int | None
     """These two are None if their controller is disabled."""
     cpu_stall_us: int
     """How long some of its processes have waited; 0 where the kernel does not measure pressure."""
     memory_stall_us: int
     io_stall_us: int
+
+    @property
+    def memory_bytes(self) -> int | None:
+        """The memory in use."""
+        return None if self.memory is None else self.memory.held_bytes
 
 
 def totals_of(directory: str) -> CgroupTotals:
@@ -80,6 +88,7 @@ def totals_of(directory: str) -> CgroupTotals:
         throttled_us=counter(cpu, b"throttled_usec"),
         memory_peak_bytes=int(_read_optional(f"{directory}/memory.peak") or 0),
         memory_max_events=counter(memory, b"max"),
+        oom_events=counter(memory, b"oom"),
         oom_kills=counter(memory, b"oom_kill"),
         pids_max_events=counter(_read_optional(f"{directory}/pids.events"), b"max"),
         read_bytes=sum(map(int, _BYTES_READ.findall(io))),
@@ -90,22 +99,30 @@ def totals_of(directory: str) -> CgroupTotals:
 def usage_of(directory: str) -> CgroupUsage:
     """Read the current usage. Raises OSError as `totals_of` does."""
 
-    def current(controller: str) -> int | None:
-        text = _read_optional(f"{directory}/{controller}.current")
-        return int(text) if text else None
-
     def stall_us(controller: str) -> int:
         found = _STALLED.match(_read_optional(f"{directory}/{controller}.pressure"))
         return int(found[1]) if found else 0
 
+    totals = totals_of(directory)  # first, so that its peak has no cache that `memory` lacks
+    try:
+        memory = read_cgroup_memory(directory)
+    except FileNotFoundError:
+        memory = None
+
+    pids = _read_optional(f"{directory}/pids.current")
     return CgroupUsage(
-        **msgspec.structs.asdict(totals_of(directory)),
-        memory_bytes=current("memory"),
-        pids=current("pids"),
+        **msgspec.structs.asdict(totals),
+        memory=memory,
+        pids=int(pids) if pids else None,
         cpu_stall_us=stall_us("cpu"),
         memory_stall_us=stall_us("memory"),
         io_stall_us=stall_us("io"),
     )
+
+
+def activity_of(directory: str) -> bytes:
+    """Return a text that changes whenever a process of the cgroup runs or waits for a disk. Raises OSError."""
+    return read_file(f"{directory}/cpu.stat") + _read_optional(f"{directory}/io.pressure").rpartition(b"=")[2]
 
 
 def read_file(path: str) -> bytes:

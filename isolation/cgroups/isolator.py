@@ -13,25 +13,27 @@ Mesos: src/slave/containerizer/mesos/isolators/cgroups2/ (cgroups2.cpp; controll
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import threading
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import LaunchContainer, Usage
+from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import UNLIMITED, HugePages, Statistics
 from ...protocol.resources.bundle import MIB
 from ...protocol.validation.team_limits import default_pids
 from ..disk.block_device import Disk, NoDisk, disk_for, disk_of
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError, Limitation
+from ..pipeline.peaks import Sample
 from .cgroup import Cgroup, CgroupError
 from .events import CgroupEvents, KernelLog, OomKilled
-from .files import CgroupTotals
+from .files import CgroupTotals, activity_of
 from .limits import (
     MEM_MIN_BYTES,
     MILLICPUS_PER_WEIGHT,
@@ -42,6 +44,7 @@ from .limits import (
     weight_of,
     writes_of,
 )
+from .samples import read_last_peak, take_sample
 from .tree import CgroupTree, team_key
 
 
@@ -139,6 +142,7 @@ class CgroupIsolator(BaseIsolator):
 
     name = "cgroups"
     keeps_limits = True
+    measures = True
 
     def __init__(
         self,
@@ -154,6 +158,9 @@ class CgroupIsolator(BaseIsolator):
         #: All recently started containers that are not watched yet.
         self._unwatched: dict[ContainerId, None] = {}
         self._log = KernelLog()
+        #: Each container's last sample, which holds while the container is idle and no limits are updated.
+        self._samples: dict[ContainerId, tuple[object, Sample]] = {}
+        self._updates = 0
 
     def start(self, watch: IsolatorContext) -> None:
         """Raises CgroupError when this user has too many inotify instances."""
@@ -236,6 +243,7 @@ class CgroupIsolator(BaseIsolator):
         try:
             writes = tuple(write for write in writes if not self._would_kill(cgroup, write))
             cgroup.apply(writes)
+            self._updates += 1
         except CgroupError as error:
             raise IsolatorError("spawn", f"limits: {error}") from None
 
@@ -257,33 +265,23 @@ class CgroupIsolator(BaseIsolator):
 
     # -- usage ------------------------------------------------------------------------------------------------------
 
-    def usage(self, usage: Usage) -> Usage:
-        cgroup = self._tree.of(usage.container_id)
-        try:
-            found = cgroup.usage()
-            if found is None:
-                return usage
-            quota, period_us = cgroup.node.cpu.max
-            most = cgroup.node.memory.max
-        except (CgroupError, OSError):
-            return usage  # the cgroup was just removed
-        return replace(
-            usage,
-            processes=found.pids if found.pids is not None else usage.processes,
-            cpu_time_ms=found.cpu_us // 1_000,
-            rss_bytes=found.memory_bytes if found.memory_bytes is not None else usage.rss_bytes,
-            memory_peak_bytes=found.memory_peak_bytes,
-            memory_limit_bytes=most or 0,
-            cpus_limit_milli=quota * 1_000 // period_us if quota is not None else 0,
-            throttled_ms=found.throttled_us // 1_000,
-            read_bytes=found.read_bytes,
-            write_bytes=found.write_bytes,
-            cpu_stall_ms=found.cpu_stall_us // 1_000,
-            memory_stall_ms=found.memory_stall_us // 1_000,
-            io_stall_ms=found.io_stall_us // 1_000,
-            oom_kills=found.oom_kills,
-            forks_refused=found.pids_max_events,
-        )
+    def measure(self, pids: Mapping[ContainerId, int], now_us: int) -> list[Sample]:
+        samples = []
+        for container_id in pids:
+            with contextlib.suppress(CgroupError, OSError):  # the cgroup was just removed
+                samples.append(self._sample(container_id, now_us))
+        return samples
+
+    def _sample(self, container_id: ContainerId, now_us: int) -> Sample:
+        cgroup = self._tree.of(container_id)
+        activity = (self._updates, activity_of(cgroup.directory))
+        last_activity, sample = self._samples.get(container_id, (None, None))
+        if sample is None or activity != last_activity:
+            sample = take_sample(cgroup, now_us)
+            self._samples[container_id] = (activity, sample)
+            if not cgroup.exists():  # its cleanup has overtaken us
+                self._samples.pop(container_id, None)
+        return Sample(replace(sample.usage, timestamp_us=now_us), sample.reading)
 
     # -- finishing --------------------------------------------------------------------------------------------------
 
@@ -295,6 +293,7 @@ class CgroupIsolator(BaseIsolator):
             found = cgroup.totals()
             if found is None:
                 return Ending()
+            peak = read_last_peak(cgroup, found)
             limitation = self._memory_limitation(cgroup, found) if found.oom_kills else None
             note = ""
             if found.pids_max_events:
@@ -303,7 +302,7 @@ class CgroupIsolator(BaseIsolator):
         except (CgroupError, InvalidInput, OSError) as error:
             self._warn("cgroup_end_not_read", container=container_id, error=str(error))
             return Ending()
-        return Ending(limitation, note, _statistics(found))
+        return Ending(limitation, note, _statistics(found), peak)
 
     def _memory_limitation(self, cgroup: Cgroup, found: CgroupTotals) -> Limitation:
         most = cgroup.node.memory.max
@@ -334,6 +333,7 @@ class CgroupIsolator(BaseIsolator):
     def cleanup(self, container_id: ContainerId) -> None:
         try:
             self._tree.destroy(self._tree.of(container_id), CLEANUP_S)
+            self._samples.pop(container_id, None)
         except CgroupError as error:
             raise IsolatorError("spawn", str(error)) from None
         except InvalidInput:
@@ -395,7 +395,6 @@ _writes = functools.lru_cache(maxsize=1_000)(writes_of)
 def _statistics(found: CgroupTotals) -> Statistics:
     return Statistics(
         cpu_time_ms=found.cpu_us // 1_000,
-        memory_peak_bytes=found.memory_peak_bytes,
         throttled_ms=found.throttled_us // 1_000,
         oom_kills=found.oom_kills,
         forks_refused=found.pids_max_events,

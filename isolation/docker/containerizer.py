@@ -51,9 +51,10 @@ from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitRe
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources
 from ..pipeline.isolator import IsolatorError
 from ..pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
+from ..pipeline.peaks import Peaks
 from ..pipeline.ports import taken_port_error
 from ..pipeline.threads import Threads
-from ..pipeline.usage import Measurements
+from ..pipeline.usage import Measurements, ProcessTrees
 from .container_thread import ContainerThread, WatchOptions
 from .engine import Engine, EngineError, ignoring, open_engine
 from .spec import CONTAINER_LABEL, FRAMEWORK_LABEL, EngineState, agent_key, engine_name, engine_update, exited_of
@@ -193,7 +194,8 @@ class DockerContainerizer:
         self._slow_starts = SlowStarts("docker", outlet, self._starting_launch)
         make_sandboxes(self._work_dir)
         self._calls = EngineCalls(self._open, self._options.pause_s, self._on_refused)
-        self._measurements = Measurements(self._calls.threads, self._reporter.send)
+        self._peaks = Peaks(self._work_dir / "docker_peaks", outlet.log)
+        self._measurements = Measurements(self._calls.threads, self._reporter.send, self._peaks, ProcessTrees().measure)
         self._calls.later("list", self._list, self._on_away)
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
@@ -358,6 +360,7 @@ class DockerContainerizer:
             texts = (exited.text, container.limited.text)
             text = "; ".join(text for text in texts if text)
             exited = replace(exited, killed=False, text=text, limitation=container.limited.limitation)
+        exited = self._peaks.complete(exited)
         container.exit = exited
         self._reporter.report_exit(exited)
 
@@ -438,6 +441,7 @@ class DockerContainerizer:
             self._outlet.log("forget_of_a_running_container", level="warning", container=message.container_id)
             return
         del self._containers[message.container_id]
+        self._peaks.forget(message.container_id)
         engine_id = container.state.engine_id if container.state else engine_name(self._key, message.container_id)
         self._calls.later("remove", lambda engine: engine.remove(engine_id))
 
@@ -447,6 +451,7 @@ class DockerContainerizer:
         """Recover the requested containers among those found at startup, and remove the rest."""
         self._recoveries += 1
         asked = set(message.container_ids)
+        self._peaks.keep_only(asked)
         held, self._found = self._found, {}
         for container_id, state in held.items():
             if container_id not in self._containers:
@@ -477,7 +482,7 @@ class DockerContainerizer:
         if not wanted:
             self._make_orphan(container_id, container)
         elif state.has_ended:
-            container.exit = exited_of(container_id, state, killed=False)
+            container.exit = self._peaks.complete(exited_of(container_id, state, killed=False))
 
     def _make_orphan(self, container_id: ContainerId, container: _Container) -> None:
         """Remove the container from the engine. Until that completes, it stays tracked and its sandbox is in use."""

@@ -199,13 +199,13 @@ class Container:
         self.strays: set[int] = set()
         #: Processes that we lack permission to signal. They are not waited for.
         self.spared: set[int] = set()
-        #: The reaped processes' CPU time in microseconds, and the largest one's peak memory in bytes; empty: unknown.
+        #: The sums of `add_usage`, in the order of its arguments; empty: unknown.
         self.used: list[int] = []
 
-    def add_usage(self, usage: resource.struct_rusage) -> None:
-        """Count a reaped process, with the descendants that it has waited for."""
-        cpu_us, peak_bytes = self.used or (0, 0)
-        self.used = [cpu_us + round((usage.ru_utime + usage.ru_stime) * 1e6), max(peak_bytes, usage.ru_maxrss << 10)]
+    def add_usage(self, cpu_us: int, peak_bytes: int, file_io_bytes: int) -> None:
+        """Count a reaped process, with the descendants that it has waited for. Of the peaks, the largest counts."""
+        before_us, before_peak_bytes, before_io_bytes = self.used or (0, 0, 0)
+        self.used = [before_us + cpu_us, max(before_peak_bytes, peak_bytes), before_io_bytes + file_io_bytes]
 
     @property
     def command_pid(self) -> int:

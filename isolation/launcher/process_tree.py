@@ -27,7 +27,7 @@ _ENVIRON_BYTES = 2 << 20
 class Stat:
     """A line of /proc/<pid>/stat. `start_ticks` counts from the boot, in clock ticks."""
 
-    __slots__ = ("group", "has_executed", "parent", "session", "start_ticks", "state", "threads")
+    __slots__ = ("_fields", "group", "has_executed", "parent", "session", "start_ticks", "state", "threads")
 
     def __init__(self, line: bytes) -> None:
         fields = line[line.rindex(b")") + 2 :].split()
@@ -38,6 +38,17 @@ class Stat:
         self.has_executed = not int(fields[6]) & 0x40  # PF_FORKNOEXEC
         self.threads = int(fields[17])
         self.start_ticks = int(fields[19])
+        self._fields = fields
+
+    @property
+    def cpu_time_ms(self) -> int:
+        """Its user and system time, with that of the children that it has reaped."""
+        return sum(map(int, self._fields[11:15])) * 1_000 // _TICKS_PER_S
+
+    @property
+    def memory_mark(self) -> bytes:
+        """Its page faults and resident pages. While they stay the same, so does its memory."""
+        return b" ".join((self._fields[7], self._fields[9], self._fields[21]))
 
     @property
     def alive(self) -> bool:

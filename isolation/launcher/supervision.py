@@ -34,6 +34,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from ..memory_use import RUSAGE_BLOCK_BYTES, ChildPeaks
 from ..reuse.cache import ContainerCache
 from ..reuse.terms import EXITED, STARTED
 from ..spawn_errors import SpawnError
@@ -118,6 +119,7 @@ class Watcher:
         self._children = tree.OwnChildren()
         self.starts = Starts()
         self._stop_hooks = StopHooks()
+        self._child_peaks = ChildPeaks()
         self.zygotes = Zygotes(say)
         self.reused = ContainerCache(say)
         self.adoption = Adoption(self._end, say)
@@ -223,7 +225,8 @@ class Watcher:
                     self.kill(container, 0)
             elif kind == EXITED:
                 self._mains.pop(container.pid, None)
-                container.code, *container.used = values
+                container.code, cpu_us, peak_bytes, file_io_bytes = values
+                container.add_usage(cpu_us, self._child_peaks.own_bytes(peak_bytes), file_io_bytes)
                 container.main_gone = True
                 if container.cgroup or container.strays:  # a stop hook is our child, not the runner's
                     self._changed[container.id] = container
@@ -327,7 +330,11 @@ class Watcher:
                 self._stop_after_hook(pid, status)
             if container is not None:
                 if not is_shared:
-                    container.add_usage(usage)
+                    container.add_usage(
+                        cpu_us=round((usage.ru_utime + usage.ru_stime) * 1e6),
+                        peak_bytes=self._child_peaks.own_bytes(usage.ru_maxrss << 10),
+                        file_io_bytes=(usage.ru_inblock + usage.ru_oublock) * RUSAGE_BLOCK_BYTES,
+                    )
                 self._changed[container.id] = container
         if somebody or self._changed:
             self._settle()

@@ -26,9 +26,10 @@ from ...protocol.messages.containers import (
 from ...protocol.ports import Outlet
 from ..launcher.client import LauncherClient
 from ..output.files import STREAMS, is_empty
-from .exit_reports import NOT_KNOWN, RECORD_LOST, ExitReporter, exit_of, recovered_of, with_cause
+from .exit_reports import NOT_KNOWN, RECORD_LOST, ExitReporter, exit_of, reading_of, recovered_of, with_cause
 from .isolator import Isolation, Limitation
 from .paths import LONG_NAME, TEMPORARY, directory_name, sandbox_of
+from .peaks import NO_READING, Peaks, Reading
 from .records import ExecContexts
 from .threads import Threads
 
@@ -120,11 +121,12 @@ class ContainerTable:
         self._waiting: RecoverContainers | None = None
         self._recoveries = 0
 
-    def start(self, outlet: Outlet, reporter: ExitReporter, cleaner: Cleaner) -> None:
+    def start(self, outlet: Outlet, reporter: ExitReporter, cleaner: Cleaner, peaks: Peaks) -> None:
         """Find or start the launcher. Raises OSError when its directory cannot be used."""
         self._outlet = outlet
         self._reporter = reporter
         self._cleaner = cleaner
+        self._peaks = peaks
         self.client.start(outlet)
 
     def flush(self, at_once: bool = False) -> None:
@@ -153,6 +155,7 @@ class ContainerTable:
         """Remove and clean up a container that has exited. The next `flush` tells the launcher."""
         self._forgotten.append(container_id)
         del self.containers[container_id]
+        self._peaks.forget(container_id)
         self._cleaner.add(container_id)
 
     def fail(self, container_id: ContainerId, reason: str, text: str) -> None:
@@ -204,24 +207,26 @@ class ContainerTable:
                 if event["text"] == NOT_KNOWN:
                     self._reporter.send(exit_of(event))
             else:
-                self.ended(container, exit_of(event))
+                self.ended(container, exit_of(event), reading_of(event))
 
-    def ended(self, container: Container, exited: ContainerExited) -> None:
+    def ended(self, container: Container, exited: ContainerExited, reading: Reading = NO_READING) -> None:
         """Record and report an exit. An orphan is removed instead."""
         if container.orphan:
             del self.containers[exited.container_id]
             self._forget_soon(exited.container_id)
             return
-        exited = self._with_cause(container, exited)
+        exited = self._with_cause(container, exited, reading)
         exited = self._with_empty_streams(container.launch, exited)
         container.exit = exited
         container.launch = None
         self._reporter.report_exit(exited)
 
-    def _with_cause(self, container: Container, exited: ContainerExited) -> ContainerExited:
+    def _with_cause(self, container: Container, exited: ContainerExited, reading: Reading) -> ContainerExited:
         if exited.killed and not container.asked and container.limitation is not None:
             exited = replace(exited, killed=False)
-        return with_cause(exited, self._isolation.ended(exited.container_id), container.limitation)
+        ending = self._isolation.ended(exited.container_id)
+        exited = with_cause(exited, ending, container.limitation)
+        return self._peaks.complete(exited, replace(reading, cgroup=ending.cgroup_peak))
 
     def _with_empty_streams(self, launch: LaunchContainer | None, exited: ContainerExited) -> ContainerExited:
         """A look here saves `run` two requests for each silent task, and the agent a sync. A terminal's output may
@@ -281,9 +286,9 @@ class ContainerTable:
             self._isolation.started(container_id, container.pid)
         if entry["ended"] and container.exit is None:
             if container.launch is None and not container.orphan and not self._recovered:
-                container.exit = self._with_cause(container, exit_of(entry))  # reported on request
+                container.exit = self._with_cause(container, exit_of(entry), reading_of(entry))  # reported on request
             else:
-                self.ended(container, exit_of(entry))
+                self.ended(container, exit_of(entry), reading_of(entry))
 
     # -- recovering -------------------------------------------------------------------------------------------------
 
@@ -303,6 +308,7 @@ class ContainerTable:
             judged = container.recovery < self._recoveries and not container.orphan
             if judged and container_id not in asked:
                 self._make_orphan(container_id, container)
+        self._peaks.keep_only(asked)
         found = []
         for container_id in message.container_ids:
             known = self.containers.get(container_id)

@@ -33,6 +33,7 @@ from ...protocol.messages.values import Statistics
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from .isolator import Ending, Limitation
+from .peaks import Reading
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (
@@ -64,8 +65,14 @@ def exit_of(event: dict[str, Any]) -> ContainerExited:
         signal=-code if code is not None and code < 0 else None,
         killed=event["killed"],
         text=event["text"],
-        statistics=Statistics(used[0] // 1_000, used[1]) if used else None,
+        statistics=Statistics(used[0] // 1_000) if used else None,
     )
+
+
+def reading_of(event: dict[str, Any]) -> Reading:
+    """What the launcher's exit event tells about memory. The launcher of 0.4.0 does not count the use of files."""
+    _, peak_bytes, *file_io_bytes = event.get("used") or (0, 0)
+    return Reading(process_peak_bytes=peak_bytes, file_io_bytes=sum(file_io_bytes))
 
 
 def recovered_of(container_id: ContainerId, pid: int, exited: ContainerExited | None) -> RecoveredContainer:

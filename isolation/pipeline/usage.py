@@ -1,24 +1,23 @@
-"""Measures the resource usage of containers' process trees with psutil."""
+"""Answers requests for the usage of containers, and measures the process trees of those that have no cgroup."""
 
 from __future__ import annotations
 
-import contextlib
-import os
+import threading
+import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
-from typing import TYPE_CHECKING
-
-from msgspec.structs import replace
+from itertools import islice
+from typing import NamedTuple
 
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import ContainerUsage, MeasureContainers, Usage
-from ..launcher.process_tree import descendants_of, live_thread_of, marker_of, stat_of
+from ..launcher.process_tree import Stat, all_pids, descendants_of, live_thread_of, marker_of, stat_of
+from ..memory_use import read_process_memory, read_share_bytes
+from .peaks import Peaks, Reading, Sample
 from .threads import Threads
 
-if TYPE_CHECKING:
-    import psutil
-
 MAX_PROCESSES = 20_000
-"""Maximum processes read per measurement. Beyond this, usage is underreported."""
+"""Maximum processes measured of one container. Beyond this, usage is underreported."""
 
 SUPERVISED = "SUPERVISED_CONTAINER_ID"
 """The variable in which a session's supervisor names its container. With the container's own marker, the supervisor
@@ -26,6 +25,14 @@ would be killed together with the task, before it has done its work."""
 
 MAX_WAITING = 4
 """Maximum pending MeasureContainers requests. Further ones get an empty reply."""
+
+MAX_DOUBLE_BYTES = 4 << 20
+"""If at most this much can have been counted twice, nobody looks which pages a container's processes share."""
+PAUSE_FACTOR = 50
+"""The pause after such a look is this many times its CPU time."""
+
+Measure = Callable[[Mapping[ContainerId, int], int], list[Sample]]
+"""Takes the main process of each container, and the time. Blocks. Raises OSError."""
 
 
 class Measurements:
@@ -35,12 +42,14 @@ class Measurements:
         self,
         threads: Threads,
         send: Callable[[ContainerUsage], None],
+        peaks: Peaks,
+        measure: Measure,
         refine: Callable[[Usage], Usage] = lambda usage: usage,
-        reads_markers: bool = True,
     ) -> None:
-        self._reads_markers = reads_markers
         self._threads = threads
         self._send = send
+        self._peaks = peaks
+        self._measure = measure
         self._refine = refine
         self._waiting = 0
 
@@ -49,81 +58,100 @@ class Measurements:
         if self._waiting >= MAX_WAITING:
             self._send(ContainerUsage((), request.operation_id))
             return
-        pids = {container_id: pid_of(container_id) for container_id in request.container_ids}
+        pids = {container_id: pid for container_id in request.container_ids if (pid := pid_of(container_id)) > 0}
 
-        def work() -> tuple[Usage, ...]:
+        def work() -> list[Sample]:
             try:
-                return tuple(map(self._refine, measure(pids, now_us, self._reads_markers)))
+                return [Sample(self._refine(sample.usage), sample.reading) for sample in self._measure(pids, now_us)]
             except OSError:
-                return ()  # the next measurement may succeed
+                return []  # the next measurement may succeed
 
-        def then(usages: tuple[Usage, ...]) -> None:
+        def then(samples: list[Sample]) -> None:
             self._waiting -= 1
-            self._send(ContainerUsage(usages, request.operation_id))
+            running = (sample for sample in samples if pid_of(sample.usage.container_id))
+            self._send(ContainerUsage(tuple(map(self._peaks.add_sample, running)), request.operation_id))
 
         self._waiting += 1
         self._threads.run(work, then)
 
 
-def measure(pids: Mapping[ContainerId, int], now_us: int, reads_markers: bool = True) -> tuple[Usage, ...]:
-    """Measure the process trees of the main processes `pids`. Containers without processes are omitted.
+class _TreeMemory(NamedTuple):
+    """The memory of a process tree, as of these `Stat.memory_mark`s."""
 
-    A tree is the main process, its session and all their descendants. `reads_markers` adds the processes that have the
-    container's id in their environment: exec sessions, and what has detached. CPU time includes reaped children, so
-    short-lived processes are counted; time used by an orphan's children before its adoption is lost. Each call scans
-    all processes of the host once: call it off the loop. Raises OSError.
-    """
-    import psutil  # an agent that is never asked saves 1 MiB
+    marks: dict[int, bytes]
+    held_bytes: int
+    reading: Reading
+    next_look_s: float = 0.0
 
-    owner_of = {pid: container for container, pid in pids.items() if pid > 0}
-    marked = set(owner_of.values() if reads_markers else ())
-    parents: dict[int, int] = {}
-    processes: dict[int, psutil.Process] = {}
-    for process in psutil.process_iter(["ppid"]):
-        processes[process.pid] = process
-        parents[process.pid] = process.info["ppid"] or 0
-    sums: dict[ContainerId, list[int]] = {}
-    known: dict[int, ContainerId | None] = dict(owner_of)
-    measured = 0
-    for pid, process in processes.items():
-        container = _owner(pid, parents, known, owner_of, marked)
-        if container is None:
-            continue
-        measured += 1
-        if measured > MAX_PROCESSES:
-            break
-        try:
-            with process.oneshot():
-                cpu_time_ms = _cpu_time_ms(process)
-                rss = process.memory_info().rss
-            if not rss:  # the main thread may have ended before the others
-                rss = psutil.Process(live_thread_of(pid)).memory_info().rss
-        except psutil.Error:
-            continue  # the process exited, or access was denied
-        stat = stat_of(pid)
-        if stat is None or not stat.alive:
-            continue
-        total = sums.setdefault(container, [0, 0, 0])
-        total[0] += 1
-        total[1] += cpu_time_ms
-        total[2] += rss
-    usages = tuple(
-        Usage(container, figures[0], figures[1], figures[2], now_us)
-        for container in pids
-        if (figures := sums.get(container)) is not None
+
+class ProcessTrees:
+    """Measures containers by their processes. An idle process costs one read. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        #: By the pid of the main process, while that exists.
+        self._memories: dict[int, _TreeMemory] = {}
+
+    def measure(self, pids: Mapping[ContainerId, int], now_us: int) -> list[Sample]:
+        """Measure the process trees of the main processes `pids`. Containers without processes are omitted.
+
+        A tree is the main process, its session, the processes that have the container's id in their environment, and
+        all their descendants. CPU time includes reaped children, so short-lived processes are counted; time used by an
+        orphan's children before its adoption is lost. Scans all processes of the host. Raises OSError.
+        """
+        stats = {pid: stat for pid in all_pids() if (stat := stat_of(pid)) is not None}
+        owners = _Owners(pids, stats)
+        trees = defaultdict[ContainerId | None, dict[int, Stat]](dict)
+        for pid, stat in stats.items():
+            if stat.alive:
+                trees[owners.find(pid)][pid] = stat
+
+        reapers = {stats[pid].parent for pid in pids.values() if pid in stats}
+        orphans = _Orphans([pid for pid, stat in trees[None].items() if stat.parent in reapers], stats)
+        with self._lock:
+            self._memories = {pid: memory for pid, memory in self._memories.items() if pid in stats}
+
+        samples = []
+        for container_id, main_pid in pids.items():
+            if tree := trees.get(container_id):
+                memory = _measure_memory(tree, self._memories.get(main_pid))
+                with self._lock:
+                    self._memories[main_pid] = memory
+                usage = Usage(
+                    container_id,
+                    processes=len(tree),
+                    cpu_time_ms=sum(stat.cpu_time_ms for stat in tree.values()),
+                    rss_bytes=memory.held_bytes,
+                    timestamp_us=now_us,
+                    orphans_cpu_time_ms=orphans.cpu_time_ms(main_pid),
+                )
+                samples.append(Sample(usage, memory.reading))
+        return samples
+
+
+def _measure_memory(tree: Mapping[int, Stat], before: _TreeMemory | None) -> _TreeMemory:
+    marks = {pid: stat.memory_mark for pid, stat in islice(tree.items(), MAX_PROCESSES)}
+    if before is not None and before.marks == marks:
+        return before
+
+    threads = (live_thread_of(pid) if tree[pid].state == b"Z" else pid for pid in marks)
+    memories = {thread: read_process_memory(thread) for thread in threads}
+    reading = Reading(
+        process_peak_bytes=max(memory.peak_bytes for memory in memories.values()),
+        mapped_bytes=max(memory.mapped_bytes for memory in memories.values()),
     )
-    if not reads_markers:
-        return usages
+    largest_bytes = max(memory.held_bytes for memory in memories.values())
+    total_bytes = sum(memory.held_bytes for memory in memories.values())
+    if total_bytes - largest_bytes <= MAX_DOUBLE_BYTES:
+        return _TreeMemory(marks, total_bytes, reading)
+    if before is not None and time.monotonic() < before.next_look_s:
+        return before._replace(held_bytes=min(max(before.held_bytes, largest_bytes), total_bytes), reading=reading)
 
-    reapers = {parents.get(pid) for pid in owner_of}
-    unowned = [pid for pid, parent in parents.items() if parent in reapers and known.get(pid) is None]
-    orphans = _Orphans(unowned, processes)
-    return tuple(replace(usage, orphans_cpu_time_ms=orphans.cpu_time_ms(pids[usage.container_id])) for usage in usages)
-
-
-def _cpu_time_ms(process: psutil.Process) -> int:
-    times = process.cpu_times()
-    return int(1000 * (times.user + times.system + times.children_user + times.children_system))
+    # Forked workers share most of their pages. One that has exited meanwhile has left its share to the others.
+    began_s = time.thread_time()
+    held_bytes = sum(read_share_bytes(thread) or read_process_memory(thread).held_bytes for thread in memories)
+    pause_s = PAUSE_FACTOR * (time.thread_time() - began_s)
+    return _TreeMemory(marks, held_bytes, reading, time.monotonic() + pause_s)
 
 
 class _Orphans:
@@ -134,64 +162,58 @@ class _Orphans:
     commands of sessions.
     """
 
-    def __init__(self, pids: Collection[int], processes: Mapping[int, psutil.Process]) -> None:
-        import psutil
-
-        self._stats = {pid: stat_of(pid) for pid in pids if marker_of(pid) is None}
-        self._times_ms = dict.fromkeys(self._stats, 0)
-        for pid in self._stats:
-            for member in processes.keys() & {pid, *descendants_of(pid)}:
-                with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
-                    self._times_ms[pid] += _cpu_time_ms(processes[member])
+    def __init__(self, pids: Collection[int], stats: Mapping[int, Stat]) -> None:
+        self._stats = stats
+        self._times_ms: dict[int, int] = {}
+        for pid in pids:
+            if marker_of(pid) is None:
+                members = stats.keys() & {pid, *descendants_of(pid)}
+                self._times_ms[pid] = sum(stats[member].cpu_time_ms for member in members)
 
     def cpu_time_ms(self, main_pid: int) -> int:
         """Return the CPU time of the orphans that may stem from this process, with their descendants."""
-        main = stat_of(main_pid) if self._stats else None
+        main = self._stats.get(main_pid)
         if main is None:
             return 0
 
         total_ms = 0
-        for pid, stat in self._stats.items():
-            if stat is not None and stat.parent == main.parent and stat.start_ticks >= main.start_ticks:
-                total_ms += self._times_ms[pid]
+        for pid, time_ms in self._times_ms.items():
+            stat = self._stats[pid]
+            if stat.parent == main.parent and stat.start_ticks >= main.start_ticks:
+                total_ms += time_ms
         return total_ms
 
 
-def _owner(
-    pid: int,
-    parents: Mapping[int, int],
-    known: dict[int, ContainerId | None],
-    leaders: Mapping[int, ContainerId],
-    marked: Collection[ContainerId],
-) -> ContainerId | None:
-    """A process's container: that of an ancestor or its session leader, or the one of `marked` that it names."""
-    chain = []
-    at = pid
-    while at not in known:
-        chain.append(at)
-        known[at] = None  # breaks a cycle caused by pid reuse during the scan
-        at = parents.get(at, 0)
-        if at == 0:
-            break
-    container = known.get(at)
-    for link in reversed(chain):
-        if container is None:
-            container = leaders.get(_session_of(link)) or _marked_owner(link, parents.get(link, 0), marked)
-        known[link] = container
-    return container
+class _Owners:
+    """Finds the container of each process of one scan. `pids` has the containers' main processes."""
 
+    def __init__(self, pids: Mapping[ContainerId, int], stats: Mapping[int, Stat]) -> None:
+        self._pids = pids
+        self._stats = stats
+        self._leaders = {pid: container for container, pid in pids.items()}
+        self._known: dict[int, ContainerId | None] = dict(self._leaders)
+        self._first_ticks = min((stats[pid].start_ticks if pid in stats else 0 for pid in self._leaders), default=0)
 
-def _marked_owner(pid: int, parent: int, marked: Collection[ContainerId]) -> ContainerId | None:
-    """A program that sets its title overwrites its own marker. In a session, it is still the supervisor's child."""
-    if not marked:
-        return None
+    def find(self, pid: int) -> ContainerId | None:
+        """A process's container: that of an ancestor or its session leader, or the one that it names."""
+        chain = []
+        at = pid
+        while at not in self._known and at in self._stats:
+            chain.append(at)
+            self._known[at] = None  # breaks a cycle caused by pid reuse during the scan
+            at = self._stats[at].parent
 
-    marker = marker_of(pid) or marker_of(parent, f"{SUPERVISED}=".encode())
-    return ContainerId(marker) if marker is not None and marker in marked else None
+        container = self._known.get(at)
+        for link in reversed(chain):
+            container = container or self._leaders.get(self._stats[link].session) or self._named_by(link)
+            self._known[link] = container
+        return container
 
+    def _named_by(self, pid: int) -> ContainerId | None:
+        """A program that sets its title overwrites its own marker. In a session, it is still the supervisor's child."""
+        stat = self._stats[pid]
+        if stat.start_ticks < self._first_ticks:  # older than all the containers, as most of the host's processes are
+            return None
 
-def _session_of(pid: int) -> int:
-    try:
-        return os.getsid(pid)
-    except OSError:
-        return 0
+        marker = marker_of(pid) or marker_of(stat.parent, f"{SUPERVISED}=".encode())
+        return ContainerId(marker) if marker is not None and marker in self._pids else None

@@ -16,6 +16,7 @@ from ..launcher import shortcut, spawn
 from ..launcher.output_files import redirect
 from ..launcher.program import UMASK, Program
 from ..launcher.wire import pack
+from ..memory_use import RUSAGE_BLOCK_BYTES
 from ..portable_calls import spawn_in_session
 from . import shared_view
 from .forking import end_with_parent, refusing
@@ -176,6 +177,7 @@ def _await_exit(command: int, init: Init | None) -> list[int]:
     """Reap orphans until `command` has exited, which stays unreaped. Returns the values of EXITED."""
     cpu_us = 0
     peak_bytes = 0
+    file_io_bytes = 0
     while True:
         if init is not None:
             init.await_child(command)
@@ -192,7 +194,9 @@ def _await_exit(command: int, init: Init | None) -> list[int]:
         user_s, user_us, system_s, system_us, peak_kib = usage[:5]
         cpu_us += (user_s + system_s) * 1_000_000 + user_us + system_us
         peak_bytes = max(peak_bytes, peak_kib << 10)
+        read_blocks, written_blocks = usage[11:13]
+        file_io_bytes += (read_blocks + written_blocks) * RUSAGE_BLOCK_BYTES
 
         if child.si_pid == command:
             code = child.si_status if child.si_code == os.CLD_EXITED else -child.si_status
-            return [code, cpu_us, peak_bytes]
+            return [code, cpu_us, peak_bytes, file_io_bytes]

@@ -18,7 +18,7 @@ from ..launcher.zygotes import has_zygote
 STARTED = "started"
 """With the pid of the task's main process."""
 EXITED = "exited"
-"""With its exit code, CPU time in microseconds and peak memory in bytes."""
+"""With its exit code, and the arguments of `Container.add_usage`."""
 REFUSED = "refused"
 """With the cause."""
 

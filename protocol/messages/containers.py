@@ -275,12 +275,12 @@ class Usage(Value, frozen=True):
     cpu_time_ms: int
     """User and system time of the tree since the start."""
     rss_bytes: int
-    """Memory of its processes; with a cgroup, all that is charged to it, its page cache too."""
+    """The memory in use: with shared memory, and without what the kernel can reclaim, such as the cache of files."""
     timestamp_us: int
     memory_peak_bytes: int = 0
-    """This field and those below are 0 if not measured, for example without cgroups."""
+    """The most memory that was in use so far, also between two measurements."""
     memory_limit_bytes: int = 0
-    """0: none."""
+    """0: none. This field and those below are also 0 if not measured, for example without cgroups."""
     cpus_limit_milli: int = 0
     throttled_ms: int = 0
     """Time throttled by the CPU limit."""

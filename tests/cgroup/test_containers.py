@@ -47,6 +47,7 @@ from tests.isolation.conformance import (  # noqa: F401 - the tests themselves
     test_usage_tells_of_running_containers_only,
 )
 from tests.isolation.exec_sessions.port_bench import RunningTask, check_detached_process
+from tests.isolation.memory_programs import PROGRAMS, check_peak
 
 if TYPE_CHECKING:
     Kit = Any
@@ -382,3 +383,23 @@ def test_limits_of_processes_are_seen_inside(bench: LinuxBench) -> None:
     for name in (A, B):
         assert bench.expect(ContainerExited, name).exit_status == 0
         assert (bench.sandbox(name) / "stdout").read_text().split() == ["100", "500000", "0", "unlimited"]
+
+
+@pytest.fixture
+def disk(_only_in_the_machine: None, tmp_path: Path) -> Iterator[Path]:
+    """A file system with a cache. The machine's own files are in memory."""
+    # The image is in memory too. If it had holes, a task that fills them would hold that memory.
+    script = """set -e; mkfs.ext4 -q -b 4096 image 128M; fallocate -l 128M image
+        modprobe loop || true; mkdir disk; mount -o loop,noinit_itable image disk"""
+    subprocess.run(["sh", "-c", script], cwd=tmp_path, check=True, capture_output=True)
+    yield tmp_path / "disk"
+    subprocess.run(["umount", "-l", tmp_path / "disk"], check=True)
+    (tmp_path / "image").unlink()
+
+
+@pytest.mark.parametrize("is_sampled", [False, pytest.param(True, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_the_memory_figures_are_what_the_program_holds(
+    bench: LinuxBench, disk: Path, program: str, is_sampled: bool
+) -> None:
+    check_peak(bench, program, f"{disk}/data", is_sampled=is_sampled)

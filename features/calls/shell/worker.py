@@ -29,6 +29,7 @@ import msgspec
 
 from ....actors.executor import Executor
 from ....isolation.launcher.process_tree import boot_id
+from ....isolation.memory_use import read_process_memory
 from ....isolation.portable_calls import pidfd_open
 from ....protocol.errors import LocalError
 from ....protocol.flow import Download, Flow
@@ -468,13 +469,16 @@ class CallProcess:
     def _usage(self) -> Statistics | None:
         """Return the CPU time since the last task, with ended children, and the process's peak memory so far."""
         try:
-            stat, status = (Path(f"/proc/{self._process.pid}/{name}").read_bytes() for name in ("stat", "status"))
-            peak_kib = int(status.partition(b"\nVmHWM:")[2].split()[0])
-        except (OSError, IndexError):  # it has just exited
+            stat = Path(f"/proc/{self._process.pid}/stat").read_bytes()
+        except OSError:  # it has just exited
             return None
+        memory = read_process_memory(self._process.pid)
+        if not memory.peak_bytes:
+            return None
+
         ticks = sum(map(int, stat.rpartition(b")")[2].split()[11:15]))
         before_ms, self._cpu_time_ms = self._cpu_time_ms, ticks * 1_000 // os.sysconf("SC_CLK_TCK")
-        return Statistics(self._cpu_time_ms - before_ms, peak_kib << 10)
+        return Statistics(self._cpu_time_ms - before_ms, memory.held_peak_bytes)
 
     def _send(self, data: bytes) -> None:
         """Send data, ignoring errors: `run` detects a process that has exited."""

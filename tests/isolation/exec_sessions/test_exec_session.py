@@ -22,7 +22,7 @@ from mesos_actor.isolation.exec_sessions import target
 from mesos_actor.isolation.exec_sessions.session import SessionProcess, Streams
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.isolation.pipeline.usage import measure
+from mesos_actor.isolation.pipeline.usage import ProcessTrees
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import (
@@ -232,8 +232,8 @@ def test_a_detached_process_is_measured_although_its_environment_is_gone() -> No
         bench.session.close()
 
         pids = {own_id("c"): bench.task.pid}
-        until(lambda: measure(pids, 0)[0].cpu_time_ms >= 100, "its work is seen")
-        assert measure(pids, 0)[0].processes == 2
+        until(lambda: ProcessTrees().measure(pids, 0)[0].usage.cpu_time_ms >= 100, "its work is seen")
+        assert ProcessTrees().measure(pids, 0)[0].usage.processes == 2
 
 
 def test_reads_ahead_are_bounded_and_a_quiet_command_does_not_hold_them() -> None:

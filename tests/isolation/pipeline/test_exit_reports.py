@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import resource
 from collections.abc import Callable
 
 import pytest
 
 from mesos_actor.isolation.launcher.container import Container, replay
 from mesos_actor.isolation.pipeline import exit_reports as ends_module
-from mesos_actor.isolation.pipeline.exit_reports import EXITS_A_REPEAT, ExitReporter, exit_of, with_cause
+from mesos_actor.isolation.pipeline.exit_reports import EXITS_A_REPEAT, ExitReporter, exit_of, reading_of, with_cause
 from mesos_actor.isolation.pipeline.isolator import Ending
+from mesos_actor.isolation.pipeline.peaks import Reading
 from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, ForgetContainer, KillContainer
 from mesos_actor.protocol.messages.values import Statistics
@@ -146,7 +146,8 @@ def test_an_unauthorized_sender_gets_no_answer(
 def test_the_use_of_reaped_processes_is_reported_also_by_the_next_launcher() -> None:
     container = Container("a", "/box")
     for peak_kib in (9, 4):
-        container.add_usage(resource.struct_rusage((1.0, 0.5, peak_kib, *[0] * 13)))
+        container.add_usage(1_500_000, peak_kib << 10, 512)
     container.ended = True
     for event in (container.exit_event(), replay(container.records())[0]["a"].described()):
-        assert with_cause(exit_of(event), Ending(), None).statistics == Statistics(3_000, 9 << 10)
+        assert with_cause(exit_of(event), Ending(), None).statistics == Statistics(3_000)
+        assert reading_of(event) == Reading(process_peak_bytes=9 << 10, file_io_bytes=1_024)

@@ -186,14 +186,15 @@ def test_container_lives_with_its_isolators(made: Made) -> None:
     bench.wait_for_file(bench.sandbox(A) / "stdout", "won kept")
     bench.send(UpdateContainer(A, Resources.parse("cpus:2")), UpdateContainer(A, Resources.parse("cpus:2")))
     bench.send(MeasureContainers((A,), OperationId("m")))
-    assert [usage.processes for usage in bench.expect(ContainerUsage).usages] == [7]
+    (usage,) = bench.expect(ContainerUsage).usages
+    assert usage.processes == 7
     bench.send(KillContainer(A, 10_000))
 
     exited = bench.expect(ContainerExited, A)
     bench.send(ForgetContainer(A))
     bench.until(lambda: len(diary) == 8, f"cleaned up; {diary}")
 
-    measured = Statistics(cpu_time_ms=9, empty_streams=("stderr",))
+    measured = Statistics(cpu_time_ms=9, memory_peak_bytes=usage.memory_peak_bytes, empty_streams=("stderr",))
     assert exited == ContainerExited(A, signal=15, killed=True, text="a remark", statistics=measured)
     steps = ["prepare", "started", "update cpus:2"]
     cleaned = [f"2 cleanup {A}", f"1 cleanup {A}"]

@@ -7,10 +7,16 @@ from subprocess import PIPE, Popen
 
 import pytest
 
-from mesos_actor.isolation.pipeline.usage import measure
+from mesos_actor.isolation.pipeline.usage import ProcessTrees
 from mesos_actor.protocol.environment import CONTAINER_ID
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.containers import Usage
 from tests.isolation.container_ids import own_id
 from tests.isolation.last_thread import WITHOUT_MAIN_THREAD
+
+
+def measure(pids: dict[ContainerId, int], now_us: int) -> list[Usage]:
+    return [sample.usage for sample in ProcessTrees().measure(pids, now_us)]
 
 
 def test_a_process_outside_the_tree_counts_by_its_marker() -> None:

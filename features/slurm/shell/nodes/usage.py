@@ -9,6 +9,7 @@ from collections import Counter
 from typing import NamedTuple
 
 from .....isolation.launcher.process_tree import children_of, descendants_of, read
+from .....isolation.memory_use import read_process_memory
 from .. import sandbox
 
 STEP_NUMBER = "MESOS_ACTOR_SLURM_MEASURED"
@@ -37,7 +38,7 @@ def _measure_process(pid: int) -> dict[str, int]:
     amounts = {
         "Pages": sum(map(int, stat[9:11])),
         "CPU": sum(map(int, stat[11:15])) * 1_000 // os.sysconf("SC_CLK_TCK"),
-        "RSS": status.get("VmHWM", 0) << 10,
+        "RSS": read_process_memory(pid).held_peak_bytes,
         "VMSize": status.get("VmPeak", 0) << 10,
     }
 

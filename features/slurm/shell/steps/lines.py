@@ -48,7 +48,7 @@ def _shape_cells(step: JobStep) -> dict[str, object]:
 
 
 def _usage(cpu_ms: int, rss_bytes: int, unit: str) -> str:
-    if not rss_bytes:  # it has not been measured
+    if not (cpu_ms or rss_bytes):  # it has not been measured
         return ""
     return f"cpu={duration(cpu_ms // 1_000)},mem={memory(rss_bytes, unit)}"
 
@@ -79,7 +79,7 @@ def step_cells(step: JobStep, unit: str) -> dict[str, object]:
         "UserCPU": cpu_time(record.user_ms),
         "SystemCPU": cpu_time(record.system_ms),
     }
-    if not record.max_rss_bytes:  # it has not ended, or no task has reported
+    if not record.max_rss_node:  # it has not ended, or no task has reported
         return cells
 
     return cells | {

@@ -21,7 +21,8 @@ Fields, all optional, built by plan.fields_of:
     shm_bytes        the size of /dev/shm in a minimal /dev
     devices          [[path, "c" or "b", major, minor, mode]...]: extra nodes for a minimal /dev, not for the host's
     volumes          [{source, within, target, read_only, opened_as}...], mounted in this order. opened_as is like user
-                     One volume may have an id_mapping, with which it is mounted
+                     One volume may have an id_mapping, with which it is mounted. The agent's own volumes have a
+                     version, and a container is reused while that stays the same (pipeline/own_view.py)
     driver_mounts    like volumes, and mounted before them
     hooks            with a root: {bundle: an empty directory, programs: [{path, args, env, timeout_s}...]} (hooks.py)
     warning          a line for the command's standard error
@@ -110,13 +111,16 @@ def enter(
     team_namespace = user_namespace.create(fields["id_mapping"]) if "id_mapping" in fields else None
     volume_namespace = mounts.create_volume_namespace(fields)
     maps = {"uid": fields.get("uid_map", []), "gid": fields.get("gid_map", [])}
-    namespaces.enter(kinds, fields.get("joined", {}), maps)
+    # The top of a cgroup namespace is the present cgroup, which without an image `when_mounted` may still change.
+    late_kinds = ["cgroup"] if "cgroup" in kinds and not fields.get("sys") else []
+    namespaces.enter([kind for kind in kinds if kind not in late_kinds], fields.get("joined", {}), maps)
 
     if "pid" in kinds:
         pid_namespace = pid_namespace or namespaces.PidNamespace(fields.get("stop_signal", 0))
         pid_namespace.become_init(launcher, pipes_output=bool(fields.get("output_pipes")))
     _set_up_namespaces(fields, team_namespace, volume_namespace)
     when_mounted()
+    namespaces.enter(late_kinds, {}, {})
     if pid_namespace is not None and fields.get("no_init"):
         pid_namespace.announce_command()
     elif pid_namespace is not None:

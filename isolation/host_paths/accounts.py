@@ -36,6 +36,7 @@ class Owner(NamedTuple):
     group_id: int
     groups: tuple[int, ...]
     home: str
+    shell: str = ""
 
     def reader(self) -> Reader:
         return Reader(self.user_id, self.groups, self.group_id)
@@ -72,12 +73,12 @@ def look_up(user: str, limit_s: float = math.inf) -> Owner | None:
     if entry is None:
         raise AccountError(f"user: there is no user {user!r} on this host")
 
-    name, user_id, group_id, groups, home = entry
+    name, user_id, group_id, groups, home, shell = entry
     owner = None
     if user_id != os.geteuid():
         if os.geteuid() != 0:
             raise AccountError(f"user: only an agent run by root can start a command as {user!r}; leave it empty")
-        owner = Owner(name, user_id, group_id, tuple(groups), home)
+        owner = Owner(name, user_id, group_id, tuple(groups), home, shell)
 
     with _lock:
         _answers.pop(user, None)

@@ -62,14 +62,14 @@ class Calls:
         self._reader = reader
         self._files: dict[int, BufferedReader] = {}
 
-    def find_account(self, user: str) -> tuple[str, int, int, list[int], str] | None:
-        """The name, user id, group id, groups and home of a user, given by name or number; None if there is none."""
+    def find_account(self, user: str) -> tuple[str, int, int, list[int], str, str] | None:
+        """The name, user id, group id, groups, home and shell of a user, given by name or number; None if unknown."""
         try:
             entry = pwd.getpwuid(int(user)) if user.isdigit() else pwd.getpwnam(user)
         except (KeyError, OverflowError, ValueError):
             return None
         groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
-        return entry.pw_name, entry.pw_uid, entry.pw_gid, groups, entry.pw_dir
+        return entry.pw_name, entry.pw_uid, entry.pw_gid, groups, entry.pw_dir, entry.pw_shell
 
     def list_ids(self) -> list[int]:
         """The ids of all users and groups that the host lists."""

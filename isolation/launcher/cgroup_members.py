@@ -14,6 +14,10 @@ import contextlib
 import itertools
 import os
 
+CGROUP_MOUNT = "/sys/fs/cgroup"
+"""Where a container finds its own cgroup."""
+UNSHARE_CAPABILITY = 1 << 21
+"""CAP_SYS_ADMIN, which a runner retains to make each task's cgroup namespace. No command inherits it."""
 MAX_DEPTH = 32
 """Maximum depth of child cgroups searched for processes. cgroup.kill has no such limit."""
 DYING_WEIGHT = 100

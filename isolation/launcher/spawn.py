@@ -294,7 +294,7 @@ def _begin_entering_cgroup(program: Program) -> Callable[[], object]:
     confine = program.confine
     if not program.cgroup:
         return bool
-    if "hidden" not in confine or "terminal" in confine or "pid" in confine["namespaces"]:
+    if "hidden" not in confine or confine.get("terminal") or "pid" in confine["namespaces"]:
         enter_cgroup(program.cgroup)
         return bool
 

@@ -45,6 +45,7 @@ from .command import (
 from .fetch import Sources, fetch, write_carried
 from .helper_process import FetchError
 from .isolator import Contribution, Isolation, IsolatorError, context_of
+from .own_view import AccountFiles, has_own_mounts_on_host, with_own_cgroup
 from .paths import make_sandbox, sandbox_of
 from .records import ExecContexts
 from .volumes import link_volumes, make_group_volumes
@@ -122,6 +123,7 @@ class Preparation:
         self._isolation = isolation
         self._sources = sources
         self._homes = homes
+        self._account_files = AccountFiles(work_dir / "accounts")
         self._executor_environment = executor_environment
 
     def is_slow(self, launch: LaunchContainer) -> bool:
@@ -180,15 +182,22 @@ class Preparation:
             except (InvalidInput, OSError) as error:
                 raise IsolatorError("sandbox", str(error)) from None
         added = self._isolation.prepare(launch, sandbox.path, cancelled)
-        return self._with_privacy(launch, sandbox, added) if launch.private or launch.secrets else added
+        if launch.private or launch.secrets or (added.cgroup and has_own_mounts_on_host(added)):
+            return self._with_own_view(launch, sandbox, added)
+        return added
 
-    def _with_privacy(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Contribution:
+    def _with_own_view(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Contribution:
         try:
             home = ""
             if sandbox.owner is not None and sandbox.home_state is HomeState.NONE:
                 home = self._homes.provide(launch, sandbox.owner)
                 added = msgspec.structs.replace(added, defaults={**added.defaults, "HOME": home})
             added = with_privacy(added, launch, sandbox.path, self._work_dir, self._sources.hidden, home)
+            if has_own_mounts_on_host(added):
+                if home and sandbox.owner is not None:
+                    added = self._account_files.with_account(added, sandbox.owner, home)
+                if added.cgroup:
+                    added = with_own_cgroup(added)
             ExecContexts(self._work_dir).write(launch.container_id, context_of(added))
         except (InvalidInput, OSError) as error:
             raise IsolatorError("host", f"cannot prepare the task's home, secrets and privacy: {error}") from None

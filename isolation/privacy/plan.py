@@ -1,7 +1,7 @@
 """Adds a launch's secrets and, for a private launch, the hiding of the agent's directories to its contribution.
 
-A team's task without an image also gets a /tmp, /var/tmp, /proc and cgroup tree that show no other task. `confine` has
-the fields of confinement/entry.py, `kept` the task's own directories, and `cgroup` the path of its cgroup.procs.
+A team's task without an image also gets a /tmp, /var/tmp and /proc that show no other task. `confine` has the fields of
+confinement/entry.py, and `kept` the task's own directories.
 """
 
 from __future__ import annotations
@@ -37,19 +37,17 @@ _SETTLED_NS = 2_000_000_000
 """File times are coarse, so a directory that changed more recently may change again and keep its time."""
 
 
-def _view_of_agents_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
+def _view_of_agents_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str]) -> dict[str, Any]:
     """For a task of root or of the agent's user. It gets a pid namespace: `hidepid` cannot be mounted in a user
     namespace without one, and would hide the task from its own checks, which have other Landlock domains."""
     if "/sys" not in (read_only := confine.get("read_only_paths", ())):  # that user owns the files of all cgroups
         confine = confine | {"read_only_paths": [*read_only, "/sys"]}
     if not confine.get("proc") and _may_replace_proc():
         confine = confine | {"namespaces": [*confine["namespaces"], "pid"], "proc": True}
-    return _with_own_files(confine, sandbox, kept, cgroup)
+    return _with_own_files(confine, sandbox, kept)
 
 
-def _view_of_other_user(
-    confine: dict[str, Any], sandbox: str, kept: Sequence[str], home: str, cgroup: str
-) -> dict[str, Any]:
+def _view_of_other_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str], home: str) -> dict[str, Any]:
     """For a task of an ordinary user under root. It sees only that user's processes, which costs no further fork."""
     if not confine.get("proc") and _may_replace_proc():
         confine = confine | {"proc": True, "hidepid": True}
@@ -57,14 +55,10 @@ def _view_of_other_user(
         hidden = [*confine["hidden"], list(_hidden(home.rpartition("/")[0]))]
         confine = confine | {"hidden": hidden, "kept": [*confine["kept"], home]}
         kept = [*kept, home]
-    return _with_own_files(confine, sandbox, kept, cgroup)
+    return _with_own_files(confine, sandbox, kept)
 
 
-def _with_own_files(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
-    if cgroup:  # the others have their tasks' names; runtimes read their limits from their own
-        own = cgroup.rpartition("/")[0]
-        hidden = [*confine["hidden"], list(_hidden(tree_of(own)))]
-        confine = confine | {"hidden": hidden, "kept": [*confine["kept"], own]}
+def _with_own_files(confine: dict[str, Any], sandbox: str, kept: Sequence[str]) -> dict[str, Any]:
     mounted = confine.get("volumes", ())
     targets = [os.path.normpath(volume["target"]) for volume in mounted]
     paths = {*kept, *map(_real_path_of_own, kept), *targets, *map(_real_target, mounted), *_program()}
@@ -161,15 +155,16 @@ def with_privacy(
             confine = _namespace(confine) | {"hidden": [list(other) for other in everything], "cwd": directory}
             confine["kept"] = list(dict.fromkeys(kept))
             if launch.is_of_a_team:
-                confine = _view_of_agents_user(_with_own_memory(confine), sandbox, kept, added.cgroup)
+                confine = _view_of_agents_user(_with_own_memory(confine), sandbox, kept)
         elif launch.is_of_a_team and _may_mount():
             if "cwd" not in confine:
                 chdir = directory  # as the task's user: root may not enter a home directory on NFS
             in_memory = [path for path in kept if path.startswith(f"{MEMORY_DIRECTORY}/")]
             confine = _with_own_memory({"namespaces": ["mount"], "hidden": [], "kept": in_memory} | confine)
-            confine = _view_of_other_user(confine, sandbox, kept, home, added.cgroup)
-    elif launch.is_of_a_team and added.cgroup:  # in a user namespace, an image may have the host's /sys
-        confine["masked"] = [*confine.get("masked", ()), tree_of(str(Path(added.cgroup).parent))]
+            confine = _view_of_other_user(confine, sandbox, kept, home)
+    if launch.is_of_a_team and added.cgroup and (launch.command.image or "namespaces" in confine):
+        # The cgroups have their tasks' names, and the host may have mounted them anywhere.
+        confine["masked"] = [*confine.get("masked", ()), tree_of(added.cgroup.rpartition("/")[0])]
     if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:
         # Their directory is on the host's /dev/shm, which the task could fill.
         confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]

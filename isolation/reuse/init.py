@@ -21,9 +21,6 @@ from ..confinement import wait_loops
 from ..confinement.namespaces import PidNamespace
 from ..launcher.program import Program
 
-CAP_SYS_ADMIN = 1 << 21
-"""The runner retains it for the cgroup namespaces. It is outside the bounding set, so no command gets it."""
-
 
 class Init(PidNamespace):
     """A pid namespace whose first process goes on as the runner. Create it in the process that becomes the waiter."""
@@ -44,14 +41,8 @@ class Init(PidNamespace):
         return wait_loops.KNOWN_TO_INIT
 
     def prepare(self, program: Program) -> None:
-        """Give this process the cgroup namespace and the pipes that the command must inherit. Raises OSError."""
+        """Give this process the pipes that the command must inherit. Raises OSError."""
         self._receive_signals()  # they were meant for an earlier task
-        if "cgroup" in program.confine["namespaces"]:
-            usual = program.confine["effective"]
-            linux_calls.set_capabilities(usual | CAP_SYS_ADMIN, usual | CAP_SYS_ADMIN, usual)
-            linux_calls.unshare(linux_calls.CLONE_NEWCGROUP)
-            linux_calls.set_capabilities(usual, usual | CAP_SYS_ADMIN, usual)
-
         if program.confine.get("output_pipes"):
             is_one_file = os.path.sameopenfile(1, 2)
             self._insert_pipe(1)

@@ -13,6 +13,7 @@ from ..confinement import entry
 from ..confinement import syscalls as linux_calls
 from ..confinement.namespaces import close_all_but
 from ..launcher import shortcut, spawn
+from ..launcher.cgroup_members import UNSHARE_CAPABILITY
 from ..launcher.output_files import redirect
 from ..launcher.program import UMASK, Program
 from ..launcher.wire import pack
@@ -137,6 +138,8 @@ def _start(program: Program, streams: list[int], init: Init | None) -> int:
         os.dup2(stream, number)
         os.close(stream)
 
+    if "cgroup" in program.confine.get("namespaces", ()):
+        _enter_cgroup_namespace(program.confine.get("effective", 0))
     if "cwd" in program.confine:
         entry.change_directory_inside(program.confine["cwd"])
     else:
@@ -157,6 +160,14 @@ def _start(program: Program, streams: list[int], init: Init | None) -> int:
     return spawn.start_like_execvp(
         lambda file, argv: spawn_in_session(file, argv, program.env, actions), file, program.argv
     )
+
+
+def _enter_cgroup_namespace(usual: int) -> None:
+    """Make the task's cgroup, into which the keeper has moved us, the top. `usual` has the command's capabilities."""
+    permitted = usual | UNSHARE_CAPABILITY
+    linux_calls.set_capabilities(permitted, permitted, usual)
+    linux_calls.unshare(linux_calls.CLONE_NEWCGROUP)
+    linux_calls.set_capabilities(usual, permitted, usual)
 
 
 def _release_sandbox() -> None:

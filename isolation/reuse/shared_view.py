@@ -9,9 +9,10 @@ from typing import Any
 from ..confinement import entry
 from ..confinement import syscalls as linux_calls
 from ..launcher import spawn
+from ..launcher.cgroup_members import CGROUP_MOUNT, UNSHARE_CAPABILITY
 from ..launcher.program import Program
-from .init import CAP_SYS_ADMIN, Init
-from .terms import own_paths
+from .init import Init
+from .terms import own_paths, shared_volumes
 
 
 def enter(first: Program, parked: str, init: Init | None) -> None:
@@ -31,6 +32,8 @@ def enter(first: Program, parked: str, init: Init | None) -> None:
     if "overlay" in fields:
         _use_own_layer(fields, parked)
         _omit_volumes(fields)
+    if "cgroup" in fields.get("namespaces", ()):
+        _omit_cgroup(fields)
     entry.enter(fields, pid_namespace=init)
 
 
@@ -74,8 +77,12 @@ def _omit_volumes(fields: dict[str, Any]) -> None:
     parents = [os.path.dirname(volume["target"]) for volume in fields.pop("volumes")]
     fields["directories"] = [*fields.get("directories", ()), *parents]
     fields["read_only"] = False  # until the keeper has made the mount points
+    fields["output_pipes"] = False  # each task gets them from `Init.prepare`
 
-    # Each task gets these from `Init.prepare`.
-    fields["output_pipes"] = False
+
+def _omit_cgroup(fields: dict[str, Any]) -> None:
     fields["namespaces"] = [kind for kind in fields["namespaces"] if kind != "cgroup"]
-    fields["retained"] = CAP_SYS_ADMIN
+    fields["retained"] = UNSHARE_CAPABILITY
+    if "overlay" not in fields:  # the host's cgroups must not show between two tasks either
+        fields["volumes"] = shared_volumes(fields)
+        fields["masked"] = [CGROUP_MOUNT, *fields.get("masked", ())]

@@ -14,12 +14,14 @@ from ..confinement import mounts
 from ..confinement import syscalls as linux_calls
 from ..confinement.syscalls import CLONE_NEWNS, MOUNT_ATTR_NODEV, MOUNT_ATTR_RDONLY
 from ..inside import ROOT_LINKS, open_inside
+from ..launcher.cgroup_members import CGROUP_MOUNT
 from ..launcher.program import Program
 from ..privacy import hiding
 from ..spawn_errors import SpawnError
 from .terms import own_paths
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
+_OF_CGROUP = MOUNT_ATTR_RDONLY | MOUNT_ATTR_NODEV | linux_calls.MOUNT_ATTR_NOSUID | linux_calls.MOUNT_ATTR_NOEXEC
 _CLOCK_REALTIME_COARSE = 5
 
 
@@ -39,6 +41,15 @@ class TaskMounts:
 
     def attach(self, program: Program) -> None:
         """Mount the directories of `program`."""
+        if program.cgroup:
+            cgroup = _clone(program.cgroup_directory, _OF_CGROUP)
+            linux_calls.setns(self._container, CLONE_NEWNS)
+            self._attach_cgroup(cgroup)
+            linux_calls.setns(self._host, CLONE_NEWNS)
+
+    def _attach_cgroup(self, mount: int) -> None:
+        linux_calls.attach_mount(mount, os.open(CGROUP_MOUNT, _DIRECTORY))
+        self._attached.append(mount)
 
     def take_back(self) -> bool:
         """Take what the container needs from a task that has ended. Returns False if that task has changed it."""
@@ -73,7 +84,7 @@ class _MountPoint:
 
 
 class PrivateMounts(TaskMounts):
-    """On the host's files: the sandbox, secrets and cgroup within what is hidden, and /tmp."""
+    """On the host's files: the sandbox and secrets within what is hidden, the cgroup, and /tmp."""
 
     def __init__(self, runner_pid: int, first: Program) -> None:
         super().__init__(runner_pid)
@@ -89,10 +100,13 @@ class PrivateMounts(TaskMounts):
             hiding.open_hidden(path, device, inode)
         paths = own_paths(program)
         self._attached = list(map(_clone, paths, self._attributes))
+        cgroup = _clone(program.cgroup_directory, _OF_CGROUP) if program.cgroup else None
 
         linux_calls.setns(self._container, CLONE_NEWNS)
         for point, path, mount in zip(self._points, paths, self._attached, strict=True):
             point.attach(path, mount)
+        if cgroup is not None:
+            self._attach_cgroup(cgroup)
         if "own_temporary" in program.confine:
             self._attached += hiding.replace_temporary(*program.confine["own_temporary"])
         linux_calls.setns(self._host, CLONE_NEWNS)
@@ -139,8 +153,7 @@ class ImageMounts(TaskMounts):
     def _attach_volumes(self, program: Program) -> None:
         taken = {}
         if program.cgroup:
-            attributes = MOUNT_ATTR_RDONLY | MOUNT_ATTR_NODEV | linux_calls.MOUNT_ATTR_NOSUID
-            taken["/sys/fs/cgroup"] = _clone(program.cgroup_directory, attributes | linux_calls.MOUNT_ATTR_NOEXEC)
+            taken[CGROUP_MOUNT] = _clone(program.cgroup_directory, _OF_CGROUP)
         namespace = mounts.create_volume_namespace(program.confine)
         for volume in program.confine["volumes"]:
             taken[volume["target"]] = mounts.take_volume(volume, namespace)[0]

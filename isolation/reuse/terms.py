@@ -10,6 +10,7 @@ from typing import Any
 import msgpack
 
 from ..launcher import process_tree as tree
+from ..launcher.cgroup_members import CGROUP_MOUNT
 from ..launcher.program import SUPERVISION_FIELDS, Program, decode_program, encode_program
 from ..launcher.spawn import needs_fork
 from ..launcher.wire import pack
@@ -36,10 +37,11 @@ _ON_HOST = frozenset(
     (
         *("namespaces", "proc", "hidepid", "masked", "read_only_paths", "hidden", "kept", "cwd", "hostname", "user"),
         *("own_memory", "own_temporary", "bounding", "effective", "no_new_privs", "landlock", "devices", "seccomp"),
+        "volumes",
     )
 )
 _IN_IMAGE = _ON_HOST | {
-    *("root", "overlay", "directories", "read_only", "sys", "dev", "shm_bytes", "volumes", "id_mapping", "output_pipes")
+    *("root", "overlay", "directories", "read_only", "sys", "dev", "shm_bytes", "id_mapping", "output_pipes")
 }
 """A launch with any other field of confinement/entry.py gets a new container, so a new field is safe by default."""
 _NAMESPACES = frozenset(("mount", "ipc", "pid", "uts", "cgroup"))
@@ -61,13 +63,18 @@ def unpack_request(request: bytes) -> Program:
 
 
 def own_paths(program: Program) -> list[str]:
-    """The mounted directories that belong to this task alone: its sandbox, its secrets and its cgroup."""
+    """The mounted directories that belong to this task alone: its sandbox and its secrets."""
     ending = "/" + program.cwd.rpartition("/")[2]
     paths = program.confine["kept"]
     if "own_temporary" in program.confine:
         _, _, kept_in_temporary = program.confine["own_temporary"]
         paths = dict.fromkeys(paths + kept_in_temporary)
-    return [path for path in paths if path.endswith(ending) or path == program.cgroup_directory]
+    return [path for path in paths if path.endswith(ending)]
+
+
+def shared_volumes(confine: dict[str, Any]) -> list[dict[str, Any]]:
+    """Without an image: the volumes that stay mounted for all tasks of a container."""
+    return [volume for volume in confine.get("volumes", ()) if volume["target"] != CGROUP_MOUNT]
 
 
 def has_pid_namespace(program: Program) -> bool:
@@ -94,6 +101,8 @@ def key_of(program: Program) -> bytes:
         store, options = shared["overlay"]
         shared["overlay"] = [store, options["lowerdir"]]
         shared["volumes"] = [volume["target"] for volume in shared["volumes"]]
+    else:
+        shared["volumes"] = shared_volumes(shared)
     return pack([program.reuse, program.user, bool(program.cgroup), shared])
 
 
@@ -107,6 +116,8 @@ def _is_supported(program: Program) -> bool:
     supported = _IN_IMAGE if "overlay" in confine else _ON_HOST
     if any(confine[name] for name in confine.keys() - supported):
         return False
+    if "overlay" not in confine and not all("version" in volume for volume in confine.get("volumes", ())):
+        return False  # a job's volume may have been replaced under the same path
     if "own_memory" in confine and "landlock" in confine:  # a task of root could leave files beside its secrets
         return False
     return _NAMESPACES.issuperset(confine.get("namespaces", ()))

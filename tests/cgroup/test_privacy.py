@@ -36,7 +36,7 @@ def test_a_private_task_is_in_its_cgroup_and_has_its_secret_but_no_key_huge_page
     try:
         task = bench.launch(f"cat $MESOS_ACTOR_SECRETS/db {bench.keys}/key /proc/self/cgroup")
         secret, cgroup = bench.output(task).splitlines()
-        script = 'cat /sys/fs/cgroup$(cut -c4- /proc/self/cgroup)/hugetlb.2MB.max; exec $0 -S -c "$1"'
+        script = 'cat /sys/fs/cgroup/hugetlb.2MB.max; exec $0 -S -c "$1"'
         bind = "import socket;socket.socket().bind(('',31001));print('own',flush=True);socket.socket().bind(('',31002))"
         command = Command(("/bin/sh", "-c", script, "/usr/bin/python3", bind))
         launch = LaunchContainer(ContainerId("team"), FrameworkId("f"), command, Resources.of(ports="[31001-31001]"))
@@ -51,4 +51,4 @@ def test_a_private_task_is_in_its_cgroup_and_has_its_secret_but_no_key_huge_page
 
     assert secret == "swordfish"
     assert limited == ["0", "own"] and "PermissionError" in errors
-    assert cgroup.startswith(f"0::/{tree.name}/")
+    assert cgroup == "0::/"

@@ -60,7 +60,7 @@ def test_each_task_has_its_own_limits_and_usage(job: Job) -> None:
     for kind, folder in (("team", "/tmp"), ("client-image", ".")):
         job.become(kind)
         job.warm_up()
-        assert job.run("cat /sys/fs/cgroup$(cut -c4- /proc/self/cgroup)/memory.max") == str(32 << 20)
+        assert job.run("cat /sys/fs/cgroup/memory.max") == str(32 << 20)
         hungry = job.begin("dd if=/dev/zero of=/dev/null bs=64M count=1")
         assert job.expect(ContainerExited, hungry).limitation == "memory"
 

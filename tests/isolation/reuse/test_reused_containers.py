@@ -19,6 +19,7 @@ from mesos_actor.isolation.empty_sandboxes import remove_empty
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher import process_tree as tree
+from mesos_actor.isolation.launcher.cgroup_members import UNSHARE_CAPABILITY
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Contribution
 from mesos_actor.isolation.reuse.cache import PRICE
 from mesos_actor.isolation.reuse.terms import MAX_REQUEST_BYTES
@@ -338,9 +339,8 @@ def cgroups(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 @of("operator", "team")
 def test_each_task_has_a_cgroup_of_its_own(cgroups: Path, job: Job) -> None:
     runner = job.warm_up()
-    assert job.run("grep ^0:: /proc/self/cgroup").endswith(f"/{cgroups.name}/NAME")
-    if job.who == "team":
-        assert job.run(f"ls {cgroups}") == "NAME"
+    if job.who == "operator":
+        assert job.run("grep ^0:: /proc/self/cgroup").endswith(f"/{cgroups.name}/NAME")
 
     name, _ = job.begin_waiting()
     job.until(lambda: str(runner) not in (cgroups / name / "cgroup.procs").read_text().split())
@@ -352,11 +352,26 @@ def test_each_task_has_a_cgroup_of_its_own(cgroups: Path, job: Job) -> None:
     assert left is None or not left.alive
 
 
-@of("team-image")
-def test_an_image_sees_its_own_cgroup_as_the_top(cgroups: Path, job: Job) -> None:
-    waiter = job.warm_up()
-    assert job.run("grep -qx $$ /sys/fs/cgroup/cgroup.procs && grep ^0:: /proc/self/cgroup") == "0::/"
-    assert job.parent() == waiter
+@of("team", "client", "operator-confined", "team-confined", "team-image")
+def test_a_task_sees_only_its_own_cgroup_and_as_the_top(cgroups: Path, job: Job) -> None:
+    script = """grep -qx $$ /sys/fs/cgroup/cgroup.procs && grep ^0:: /proc/self/cgroup
+        mkdir /sys/fs/cgroup/own; find /sys/fs/cgroup -type d; grep ^Cap /proc/self/status"""
+    parent = job.warm_up()
+    reused = job.run(script)
+
+    assert job.parent() == parent
+    assert reused.startswith("0::/\n/sys/fs/cgroup\nCap")
+    assert reused == job.run(script, fresh_container=True)
+    assert not any(int(line.split()[1], 16) & UNSHARE_CAPABILITY for line in reused.splitlines()[2:])
+
+
+@of("team", "team-confined")
+def test_a_provided_home_is_the_accounts_home(job: Job) -> None:
+    parent = job.warm_up()
+    for is_fresh in (False, True):
+        of_account, home = job.run("getent passwd $(id -u) | cut -d: -f6; echo ~", fresh_container=is_fresh).split()
+        assert of_account == home and home.startswith(f"{job.work_dir}/homes/")
+    assert job.parent() == parent
 
 
 @of("client-image")

@@ -18,6 +18,7 @@ from ...protocol.job_keys import GANG_SECRET, SECRET_PREFIX
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from ...protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
+from ...protocol.messages.values.commands import OOM_KILLS_PROCESS
 from ...protocol.ownership import TRUSTED
 from ...protocol.task_state import Reason, TaskState
 from ...protocol.validation.network import BRIDGE
@@ -237,6 +238,14 @@ def exit_text(exited: ContainerExited) -> str:
     else:
         return f"The exit status of the command is unknown: {exited.text or 'no record of it is left'}"
     return f"{text}: {exited.text}" if exited.text else text
+
+
+def without_survived_limit(exited: ContainerExited, command: Command | None) -> ContainerExited:
+    """Return the exit without its limitation, if the command may lose processes for memory and has still succeeded."""
+    may_lose_processes = command is not None and command.oom_kill_at_start == OOM_KILLS_PROCESS
+    if may_lose_processes and exited.limitation == "memory" and exited.exit_status == 0:
+        return replace(exited, limitation="")
+    return exited
 
 
 def exit_outcome(exited: ContainerExited, killed: bool, started: bool, overdue: bool) -> TaskOutcome:

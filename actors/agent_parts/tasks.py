@@ -54,6 +54,7 @@ from .launches import (
     with_access,
     with_gang_key,
     with_mesos_environment,
+    without_survived_limit,
 )
 from .registration import Registration
 from .shares import choose_gpus, with_share
@@ -549,6 +550,7 @@ class Tasks:
         elif isinstance(entry, Executor):
             self._executors.on_exited(ctx, entry, message)
         elif not self._syncs.is_syncing(message.container_id):
+            message = without_survived_limit(message, entry.task.command)
             stream = entry.stream
             asked = entry.kill_grace_ms is not None
             killed = asked or message.killed

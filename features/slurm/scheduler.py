@@ -19,6 +19,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, TaskId, id_number
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.values import Demand, Launch, Offer, Status, Task
+from ...protocol.messages.values.commands import OOM_KILLS_PROCESS_AND_FAILS
 from ...protocol.ownership import SHUTDOWN
 from ...protocol.task_state import CANCELLED, Reason, TaskState
 from ...protocol.validation.task_queue import MAX_QUEUED_INDEXES
@@ -367,5 +368,6 @@ def _with_nodes(launch: Launch, offer: Offer, gang_nodes: list[tuple[str, int]])
         env = task.command.env | {NODES: json.dumps(nodes), TIME_LIMIT: str(task.max_completion_ms // 1_000)}
         if gang_nodes:
             env[MPI] = "none"  # its steps are MPI worlds, but its nodes are not
-        tasks.append(replace(task, command=replace(task.command, env=env, binds_cpus=True)))
+        command = replace(task.command, env=env, binds_cpus=True, oom_kill=OOM_KILLS_PROCESS_AND_FAILS)
+        tasks.append(replace(task, command=command))
     return replace(launch, tasks=tuple(tasks))

@@ -40,6 +40,7 @@ MAX_VICTIMS = 200
 
 _SUMMARY = re.compile(r"oom-kill:.*\btask_memcg=(?P<place>[^,]*),task=(?P<name>.*),pid=(?P<pid>\d+),uid=\d+")
 _KILLED = re.compile(r"Killed process (?P<pid>\d+) \((?P<name>.*)\) total-vm:\d+kB(?P<rest>.*)")
+_SCORE = re.compile(r"oom_score_adj:(-?\d+)")
 _RSS = re.compile(r"(?:anon|file|shmem)-rss:(\d+)kB")
 
 
@@ -51,6 +52,7 @@ class Victim(msgspec.Struct, frozen=True):
     rss_bytes: int
     place: str
     """Its cgroup path; empty if it was killed only as part of another victim's group."""
+    score_adjustment: int = 0
 
 
 class KernelLog:
@@ -100,7 +102,9 @@ class KernelLog:
         elif found := _KILLED.search(line):
             pid = int(found["pid"])
             rss_bytes = 1024 * sum(map(int, _RSS.findall(found["rest"])))
-            self._victims.append(Victim(pid, found["name"], rss_bytes, self._place.pop(pid, "")))
+            score = _SCORE.search(found["rest"])
+            adjustment = int(score[1]) if score else 0
+            self._victims.append(Victim(pid, found["name"], rss_bytes, self._place.pop(pid, ""), adjustment))
 
 
 READ_BYTES = 65_536

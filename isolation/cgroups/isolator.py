@@ -26,10 +26,10 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import UNLIMITED, HugePages, Statistics
-from ...protocol.resources.bundle import MIB
+from ...protocol.messages.values.commands import OOM_KILLS_TASK
 from ...protocol.validation.team_limits import default_pids
 from ..disk.block_device import Disk, NoDisk, disk_for, disk_of
-from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError, Limitation
+from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
 from ..pipeline.peaks import Sample
 from .cgroup import Cgroup, CgroupError
 from .events import CgroupEvents, KernelLog, OomKilled
@@ -44,6 +44,7 @@ from .limits import (
     weight_of,
     writes_of,
 )
+from .out_of_memory import OOM_GROUP, explain_kills
 from .samples import read_last_peak, take_sample
 from .tree import CgroupTree, team_key
 
@@ -241,7 +242,8 @@ class CgroupIsolator(BaseIsolator):
         writes = writes_of(limits_of(launch, self._pids_limit, self._disk(launch, self._sandboxes)))
         self._check_controllers(writes)
         try:
-            writes = tuple(write for write in writes if not self._would_kill(cgroup, write))
+            # What is killed was chosen at the launch, or by a session since.
+            writes = tuple(write for write in writes if write.file != OOM_GROUP and not self._would_kill(cgroup, write))
             cgroup.apply(writes)
             self._updates += 1
         except CgroupError as error:
@@ -294,7 +296,9 @@ class CgroupIsolator(BaseIsolator):
             if found is None:
                 return Ending()
             peak = read_last_peak(cgroup, found)
-            limitation = self._memory_limitation(cgroup, found) if found.oom_kills else None
+            ending = Ending()
+            if found.oom_kills:
+                ending = explain_kills(cgroup.directory, found, self._log.victims(cgroup.directory))
             note = ""
             if found.pids_max_events:
                 most = cgroup.node.pids.max
@@ -302,21 +306,8 @@ class CgroupIsolator(BaseIsolator):
         except (CgroupError, InvalidInput, OSError) as error:
             self._warn("cgroup_end_not_read", container=container_id, error=str(error))
             return Ending()
-        return Ending(limitation, note, _statistics(found), peak)
-
-    def _memory_limitation(self, cgroup: Cgroup, found: CgroupTotals) -> Limitation:
-        most = cgroup.node.memory.max
-        victims = self._log.victims(cgroup.directory)
-        biggest = max(victims, key=lambda victim: victim.rss_bytes, default=None)
-        if most is None or not found.memory_max_events:
-            text = "the host has no memory left"
-        else:
-            text = f"memory limit of {_mib(most)} exceeded"
-        if found.memory_peak_bytes:
-            text += f", peak {_mib(found.memory_peak_bytes)}"
-        if biggest is not None:
-            text += f", biggest process {biggest.name!r} (pid {biggest.pid}) with {_mib(biggest.rss_bytes)}"
-        return Limitation("memory", text)
+        notes = "; ".join(filter(None, (ending.note, note)))
+        return replace(ending, note=notes, statistics=_statistics(found), cgroup_peak=peak)
 
     def _read_events(self) -> None:
         for event in self._events.read():
@@ -367,6 +358,7 @@ def limits_of(launch: LaunchContainer, pids_limit: int = UNLIMITED, disk: Disk |
         mem_request_bytes=resources.mem_bytes(),
         mem_limit_bytes=mem_limit,
         mem_high_bytes=asked.mem_high_bytes,
+        oom_kills_all=launch.command.oom_kill_at_start == OOM_KILLS_TASK,
         pids_limit=pids if pids > 0 else UNLIMITED,
         io_weight=asked.io_weight,
         swap_limit_bytes=asked.mem_swap_bytes or 0,
@@ -405,7 +397,3 @@ def _statistics(found: CgroupTotals) -> Statistics:
 
 def _times(count: int) -> str:
     return "once" if count == 1 else f"{count} times"
-
-
-def _mib(size_bytes: int) -> str:
-    return f"{size_bytes / MIB:.4g} MiB"

@@ -10,7 +10,7 @@ contention, and a limit is never exceeded. By file:
     memory.high       threshold for throttling and reclaim; `max` by default
     memory.max        limit, or the request if no limit is set (as in Mesos); enforced by the OOM killer
     memory.swap.max   0 by default, because swapping would bypass the memory limit
-    memory.oom.group  1: the OOM killer kills the whole container, not a single process
+    memory.oom.group  1: the OOM killer kills the whole container; 0: a single process (out_of_memory.py)
     pids.max, io.max, io.weight, hugetlb.SIZE.max and .rsvd.max: written only if set
 
 Kernel document: Documentation/admin-guide/cgroup-v2.rst. All values are integers: thousandths of a cpu, bytes,
@@ -93,6 +93,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     mem_high_bytes: int | None = None
     swap_limit_bytes: int = 0
     """UNLIMITED: no limit. Ignored on a kernel without swap."""
+    oom_kills_all: bool = True
     pids_limit: int | None = None
     io_weight: int | None = None
     """1 to 10000, default 100. The effect depends on the host's I/O scheduler."""
@@ -175,7 +176,7 @@ def _memory(limits: Limits) -> list[Write]:
         Write("memory", "memory.low", str(low)),
         Write("memory", "memory.high", "max" if high is None else str(high)),
         Write("memory", "memory.swap.max", "max" if swap == UNLIMITED else str(swap)),
-        Write("memory", "memory.oom.group", "1"),
+        Write("memory", "memory.oom.group", "1" if limits.oom_kills_all else "0"),
         Write("memory", "memory.max", "max" if limit == UNLIMITED else str(limit)),
     ]
 

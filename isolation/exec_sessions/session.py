@@ -41,6 +41,7 @@ from ...protocol.messages.exec_sessions import (
     Window,
     WriteExec,
 )
+from ..cgroups.out_of_memory import SessionWatch
 from ..launcher.process_tree import kill_descendants
 from ..pipeline.command import CommandError
 from ..pipeline.threads import Threads
@@ -298,7 +299,7 @@ KEEPER_WAIT_MS = 5_000
 
 
 def _start_supervisor(
-    spawn: SpawnExec, targets: Targets, streams: tuple[int, int, int], control: int
+    spawn: SpawnExec, targets: Targets, streams: tuple[int, int, int], control: int, watch: SessionWatch
 ) -> subprocess.Popen[bytes]:
     if targets.engine_name(spawn.launch):
         # The engine's client needs the installed packages, and variables such as DOCKER_HOST.
@@ -306,6 +307,8 @@ def _start_supervisor(
         return _popen(program, os.environ, targets.engine_plan(spawn), streams, control)
     with targets.open(spawn.launch, spawn.pid) as target:
         plan = targets.plan(spawn, target)
+        if spawn.is_of_a_person and target.cgroup:
+            watch.enter(target.cgroup, spawn.launch.command)
         env = {SUPERVISED: spawn.launch.container_id}
         return _popen(("-I", "-S", "-c", PROGRAM.format("supervisor")), env, plan, streams, target.pidfd, control)
 
@@ -331,14 +334,19 @@ def _popen(
 
 
 def _run_supervisor(
-    spawn: SpawnExec, targets: Targets, streams: tuple[int, int, int], control: int, may_stay: threading.Event
+    spawn: SpawnExec,
+    targets: Targets,
+    streams: tuple[int, int, int],
+    control: int,
+    may_stay: threading.Event,
+    watch: SessionWatch,
 ) -> None:
     """Start and reap the supervisor, or send the error in its place. Closes the given descriptors. Once `may_stay` is
     set, the supervisor may outlast the session."""
     with contextlib.ExitStack() as stack:
         stack.callback(os.close, control)
         try:
-            process = stack.enter_context(_start_supervisor(spawn, targets, streams, control))
+            process = stack.enter_context(_start_supervisor(spawn, targets, streams, control, watch))
             exited = pidfd_open(process.pid)
         except (MesosActorError, OSError) as error:
             with contextlib.suppress(ConnectionError):  # the session is closed already
@@ -398,6 +406,8 @@ class SessionProcess(Streams):
         self._outputs: dict[int, bool] = {}
         self._control = -1
         self._may_stay = threading.Event()
+        self._memory_watch = SessionWatch()
+        self._unread_notice = b""
         try:
             self._start(targets)
         except BaseException:
@@ -414,7 +424,7 @@ class SessionProcess(Streams):
 
         self._control, control = self._own(*(end.detach() for end in socket.socketpair(type=socket.SOCK_SEQPACKET)))
         streams = self._open_streams()
-        arguments = (self._spawn, targets, streams, control, self._may_stay)
+        arguments = (self._spawn, targets, streams, control, self._may_stay, self._memory_watch)
         try:
             threading.Thread(target=_run_supervisor, args=arguments, name=THREAD_NAME, daemon=True).start()
         except RuntimeError as error:
@@ -498,4 +508,15 @@ class SessionProcess(Streams):
                 _widen_pipe(descriptor, pipe_bytes)
                 self._outputs[descriptor] = is_stderr  # now last, so that neither stream starves the other
                 return data, is_stderr
-        return b"", False
+        return self._next_notice(max_bytes)
+
+    def _next_notice(self, max_bytes: int) -> tuple[bytes, bool]:
+        """A kill for memory ends the session or makes its shell print, so a look after each output is enough."""
+        has_terminal = self._terminal >= 0
+        if not self._unread_notice and (notice := self._memory_watch.take_notice()):
+            line = f"\r\nmesos-actor: {notice}\r\n" if has_terminal else f"mesos-actor: {notice}\n"
+            self._unread_notice = line.encode()
+
+        data = self._unread_notice[:max_bytes]
+        self._unread_notice = self._unread_notice[max_bytes:]
+        return data, bool(data) and not has_terminal

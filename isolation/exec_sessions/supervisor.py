@@ -23,6 +23,7 @@ from typing import Any, NoReturn
 from ..confinement import privileges
 from ..confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE, PR_SET_PDEATHSIG, prctl, setns
 from ..confinement.terminal import take_control
+from ..launcher.cgroup_members import write_file
 from ..launcher.process_tree import children_of, descendants_of, kill_descendants, reap_child, signal_if_same, stat_of
 from ..launcher.program import UMASK
 from ..launcher.spawn import DEFAULT_PATH, bind_to_processors, enter_cgroup, execute, resolve
@@ -122,6 +123,8 @@ def _become_command(plan: dict[str, Any], task: int, report: int) -> NoReturn:
 
 
 def _confine(plan: dict[str, Any], task: int) -> None:
+    if plan.get("oom_score_adj"):
+        write_file("/proc/self/oom_score_adj", b"%d" % plan["oom_score_adj"])
     if plan["cgroup"]:
         enter_cgroup(plan["cgroup"])
     bind_to_processors(plan.get("processors", ()))

@@ -50,6 +50,7 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
 )
 """The requests of containerizer.py, accepted only from the agent in the same process."""
 
+_SIGKILL = 9
 NOT_KNOWN = "no such container is known here"
 NEVER_RAN = "killed before its command ran"
 RECORD_LOST = "the launcher's record of it is damaged; whether it ran cannot be known"
@@ -87,8 +88,13 @@ def recovered_of(container_id: ContainerId, pid: int, exited: ContainerExited | 
 def with_cause(exited: ContainerExited, ending: Ending, limited: Limitation | None) -> ContainerExited:
     """Add the isolators' findings to `exited`: the limit that caused the exit, and the total usage. `limited` is the
     violation for which an isolator requested the kill."""
-    limitation = ending.limitation or limited
-    texts = (exited.text, limitation.text if limitation is not None else "", ending.note)
+    limitation = limited or ending.limitation  # a task may have outlived a kill for memory
+    has_got_sigkill = exited.signal == _SIGKILL or exited.exit_status == 128 + _SIGKILL  # as a shell reports it
+    if limitation is None and has_got_sigkill and not exited.killed:
+        limitation = ending.suspected
+
+    described = limitation or ending.suspected
+    texts = (exited.text, described.text if described is not None else "", ending.note)
     return replace(
         exited,
         text="; ".join(text for text in texts if text),

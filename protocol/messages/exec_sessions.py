@@ -150,6 +150,11 @@ class SpawnExec(Message, frozen=True):
     """If set, the command's sandbox is `containers/<nested_id>` in the task's, and the output goes to files there."""
     keeps_detached: bool = False
 
+    @property
+    def is_of_a_person(self) -> bool:
+        """True for `exec` and ssh. Checks, steps and nested containers are the task's own work."""
+        return self.keeps_detached
+
 
 class OpenAttachment(Message, frozen=True):
     """Tells the port `exec` to carry out an AttachContainer that the agent has authorized. Answer: ExecResult."""

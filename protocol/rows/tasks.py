@@ -71,6 +71,8 @@ class TaskAccounting(TypedDict, total=False):
     """The most memory that it has used, if measured."""
     rss_bytes: int | None
     """Only in `show`, which asks its agent: the memory that it uses now."""
+    oom_kills: int
+    """Only in `show`, while it runs: how many processes in it were killed for lack of memory."""
     cause: str
     """The `cause` in the log lines of its launch."""
     submitted_us: int
@@ -98,7 +100,7 @@ class TaskAccounting(TypedDict, total=False):
 
 
 class PastTask(TaskBasics, TaskAccounting):
-    """A row of the history's table `tasks`. It has all keys of the accounting but `rss_bytes`."""
+    """A row of the history's table `tasks`. It has all keys of the accounting but `rss_bytes` and `oom_kills`."""
 
 
 class LocatedTask(TaskIdentity):

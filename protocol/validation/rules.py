@@ -38,6 +38,7 @@ from ..messages.values import (
     Task,
     TaskReport,
 )
+from ..messages.values.commands import OOM_KILLS
 from ..priorities import NICE_LABEL, PREEMPTIBLE_LABEL, PRIORITY_LABEL, min_tasks_of, nice_error, priority_error
 from ..resources.bundle import Resources
 from ..resources.operations import checkpointed
@@ -299,6 +300,8 @@ def _surroundings_error(command: Command, whose: str) -> str | None:
         return f"{whose} has invalid 'rlimits': {problem}"
     if command.umask is not None and not 0 <= command.umask <= 0o777:
         return f"{whose} has the 'umask' {command.umask:#o}; give a number from 0 to 0o777"
+    if command.oom_kill and command.oom_kill not in OOM_KILLS:
+        return f"{whose} has the 'oom_kill' {command.oom_kill!r}; give one of {', '.join(OOM_KILLS)}"
     if problem := output_error(command.output):
         return f"{whose} has an invalid 'output': {problem}"
     return None

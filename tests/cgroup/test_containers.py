@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from mesos_actor.actors.agent_parts.launches import without_survived_limit
+from mesos_actor.isolation.cgroups.events import KernelLog
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
 from mesos_actor.protocol.container_settings import ContainerSettings
@@ -403,3 +405,53 @@ def test_the_memory_figures_are_what_the_program_holds(
     bench: LinuxBench, disk: Path, program: str, is_sampled: bool
 ) -> None:
     check_peak(bench, program, f"{disk}/data", is_sampled=is_sampled)
+
+
+AWAIT_GO = "echo ready; until [ -e go ]; do sleep 0.1; done"
+GREEDY = "dd if=/dev/zero of=/dev/null bs=100M count=1"
+
+
+@pytest.mark.parametrize(
+    ("fields", "exit_status", "limitation"),
+    [
+        ({}, None, "memory"),
+        ({"terminal": True}, 0, ""),
+        ({"terminal": True, "oom_kill": "task"}, None, "memory"),
+        ({"oom_kill": "process"}, 0, ""),
+        ({"oom_kill": "process-and-fail"}, 0, "memory"),
+    ],
+)
+def test_the_command_chooses_what_is_killed_for_memory(
+    bench: LinuxBench, fields: dict[str, Any], exit_status: int | None, limitation: str
+) -> None:
+    command = Command((f"{GREEDY}; sleep 1",), shell=True, **fields)
+    bench.send(LaunchContainer(A, FrameworkId("c1-0001"), command, SMALL))
+
+    exited = without_survived_limit(bench.expect(ContainerExited, A), command)
+    assert (exited.exit_status, exited.limitation) == (exit_status, limitation)
+    assert "memory limit of 64 MiB exceeded" in exited.text
+
+
+@pytest.mark.parametrize("has_log", [True, False])
+@pytest.mark.parametrize(("end", "limitation"), [("exit 3", ""), (GREEDY, "memory")])
+def test_a_session_is_killed_for_memory_before_its_larger_task_and_is_told(
+    bench: LinuxBench, monkeypatch: pytest.MonkeyPatch, has_log: bool, end: str, limitation: str
+) -> None:
+    if not has_log:
+        monkeypatch.setattr(KernelLog, "victims", lambda *_: [])
+    script = f"dd if=/dev/zero bs=40M count=1 | (head -c1 >/dev/null; {AWAIT_GO}); {end}"
+    task = RunningTask(bench, Command((script,), shell=True), "ready", has_cgroups=True)
+
+    said, status = task.run(f"exec {GREEDY}", keeps_detached=True)
+    assert status == signal.SIGKILL
+    assert said.startswith("mesos-actor: memory limit of 64 MiB exceeded, so the kernel killed ")
+
+    bench.restart_agent()
+    bench.send(RecoverContainers((task.name,)))
+    bench.expect(ContainersRecovered)
+    bench.send(UpdateContainer(task.name, SMALL))
+    (bench.sandbox(task.name) / "go").touch()
+
+    exited = bench.expect(ContainerExited, task.name)
+    assert (exited.limitation, exited.signal) == (limitation, None)
+    assert "so the kernel killed" in exited.text

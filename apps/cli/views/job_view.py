@@ -209,6 +209,7 @@ async def _add_present_use(client: Client, tasks: Sequence[TaskRow]) -> None:
         measured = usage.get(task["container_id"], {})
         task["cpu_time_ms"] = measured.get("cpu_time_ms")
         task["gpu_time_ms"] = measured.get("gpu_time_ms")
+        task["oom_kills"] = measured.get("oom_kills", 0)
         task["rss_bytes"] = measured.get("rss_bytes")
         task["memory_peak_bytes"] = measured.get("memory_peak_bytes")
 
@@ -286,7 +287,19 @@ def _print_fields(fields: dict[str, str], found: Description, measured: str) -> 
         rerun = f"mesos-actor submit --again {found['job']['number']}"
         fields["lost files"] = f"those of {lost:,} instances; run them with: {rerun}"
     fields["measured"] = measured
+    fields["killed"] = _killed_processes(found["tasks"])
     print_object({name: text for name, text in fields.items() if text}, as_json=False)
+
+
+def _killed_processes(tasks: Sequence[TaskRow]) -> str:
+    harmed = [task["task_id"] for task in tasks if task.get("oom_kills")]
+    if not harmed:
+        return ""
+
+    count = sum(task.get("oom_kills", 0) for task in tasks)
+    processes = "1 process" if count == 1 else f"{count:,} processes"
+    others = f" and {len(harmed) - 1:,} more" if len(harmed) > 1 else ""
+    return f"{processes} for lack of memory, in the running task {harmed[0]}{others}"
 
 
 def _file_fields(files: KeptFiles) -> dict[str, str]:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ....protocol.messages.history import REQUEUED
+from ....protocol.messages.values.commands import OOM_NOTE
 from ...jobs.report.sums import LIMIT_CAUSES, MAX_USES
 
 MAX_ENDINGS = 1_000
@@ -37,6 +38,7 @@ _GROUP = (
 _HAS_RUN = "ended_us > 0 AND (started_us > 0 OR exit_status IS NOT NULL OR signal IS NOT NULL)"
 _HELD_MS = "max(0, ended_us - launched_us) / 1e3"
 _RAN_MS = "max(0, ended_us - max(started_us, launched_us)) / 1000"
+_HAS_LOST_PROCESS = f"instr(message, '{OOM_NOTE}')"
 _LIMITS = ", ".join(f"'{reason}'" for reason in LIMIT_CAUSES)
 
 _TOTALS = f"""
@@ -45,6 +47,8 @@ SELECT json_object(
     'ended', count(nullif(ended_us, 0)),
     'finished', count(CASE WHEN state = 'FINISHED' THEN 1 END),
     'failed', count(CASE WHEN state IN ('FAILED', 'ERROR') AND reason != '{REQUEUED}' THEN 1 END),
+    'lost_processes', count(CASE WHEN {_HAS_LOST_PROCESS} THEN 1 END),
+    'lost_process_example', coalesce(min(CASE WHEN {_HAS_LOST_PROCESS} THEN task_id || ': ' || message END), ''),
     'first_end_us', coalesce(min(nullif(ended_us, 0)), 0),
     'cpu_time_ms', total(CASE WHEN ended_us THEN cpu_time_ms END),
     'gpu_time_ms', total(CASE WHEN ended_us THEN gpu_time_ms END),

@@ -135,7 +135,7 @@ class ReportBuilder:
             rerun=rerun,
             totals=sources.sums.totals,
             uses=list(sources.sums.uses[:MAX_USES]),
-            notes=[*sources.gaps, *self._coverage_notes(), *self._failure_notes(failures)],
+            notes=[*self._memory_notes(), *sources.gaps, *self._coverage_notes(), *self._failure_notes(failures)],
         )
 
     def _decisive_attempt(self) -> JobRow:
@@ -191,6 +191,12 @@ class ReportBuilder:
             examples=[NamedInstance(part.name(index), _shortened(_item_of(part, index))) for part, index in first],
             indexes=self._origin.indexes(_select(parts)),
         )
+
+    def _memory_notes(self) -> Iterator[str]:
+        totals = self._sources.sums.totals
+        if totals.lost_processes:
+            tasks = "1 task," if totals.lost_processes == 1 else f"{totals.lost_processes:,} tasks, such as"
+            yield f"Processes were killed for lack of memory in {tasks} {totals.lost_process_example}"
 
     def _coverage_notes(self) -> Iterator[str]:
         sources = self._sources

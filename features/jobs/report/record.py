@@ -35,6 +35,10 @@ class TaskTotals(Struct, frozen=True):
     """The CPU time that the measured tasks could have used within their requests."""
     held_gpu_ms: float = 0
     """Likewise for GPUs."""
+    lost_processes: int = 0
+    """The ended tasks in which single processes were killed for lack of memory."""
+    lost_process_example: str = ""
+    """The id and the last message of one of those tasks."""
 
 
 class GroupUse(Struct, frozen=True):

@@ -93,6 +93,14 @@ class Template(Value, frozen=True):
         return msgspec.structs.replace(self, sha256=hashlib.sha256(rendered.encode()).hexdigest())
 
 
+OOM_KILLS_TASK = "task"
+OOM_KILLS_PROCESS = "process"
+OOM_KILLS_PROCESS_AND_FAILS = "process-and-fail"
+OOM_KILLS = (OOM_KILLS_TASK, OOM_KILLS_PROCESS, OOM_KILLS_PROCESS_AND_FAILS)
+OOM_NOTE = "so the kernel killed"
+"""Is in the last message of every task that has lost single processes for lack of memory."""
+
+
 class Command(Value, frozen=True):
     """What to execute: an argument vector, or one string for `/bin/sh -c` when `shell` was asked for."""
 
@@ -159,6 +167,14 @@ class Command(Value, frozen=True):
     """Set by the agent: the host and ports of each endpoint that the files of its templates may name."""
     fixed_ports: Few[int] = ()
     """The host's ports that the user has named by number. Only these lead into a container from every address."""
+    oom_kill: Id[str] = ""
+    """What is killed when memory runs out: the whole `task`, or one `process`. With `process-and-fail`, the task then
+    fails even if it exits with 0. Empty: `process` with a terminal, else `task` until a person's session enters."""
+
+    @property
+    def oom_kill_at_start(self) -> str:
+        """`oom_kill`, or its default before any session."""
+        return self.oom_kill or (OOM_KILLS_PROCESS if self.terminal else OOM_KILLS_TASK)
 
     @property
     def image(self) -> str:

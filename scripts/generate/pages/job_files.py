@@ -115,6 +115,7 @@ EXAMPLES = {
     "cwd": '"/srv/app"',
     "workdir": '"."',
     "notify": '"ann@example.org"',
+    "oom_kill": '"process"',
     "umask": '"027"',
     "terminal": "true",
     "user": '"ada"',

@@ -17,6 +17,7 @@ from mesos_actor.features.jobs.report.sums import MAX_USES, TaskSums
 from mesos_actor.features.jobs.summary import instance_of
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.history import HistoryRows, QueryHistory, ReadHistory, TaskHistory
+from mesos_actor.protocol.messages.values.commands import OOM_NOTE
 
 
 def task(task_id: str, **fields: Any) -> TaskHistory:
@@ -85,3 +86,9 @@ def test_the_tasks_of_other_jobs_cost_nothing(view: Any, match: dict[str, str]) 
         rows, _ = answer(db, ReadHistory(Address(""), query, "ann", (), ()), 0)
 
     assert len(rows) == 1 and len(steps) < len(others)
+
+
+def test_a_task_that_has_finished_without_one_of_its_processes_is_named() -> None:
+    totals = sums_of([task("t.0"), task("t.1", message=f"{OOM_NOTE} 'dd'")]).totals
+
+    assert (totals.lost_processes, totals.lost_process_example) == (1, f"t.1: {OOM_NOTE} 'dd'")

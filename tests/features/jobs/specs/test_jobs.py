@@ -92,6 +92,7 @@ def test_a_umask_is_octal_and_holds_for_init_steps_too(text: str, umask: int | N
         (_batch(env={"A=B": "x"}), "'A=B' cannot be the name"),
         (_batch(constraints=["rack"]), "constraints"),
         (_batch(ports=-1), "ports: -1"),
+        (_batch(oom_kill="all"), "oom_kill: 'all' is not one of task, process"),
         (_batch(umask="27"), r"\(t\)\.umask: '27' is not three octal digits"),
         (_batch(umask="089"), "umask: '089' is not three octal digits"),
         (_batch(umask="1027"), "umask: '1027' is not three octal digits"),

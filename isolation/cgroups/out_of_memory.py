@@ -1,0 +1,118 @@
+"""What the kernel kills when a container runs out of memory, and what that means for the task.
+
+1. An unattended task is killed as a whole: a pool of processes could wait for a dead member for ever.
+2. Otherwise one process is killed: by `Command.oom_kill`, with a terminal, or once a person's session has entered.
+3. A session's processes go first, and their death is no failure of the task.
+
+All state is in the cgroup and in the kernel's log, and so outlasts the agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Sequence
+
+from ...protocol.messages.values import Command
+from ...protocol.messages.values.commands import OOM_KILLS_TASK, OOM_NOTE
+from ...protocol.resources.bundle import MIB
+from ..launcher.cgroup_members import write_file
+from ..pipeline.isolator import Ending, Limitation
+from .events import KernelLog, Victim
+from .files import CgroupTotals, counter, read_file, totals_of
+
+OOM_GROUP = "memory.oom.group"
+SESSION_SCORE = 1_000
+"""The highest oom_score_adj: such a process counts as if it held the whole limit besides its own memory."""
+_ENTERED = "user.mesos-actor.entered"
+"""An extended attribute of a cgroup that has had a person's session."""
+
+
+def explain_kills(directory: str, found: CgroupTotals, victims: Sequence[Victim]) -> Ending:
+    """Judge the exit of a container in which processes were killed. `victims` may be incomplete. Raises OSError."""
+    cause = _cause(directory, found)
+    if _kills_all(directory):
+        if found.memory_peak_bytes:
+            cause += f", peak {_mib(found.memory_peak_bytes)}"
+        if victims:
+            cause += f", biggest process {_describe_biggest(victims)}"
+        return Ending(Limitation("memory", cause))
+
+    own = [victim for victim in victims if victim.score_adjustment < SESSION_SCORE]
+    text = _kills_text(found.oom_kills, own or victims, cause)
+    if own or _ENTERED not in os.listxattr(directory):
+        return Ending(Limitation("memory", text))
+    if len(victims) >= found.oom_kills:
+        return Ending(note=text)
+    return Ending(suspected=Limitation("memory", text))
+
+
+class SessionWatch:
+    """Notices the kills in a container during one session. Its methods block."""
+
+    def __init__(self) -> None:
+        self._directory = ""
+        self._kills = 0
+
+    def enter(self, directory: str, command: Command) -> None:
+        """Prepare the cgroup of a task with this command for a person's session. Raises OSError."""
+        try:
+            self._kills = _count_kills(directory)
+        except FileNotFoundError:  # a plug-in's cgroup may lack the memory controller
+            return
+
+        if command.oom_kill != OOM_KILLS_TASK:
+            os.setxattr(directory, _ENTERED, b"1")
+            write_file(f"{directory}/{OOM_GROUP}", b"0")
+        self._directory = directory
+
+    def take_notice(self) -> str:
+        """Return a sentence about the kills since the last call; empty if there were none."""
+        directory = self._directory
+        try:
+            if not directory or _count_kills(directory) == self._kills:
+                return ""
+            found = totals_of(directory)
+            cause = _cause(directory, found)
+        except OSError:  # the task has ended, and its status tells why
+            return ""
+
+        count = found.oom_kills - self._kills
+        self._kills = found.oom_kills
+        with contextlib.closing(KernelLog()) as log:
+            victims = log.victims(directory)
+        # If the log lacks some, its last entries may be of earlier kills.
+        return _kills_text(count, victims[-count:] if len(victims) == found.oom_kills else (), cause)
+
+
+def _count_kills(directory: str) -> int:
+    return counter(read_file(f"{directory}/memory.events"), b"oom_kill")
+
+
+def _kills_all(directory: str) -> bool:
+    return int(read_file(f"{directory}/{OOM_GROUP}")) == 1
+
+
+def _cause(directory: str, found: CgroupTotals) -> str:
+    limit = read_file(f"{directory}/memory.max").strip()
+    if limit == b"max" or not found.oom_events:
+        return "the host has no memory left"
+    return f"memory limit of {_mib(int(limit))} exceeded"
+
+
+def _kills_text(count: int, victims: Sequence[Victim], cause: str) -> str:
+    if count == 1:
+        what = _describe_biggest(victims) if victims else "a process"
+    else:
+        what = f"{count} processes, among them {_describe_biggest(victims)}" if victims else f"{count} processes"
+    return f"{cause}, {OOM_NOTE} {what}"
+
+
+def _describe_biggest(victims: Sequence[Victim]) -> str:
+    victim = max(victims, key=lambda victim: victim.rss_bytes)
+    place = " in a session" if victim.score_adjustment >= SESSION_SCORE else ""
+    return f"{victim.name!r} (pid {victim.pid}) with {_mib(victim.rss_bytes)}{place}"
+
+
+def _mib(size_bytes: int) -> str:
+    return f"{size_bytes / MIB:.4g} MiB" if size_bytes < 1_000 * MIB else f"{size_bytes / MIB:.0f} MiB"

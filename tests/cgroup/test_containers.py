@@ -404,6 +404,8 @@ def disk(_only_in_the_machine: None, tmp_path: Path) -> Iterator[Path]:
 def test_the_memory_figures_are_what_the_program_holds(
     bench: LinuxBench, disk: Path, program: str, is_sampled: bool
 ) -> None:
+    if program == "maps" and not is_sampled and "User Mode Linux" in Path("/proc/cpuinfo").read_text():
+        pytest.skip("user-mode Linux counts a fault for each page of a mapped file, as for allocated memory")
     check_peak(bench, program, f"{disk}/data", is_sampled=is_sampled)
 
 

@@ -17,6 +17,7 @@ from tests.isolation.benches import FRAMEWORK, RealBench
 from tests.isolation.container_ids import own_id
 
 HELD_MIB = 80
+_INTERPRETER_MIB = 4
 _PRELUDE = f"""
 import mmap, os, sys, time
 HELD = {HELD_MIB} << 20
@@ -86,5 +87,4 @@ def check_peak(bench: RealBench, program: str, data_path: str, *, is_sampled: bo
 
 
 def _check_near(found_bytes: int, true_mib: int) -> None:
-    print(f"{found_bytes / MIB:.1f} MiB for {true_mib} MiB")
-    assert abs(found_bytes / MIB - true_mib) <= 0.15 * HELD_MIB
+    assert abs(found_bytes / MIB - _INTERPRETER_MIB - true_mib) <= 0.15 * HELD_MIB

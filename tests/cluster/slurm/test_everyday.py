@@ -113,7 +113,7 @@ def test_salloc_leaves_no_job_behind_unasked(run: Run) -> None:
 
 REPORTS = """
 sbatch --test-only -N2 --wrap true 2>&1
-id=$(submit -W --mem=100 --wrap 'i=0; while [ $i -lt 50000 ]; do i=$((i + 1)); done')
+id=$(submit -W --mem=100 --wrap 'dd if=/dev/zero of=/dev/null bs=50M count=20')
 seff $id | grep -cE '^State: COMPLETED|Efficiency: ([1-9]|0.[1-9])'
 $OPERATOR mesos-actor cordon n2 --reason 'bad fan' >/dev/null
 sinfo -hR

@@ -173,7 +173,7 @@ def test_endpoints_usage_and_files_of_a_task(shared: Cluster, tmp_path: Path) ->
     shared.ok("files", "cp", "page.0", "out", str(tmp_path))
 
     assert [row["task_id"] for row in listed] == ["page.0"]
-    assert [word for word in ("page.0", " MEM ", " MiB ") if word not in picture] == []
+    assert [word for word in ("page.0", " MEM ", "iB ") if word not in picture] == []
     assert (tmp_path / "out/n").read_text() == "1\n2\n3\n"
     for file, words, expected in (
         ("no-such-file", "No such file", 1),

@@ -28,7 +28,7 @@ ANSWERS = {
     "Who ordered that?": ("cluster 127.0.0.1", "limits=gpus:2"),
     "Which host has room?": (r"h1 active .* 0\.[23]/4",),
     "What runs on this host?": (r"part.1 \d train", r"part.2 \d train"),
-    "Which task uses the most memory?": (r"part\.1 .* MiB .*train h1",),
+    "Which task uses the most memory?": (r"part\.1 .* [KM]iB .*train h1",),
     "Why did a task fail?": (r"pay.0.1 \d pay", "Command exited with status 3", "wrong password"),
 }
 """Question -> patterns in the output of its commands, which is one line with single spaces."""

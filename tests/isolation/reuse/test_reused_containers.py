@@ -362,6 +362,7 @@ def test_a_task_sees_only_its_own_cgroup_and_as_the_top(cgroups: Path, job: Job)
     assert job.parent() == parent
     assert reused.startswith("0::/\n/sys/fs/cgroup\nCap")
     assert reused == job.run(script, fresh_container=True)
+    assert job.run(script, user="").startswith("0::/\n/sys/fs/cgroup\nCap"), "nor may root change it"
     assert not any(int(line.split()[1], 16) & UNSHARE_CAPABILITY for line in reused.splitlines()[2:])
 
 

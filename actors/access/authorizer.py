@@ -7,12 +7,13 @@ from collections.abc import Callable
 import msgspec
 
 from ...protocol.audit import MAX_ITEMS, order_text, teams_text
-from ...protocol.ids import Address, node_of
+from ...protocol.ids import Address, Principal, node_of
 from ...protocol.messages.access import ApplyTeams, ChangeAccess
 from ...protocol.messages.agents import RegisterAgent, RegistrationPart
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct, OnBehalf
 from ...protocol.messages.jobs import PollJobs, ReportWait, SubmitJob
+from ...protocol.messages.page import AskOnBehalf
 from ...protocol.messages.registry import AccessRecord, Committed, SetAccess
 from ...protocol.messages.scheduler import Subscribe, Teardown
 from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
@@ -182,25 +183,29 @@ class Authorizer(TermPart):
     @handles(OnBehalf, sender=Sender.KEY_HOLDER)
     def on_behalf(self, ctx: Context, sender: Address, message: OnBehalf) -> None:
         """Handle the order as if the gateway's client had sent it."""
-        own = ctx.principal
-        ctx.principal = message.principal
         self._client = f"{message.client} (HTTP)"
         try:
-            self.dispatch(ctx, sender, message.order)
+            self._dispatch_as(ctx, sender, message.order, message.principal)
+        finally:
+            self._client = ""
+
+    @handles(AskOnBehalf, sender=Sender.KEY_HOLDER)
+    def on_ask_on_behalf(self, ctx: Context, sender: Address, message: AskOnBehalf) -> None:
+        self._dispatch_as(ctx, sender, message.question, message.principal)
+
+    def _dispatch_as(self, ctx: Context, sender: Address, message: Message, principal: Principal) -> None:
+        own = ctx.principal
+        ctx.principal = principal
+        try:
+            self.dispatch(ctx, sender, message)
         finally:
             ctx.principal = own
-            self._client = ""
 
     def dispatch_as_owner(self, ctx: Context, sender: Address, message: Message) -> None:
         """Handle a message from a shared scheduler process as if the owner of the sender's job had sent it."""
-        own = ctx.principal
-        owner = self.cluster.scheduler_owners.get((own, sender))
+        owner = self.cluster.scheduler_owners.get((ctx.principal, sender))
         if owner is not None:
-            ctx.principal = owner
-            try:
-                self.dispatch(ctx, sender, message)
-            finally:
-                ctx.principal = own
+            self._dispatch_as(ctx, sender, message, owner)
         elif isinstance(message, PollJobs):
             self.dispatch(ctx, sender, message)
         elif not isinstance(message, ReportWait):  # a repetition, from a scheduler that has been stopped since

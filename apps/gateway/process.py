@@ -21,6 +21,7 @@ from ...features.mesos_api.gateway import GatewaySettings, MasterGateway
 from ...features.mesos_api.shell.libprocess_port import LibprocessPort
 from ...features.mesos_api.shell.sasl import SaslServer
 from ...features.page.shell.files import page_files
+from ...features.page.shell.reports import ReportPort
 from ...protocol.errors import MesosActorError
 from ...protocol.known_masters import KnownMasters
 from ...runtime.config_values import host_and_port, master_addresses
@@ -79,6 +80,7 @@ class Gateway:
         runtime.add_port(master_list.MAILBOX, master_list.ListFollower(self._masters))
         runtime.add_port("host", HostLoadPort(lambda: self._measure(runtime)))
         runtime.add_port("libprocess", LibprocessPort(mark_of=self._server.marks.of))
+        runtime.add_port("reports", ReportPort(self._masters, self._keys, self._actor.feed.mirror))
         runtime.spawn("gateway", lambda: self._actor, restart="permanent")
         async with runtime:
             asyncio.get_running_loop().add_reader(sys.stdin, runtime.request_stop)

@@ -52,7 +52,7 @@ class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MasterGateway(FeedActor):
-    """Routes HTTP requests. Spawn it as `gateway`, in a process with the ports `http`, `host` and `libprocess`."""
+    """Routes HTTP requests. Spawn it as `gateway`, beside the ports `http`, `host`, `reports` and `libprocess`."""
 
     def __init__(self, settings: GatewaySettings) -> None:
         self.feed = Feed(settings.masters, Mirror(), self._tell, lambda: bool(self.streams.open), self._serve)
@@ -79,7 +79,7 @@ class MasterGateway(FeedActor):
         self.compose(self.orders, self.streams, self.facts, self.page, self.page.polls, self.page.reads, *of_schedulers)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        if not self.page.reads.handle_answer(ctx, sender, message):
+        if not self.page.handle_answer(ctx, sender, message):
             super().on_message(ctx, sender, message)
 
     def on_start(self, ctx: Context) -> None:

@@ -2,8 +2,10 @@
 
     the leader ─▶ feed ─▶ mirror ─▶ tiles ────────┐
     the leader ─▶ polls (problems, events) ───────┼─▶ views ─▶ streams ─▶ server-sent events ─▶ shell/static
+    the history ─▶ lookups (an old job or task) ──┤
     agents (task output) ─────────────────────────┘
     the leader, agents ─▶ reads (definitions, files, measured use) ─▶ shell/static, on request
+    the history ─▶ listings, shell/reports ─▶ reads
     a button ─▶ actions ─▶ the gateway's orders ─▶ the leader
 
 Read `server` first. A browser gets a tile for every host, but only the rows of the view that it shows. All pages share

@@ -64,12 +64,13 @@ class Actions:
 
     def rights(self, principal: str) -> dict[str, object]:
         """Return the reader's `name` in the audit log, and whether it may act on its `own` work, on all work that it
-        sees (`kill`), and on `hosts`."""
+        sees (`kill`), and on `hosts`. A reader without the right `hosts` `is_member`."""
         access = self._mirror.access
         name = self._mirror.principal if self._mirror.question.as_client else principal
+        reader: dict[str, object] = {"name": name, "is_member": not access.has(name, "hosts")}
         if self._orders is None or self._mirror.state.master is None:
-            return {"name": name, "own": False, "kill": False, "hosts": False}
-        return {"name": name, "own": True, "kill": access.has(name, "kill"), "hosts": access.has(name, "hosts")}
+            return reader | {"own": False, "kill": False, "hosts": False}
+        return reader | {"own": True, "kill": access.has(name, "kill"), "hosts": access.has(name, "hosts")}
 
     def on_request(self, ctx: Context, request: HttpRequest) -> None:
         """Send the order; `Orders` responds with the leader's answer. Raises CallError for an invalid request."""

@@ -19,8 +19,8 @@ from .server import Page
 
 
 class PageServer(FeedActor):
-    """Spawn it as `gateway`, in a process with the port `http`. That port must give the user's requests a principal
-    that sees everything: the leader and the agents filter and authorize by the process's key."""
+    """Spawn it as `gateway`, in a process with the ports `reports` and `http`. The latter must give the user's requests
+    a principal that sees everything: the leader and the agents filter and authorize by the process's key."""
 
     def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes], read_only: bool = False) -> None:
         self.feed = Feed(masters, Mirror(as_client=True), lambda _ctx, _events: None, lambda: False, self._serve)
@@ -31,7 +31,7 @@ class PageServer(FeedActor):
         self.compose(self.orders, self.page, self.page.polls, self.page.reads)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        if not self.page.reads.handle_answer(ctx, sender, message):
+        if not self.page.handle_answer(ctx, sender, message):
             super().on_message(ctx, sender, message)
 
     def on_start(self, ctx: Context) -> None:

@@ -1,12 +1,14 @@
 """Reads of what the mirror lacks. Each is one question to the leader or to an agent, made when a page asks for it.
 
-    GET /page/read?what=definition|actors|addresses|place&id=JOB
-    GET /page/read?what=launch|files|file&id=JOB&task=TASK&path=…&after=…&offset=…
+    GET /page/read?what=definition|actors|addresses|place|report&id=JOB
+    GET /page/read?what=launch|curve|files|file&id=JOB&task=TASK&path=…&after=…&offset=…
+    GET /page/read?what=jobs&name|numbers|owner|state|cron_ids=…&live&limit=…&after=…
+    GET /page/read?what=tasks&id=JOB&state|hostname|words=…&after=…
     GET /page/read?what=usage&host=AGENT
     GET /page/read?what=queue|timeline|shares|pools/list
 
 The answer is JSON, which has only an `error` if the question has failed. A gateway asks with the cluster's key, so
-the reader's rights are checked here.
+the reader's rights are checked here, or by the leader for what is asked on the reader's behalf.
 """
 
 from __future__ import annotations
@@ -20,50 +22,61 @@ from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context
 from ...actors.composition import timer
+from ...protocol.curves import Curve
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, AgentId, FrameworkId, OperationId
+from ...protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.bounds import MAX_ID_CHARS
 from ...protocol.messages.clients import Instruct, Query, QueryResult
-from ...protocol.messages.containers import FileData, FileList, ListFiles, ReadFile
+from ...protocol.messages.containers import CURVE, FileData, FileList, ListFiles, ReadFile
 from ...protocol.messages.history import QueryHistory
 from ...protocol.messages.http import Headers, HttpRequest, HttpResponse
 from ...protocol.messages.jobs import JobPage, ReadJob
+from ...protocol.messages.page import ReadReport
 from ...protocol.messages.scheduler import OperationResult, Refused
 from ..gateway import routes
 from ..gateway.answers import HTTP, JSON, CallError, check_method
 from ..gateway.mirroring.feed import Feed
+from ..gateway.mirroring.mirrored_state import MirroredFramework
 from ..jobs.hosting.log import JobLog
 from ..jobs.hosting.submission import SUBMISSION, read_state
 from ..jobs.specs.definition import definition_text
+from . import listings
 from .budget import ROWS_PER_REQUEST, Budget
-from .scene import number
-from .views import find_task, kind_of
+from .lookups import UNSET, on_behalf
+from .scene import Scene, number
+from .views import kind_of
 from .visibility import Visibility
 
 MAX_READS = 200
 """Limit on unanswered reads. A team gets half of what the others leave."""
 TIMEOUT_US = 5 * SECOND_US
+HISTORY_TIMEOUT_US = 30 * SECOND_US
+REPORTS = local("reports")
 PIECE_BYTES = 256 << 10
 MAX_ROWS = {"queue": 200, "timeline": 48, "shares": 500, "pools/list": 50}
 """The queries that the leader answers as the reader may see them, and how many rows a page shows."""
 _SHOW = b'{"do": "show"}'
 _NOT_KEPT = "The cluster has not kept the job's definition. Each task shows its command."
-_UNSET = OperationId("")
+_LISTS = {"jobs": listings.list_jobs, "tasks": listings.list_tasks}
+
+_Answer = QueryResult | OperationResult | FileData | FileList | Refused
 
 
 class _Question(NamedTuple):
     """`convert` makes the JSON value from the answer's rows or data, or from the whole answer if it is about files."""
 
     to: Address
-    message: Query | QueryHistory | Instruct | ReadJob | ReadFile | ListFiles
+    message: Query | QueryHistory | Instruct | ReadJob | ReadFile | ListFiles | ReadReport
     convert: Callable[[Any], object] = lambda found: found
+    timeout_us: int = TIMEOUT_US
 
 
 class Reads:
     """The actor passes every message to `handle_answer` first. `headers` are added to each response."""
 
-    def __init__(self, feed: Feed, budget: Budget, headers: Headers) -> None:
+    def __init__(self, feed: Feed, budget: Budget, headers: Headers, make_scene: Callable[[str, int], Scene]) -> None:
+        self._make_scene = make_scene
         self._feed = feed
         self._budget = budget
         self._headers = (("Content-Type", JSON), *headers)
@@ -75,6 +88,11 @@ class Reads:
         state = self._feed.mirror.state
         principal = request.principal
         query = routes.query_of(request)
+        for parameter, value in query.items():
+            if len(value) > MAX_ID_CHARS:
+                raise CallError(
+                    400, f"{parameter[:100]}: has more than {MAX_ID_CHARS} characters; use the command line"
+                )
         if not self._feed.is_current:
             raise CallError(503, "No leading master answers")
         readers = (pending.principal for pending, _ in self._open.values())
@@ -83,58 +101,74 @@ class Reads:
             raise CallError(503, "Your pages ask for too much at once; try again")
         known = state.frameworks.get(FrameworkId(query.get("id", "")))
         scanned = len(known.tasks) + len(known.ended) if known and "task" in query else 0
+        if known is None and "id" in query:
+            scanned = len(state.frameworks)
         self._budget.spend(principal, ROWS_PER_REQUEST + scanned // 4, ctx.now_us)
-        question = self._question(Visibility(state, principal), query)
+        question = self._question(self._make_scene(principal, ctx.now_us), query)
         name = f"{ctx.rng.getrandbits(128):032x}"
         self._open[name] = (replace(request, body=b"", headers={}), question)
-        ctx.send(question.to, replace(question.message, operation_id=OperationId(name)))
-        ctx.set_timer(f"page-read:{name}", TIMEOUT_US)
+        message = replace(question.message, operation_id=OperationId(name))
+        if query["what"] in _LISTS:
+            assert isinstance(message, Query | QueryHistory)
+            ctx.send(question.to, on_behalf(principal, message))
+        else:
+            ctx.send(question.to, message)
+        ctx.set_timer(f"page-read:{name}", question.timeout_us)
 
-    def _question(self, visibility: Visibility, query: dict[str, str]) -> _Question:
+    def _question(self, scene: Scene, query: dict[str, str]) -> _Question:
+        visibility = scene.visibility
         state = visibility.state
         leader = self._feed.leader
         what = query.get("what", "")
         if what in MAX_ROWS:
             match = {"viewer": visibility.principal, "by_place": ""}
-            return _Question(leader, Query(_UNSET, what, match, limit=MAX_ROWS[what]))
+            return _Question(leader, Query(UNSET, what, match, limit=MAX_ROWS[what]))
         if what == "usage" and (agent := state.agents.get(AgentId(query.get("host", "")))):
-            return _Question(agent.row.info.address, Query(_UNSET, "usage"), partial(_visible, visibility))
-        return self._about_job(visibility, what, query)
+            return _Question(agent.row.info.address, Query(UNSET, "usage"), partial(_visible, visibility))
+        if what == "jobs":
+            return _Question(leader, listings.ask_for_jobs(query), timeout_us=HISTORY_TIMEOUT_US)
+        if what == "tasks":
+            return _Question(leader, listings.ask_for_tasks(query), timeout_us=HISTORY_TIMEOUT_US)
+        if what == "report":
+            request = ReadReport(UNSET, Principal(visibility.principal), FrameworkId(query.get("id", "")))
+            return _Question(REPORTS, request, msgspec.Raw, HISTORY_TIMEOUT_US)
+        return self._about_job(scene, what, query)
 
-    def _about_job(self, visibility: Visibility, what: str, query: dict[str, str]) -> _Question:
+    def _about_job(self, scene: Scene, what: str, query: dict[str, str]) -> _Question:
+        visibility = scene.visibility
         state = visibility.state
         leader = self._feed.leader
-        job = state.frameworks.get(job_id := FrameworkId(query.get("id", "")))
-        if job is None or not visibility.sees(job_id):
-            raise CallError(404, "The leader does not know this job or host, or you may not see it")
+        job = scene.finder.find_job(query.get("id", ""))
+        if job is None:
+            raise CallError(404, scene.finder.obstacle or "The cluster does not know this, or you may not see it")
+
+        job_id = job.row.framework_id
         if what == "place":
-            return _Question(leader, Query(_UNSET, "queue", {"framework_id": job_id}))
+            return _Question(leader, Query(UNSET, "queue", {"framework_id": job_id}))
         if what == "addresses":
-            return _Question(leader, Query(_UNSET, "endpoints", {"service": job_id}), lambda rows: rows[1:])
-        if what in ("files", "file"):
-            return _about_files(visibility, query, leader)
+            return _Question(leader, Query(UNSET, "endpoints", {"service": job_id}), lambda rows: rows[1:])
+        if what in ("curve", "files", "file"):
+            return _about_files(scene, job, query, leader)
         if not state.access.may_read(visibility.principal, job.row.info):
             raise CallError(403, "Only the job's owner, its team and operators may read this")
-        if what == "launch" and (task := find_task(visibility, query)):
-            match = {"framework_id": job_id, "task_id": task.task_id}
-            return _Question(leader, QueryHistory(_UNSET, "tasks", match, limit=1))
+        if what == "launch":
+            match = {"framework_id": job_id, "task_id": query.get("task", "")}
+            return _Question(leader, QueryHistory(UNSET, "tasks", match, limit=1))
         if what not in ("definition", "actors"):
-            raise CallError(
-                400, "what: give definition, actors, addresses, place, launch, files, file or usage, and its subject"
-            )
+            raise CallError(400, f"what: {what!r} is nothing that the page reads")
         if (kind := kind_of(job)) == "batch":
-            return _Question(leader, ReadJob(_UNSET, job_id), _submitted)
-        return _Question(leader, Instruct(_UNSET, job_id, _SHOW), partial(_shown, kind))
+            return _Question(leader, ReadJob(UNSET, job_id), _submitted)
+        return _Question(leader, Instruct(UNSET, job_id, _SHOW), partial(_shown, kind))
 
     def handle_answer(self, ctx: Context, sender: Address, message: Message) -> bool:
         """Respond if `message` is the answer to a read, and return whether it is."""
-        if not isinstance(message, QueryResult | OperationResult | FileData | FileList | Refused):
+        if not isinstance(message, _Answer):
             return False
         request, question = self._open.get(message.operation_id, (None, None))
         if request is None or question is None or sender != question.to:
             return False
         try:
-            value = question.convert(_content(message))
+            value = self._convert(ctx, request, question, message)
         except InvalidInput as error:
             value = {"error": str(error)}
         except Exception as error:  # noqa: BLE001 - any scheduler can answer, and must not end the gateway
@@ -147,6 +181,16 @@ class Reads:
             self._budget.spend(request.principal, rows, ctx.now_us)
         return True
 
+    def _convert(self, ctx: Context, request: HttpRequest, question: _Question, answer: _Answer) -> object:
+        query = routes.query_of(request)
+        if query["what"] not in _LISTS or not isinstance(answer, QueryResult):
+            return question.convert(_content(answer))
+
+        scene = self._make_scene(request.principal, ctx.now_us)
+        listed = _LISTS[query["what"]](scene, query, answer)
+        self._budget.spend(request.principal, scene.scanned, ctx.now_us)
+        return listed
+
     @timer("page-read")
     def give_up(self, ctx: Context, name: str) -> None:
         """End a read that has not been answered."""
@@ -157,25 +201,25 @@ class Reads:
         ctx.send(HTTP, HttpResponse(request.exchange, 200, self._headers, msgspec.json.encode(value)))
 
 
-def _about_files(visibility: Visibility, query: dict[str, str], leader: Address) -> _Question:
-    task = find_task(visibility, query)
+def _about_files(scene: Scene, job: MirroredFramework, query: dict[str, str], leader: Address) -> _Question:
+    visibility = scene.visibility
+    task = scene.finder.find_task(job, query.get("task", ""))
     path = query.get("path", "")
     after = query.get("after", "")
     if task is None or not (task.container_id and (agent := Address(visibility.state.holder_of_files(task, leader)))):
-        raise CallError(404, "The task has no sandbox")
-    if not visibility.may_read_sandbox(task):
+        raise CallError(404, scene.finder.obstacle or "The task has no sandbox")
+    if not visibility.may_read_sandbox(job.row.info, task.role):
         raise CallError(403, "Only the task's owner, its team and operators may read its files")
-    if max(len(path), len(after)) > MAX_ID_CHARS:
-        raise CallError(400, f"path: has more than {MAX_ID_CHARS} characters; use mesos-actor files")
     if query["what"] == "files":
-        return _Question(agent, ListFiles(_UNSET, task.framework_id, task.container_id, path, after, task.agent_id))
-    offset_bytes = number(query, "offset", 0, 1 << 60)
-    return _Question(
-        agent, ReadFile(task.container_id, task.framework_id, path, offset_bytes, PIECE_BYTES, agent_id=task.agent_id)
-    )
+        return _Question(agent, ListFiles(UNSET, task.framework_id, task.container_id, path, after, task.agent_id))
+
+    request = ReadFile(task.container_id, task.framework_id, CURVE, 0, PIECE_BYTES, agent_id=task.agent_id)
+    if query["what"] == "curve":
+        return _Question(agent, request, lambda answer: msgspec.json.decode(answer.data, type=Curve))
+    return _Question(agent, replace(request, path=path, offset_bytes=number(query, "offset", 0, 1 << 60)))
 
 
-def _content(answer: QueryResult | OperationResult | FileData | FileList | Refused) -> object:
+def _content(answer: _Answer) -> object:
     """Raises InvalidInput with the text of a failure."""
     if isinstance(answer, QueryResult):
         return [msgspec.json.decode(row) for row in answer.rows]

@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 from ...protocol.messages.events import ROLE_EVENT_KINDS
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.messages.watching import TaskRow
+from .lookups import Finder
 from .polls import Polls
 from .tiles import Tiles, Usage
 from .visibility import Visibility
@@ -25,6 +28,13 @@ MAX_ROWS = 5_000
 """Rows of a list in one view, unless the parameter `limit` asks for more; and the most that it may ask for."""
 
 
+class FollowedTask(Struct):
+    """The task whose output a view shows."""
+
+    job: FrameworkInfo
+    task: TaskRow
+
+
 class Scene(Struct):
     """The input of one view. The view adds the rows that it looks at to `scanned`, which paces it."""
 
@@ -32,8 +42,11 @@ class Scene(Struct):
     tiles: Tiles
     usage: Usage
     polls: Polls
+    finder: Finder
     now_us: int
     scanned: int = 0
+    followed: FollowedTask | None = None
+    """Set by the view."""
 
     def visible(self, rows: list[JsonObject]) -> Iterator[JsonObject]:
         """Yield the problems or events that name no framework, or one that may be seen."""

@@ -21,10 +21,10 @@ from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import timer
 from ...actors.file_cursor import FileCursor
 from ...protocol.ids import Address, OperationId
+from ...protocol.messages.base import Message
 from ...protocol.messages.containers import FileData, ReadFile
 from ...protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
 from ...protocol.messages.scheduler import Refused
-from ...protocol.messages.watching import TaskRow
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, TaskState
 from ...protocol.validation.output_limit import head_of
@@ -34,9 +34,10 @@ from ..gateway.mirroring.feed import Feed
 from ..gateway.orders import Orders
 from .actions import Actions
 from .budget import ROWS_PER_REQUEST, ROWS_PER_TILE, Budget
+from .lookups import ASKING, Finder, Lookups
 from .polls import PREFIX, Polls
 from .reads import Reads
-from .scene import Parts, Scene
+from .scene import FollowedTask, Parts, Scene
 from .tiles import SAMPLE_US, Tiles, Usage
 from .views import VIEWS, summary
 from .visibility import Visibility
@@ -101,10 +102,7 @@ class _Built(msgspec.Struct):
 
     parts: dict[str, _Part] = {}
     due_us: int = 0
-    task_number: int = -1
-    """The number in the mirror of the task whose output the view shows."""
-    task_key: tuple[str, str] = ("", "")
-    """Its framework's id and its own."""
+    followed: FollowedTask | None = None
 
     @property
     def size_bytes(self) -> int:
@@ -112,9 +110,9 @@ class _Built(msgspec.Struct):
 
 
 class Page:
-    """Serves `files` (path -> content) and the streams. The actor calls `start`, `gone` and `refused`, and composes
-    this part, `polls` and `reads`. Only the cluster's data needs credentials. Without `orders`,
-    the page is read-only."""
+    """Serves `files` (path -> content) and the streams. The actor calls `start`, `handle_answer`, `gone` and
+    `refused`, and composes this part, `polls` and `reads`. Only the cluster's data needs credentials. Without
+    `orders`, the page is read-only."""
 
     def __init__(self, feed: Feed, orders: Orders | None, files: Mapping[str, bytes]) -> None:
         self._actions = Actions(feed.mirror, orders)
@@ -127,7 +125,8 @@ class Page:
         self._built: dict[ViewKey, _Built] = {}
         self._budget = Budget()
         self._ticked_us = 0
-        self.reads = Reads(feed, self._budget, HEADERS)
+        self._lookups = Lookups()
+        self.reads = Reads(feed, self._budget, HEADERS, self._make_scene)
         self._led_us = 0
         """When the mirror last had a leader."""
         self.routes = {
@@ -204,6 +203,10 @@ class Page:
 
     # -- answers of agents and masters
 
+    def handle_answer(self, ctx: Context, sender: Address, message: Message) -> bool:
+        """Take `message` if it answers a read or a lookup, and return whether it does."""
+        return self.reads.handle_answer(ctx, sender, message) or self._lookups.handle_answer(ctx, sender, message)
+
     @handles(FileData, sender=Sender.ASKED)
     def on_file_data(self, ctx: Context, sender: Address, message: FileData) -> None:
         number = message.operation_id.removeprefix(PREFIX).partition("-")[0]
@@ -245,6 +248,7 @@ class Page:
         if mirror.whole:
             self._tiles.refresh(mirror.state, ctx.now_us)
             self._build(ctx)
+            self._lookups.ask(ctx, self._feed.leader)
         self._led_us = ctx.now_us if self._feed.leader else self._led_us
         clock = event("clock", msgspec.json.encode({"now_us": ctx.now_us, "led_us": self._led_us}))
         hosts: dict[tuple[str, str], bytes] = {}
@@ -262,9 +266,16 @@ class Page:
     def _visibility(self, stream: _Stream) -> Visibility:
         return Visibility(self._feed.mirror.state, stream.principal)
 
+    def _make_scene(self, principal: str, now_us: int) -> Scene:
+        visibility = Visibility(self._feed.mirror.state, principal)
+        finder = Finder(visibility, self._lookups, now_us)
+        return Scene(visibility, self._tiles, self._usage, self.polls, finder, now_us)
+
     def _keys(self, stream: _Stream) -> tuple[ViewKey, ViewKey]:
         who = self._visibility(stream).key
-        return (who, ()), (who, tuple(sorted(stream.query.items())))
+        # The page of a job or a task also says what its viewer may read.
+        reader = f"{who} {stream.principal}" if stream.query["view"] in ("framework", "task") else who
+        return (who, ()), (reader, tuple(sorted(stream.query.items())))
 
     def _build(self, ctx: Context) -> None:
         """Rebuild the summaries and views that are due, the longest waiting first, as far as the budget allows."""
@@ -284,21 +295,20 @@ class Page:
             if key[1] and kept_bytes > MAX_VIEWS_BYTES:
                 built.parts = _TOO_LARGE
                 built.due_us = ctx.now_us + SECOND_US
-                built.task_number = -1
+                built.followed = None
             else:
                 self._rebuild(ctx, built, payer, is_view=bool(key[1]))
             kept_bytes += built.size_bytes
 
     def _rebuild(self, ctx: Context, built: _Built, payer: _Stream, is_view: bool) -> None:
-        scene = Scene(self._visibility(payer), self._tiles, self._usage, self.polls, ctx.now_us)
+        scene = self._make_scene(payer.principal, ctx.now_us)
         parts = _view(ctx, scene, payer.query) if is_view else summary(scene)
         built.parts = {name: _Part(name, part) for name, part in parts.items()}
-        task = parts.get("view", {}).get("task") or {}
-        built.task_number = task.get("number", -1)
-        built.task_key = (task.get("framework_id", ""), task.get("task_id", ""))
+        built.followed = scene.followed
         pause_us = max(SECOND_US, scene.scanned * SECOND_US // VIEW_ROWS_PER_S)
-        # Until the leader has answered the poll, cheap views are built again at once.
-        built.due_us = ctx.now_us + pause_us - (0 if self.polls.is_fresh(ctx.now_us) else SECOND_US)
+        # Until the leader has answered, cheap views are built again at once.
+        is_answered = self.polls.is_fresh(ctx.now_us) and scene.finder.obstacle != ASKING
+        built.due_us = ctx.now_us + pause_us - (0 if is_answered else SECOND_US)
         self._budget.spend(payer.principal, scene.scanned, ctx.now_us)
 
     def _answer_once(self, ctx: Context, exchange: int, stream: _Stream, bodies: dict[ViewKey, bytes]) -> None:
@@ -330,11 +340,9 @@ class Page:
                     stream.sent[name] = part.digest
                     chunks.append(part.event)
         view = self._built[self._keys(stream)[1]]
-        task = visibility.state.tasks.get(view.task_number)
-        # A new leader numbers the tasks anew, so the number of the last view can be another task's.
-        if task is not None and (task.framework_id, task.task_id) == view.task_key:
+        if view.followed is not None:
             stream.output = stream.output or OutputReader(f"{PREFIX}{exchange}")
-            if notice := stream.output.ask(ctx, visibility, task, self._feed.leader):
+            if notice := stream.output.ask(ctx, visibility, view.followed, self._feed.leader):
                 chunks.append(event("output", msgspec.json.encode(notice)))
         return chunks
 
@@ -381,14 +389,17 @@ class OutputReader:
         self._agent = Address("")
         self._notice = ""
 
-    def ask(self, ctx: Context, visibility: Visibility, task: TaskRow, leader: Address) -> dict[str, Any] | None:
+    def ask(
+        self, ctx: Context, visibility: Visibility, followed: FollowedTask, leader: Address
+    ) -> dict[str, Any] | None:
         """Send the reads that are due. Returns a notice if there is a new one. The right is checked for each read."""
+        task = followed.task
         if self._container != task.container_id:  # a framework may use a task's id again
             self._container = task.container_id
             self._notice = ""
             self._files = {"stdout": _File(), "stderr": _File()}
         self._agent = Address(visibility.state.holder_of_files(task, leader))
-        if not visibility.may_read_sandbox(task):
+        if not visibility.may_read_sandbox(followed.job, task.role):
             return self._tell("Only the task's owner, its team and operators may read its output.")
         if not (task.container_id and self._agent) or task.state is TaskState.STAGING:
             return self._tell("The task has no sandbox." if task.state in TERMINAL else "The task has not started yet.")

@@ -18,7 +18,7 @@ from ...actors.access.visibility import restricted_agent
 from ...actors.actor import SECOND_US
 from ...actors.constraints import site_of
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, is_sidecar, node_of
+from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, node_of
 from ...protocol.messages.jobs import KIND_LABEL, Pending
 from ...protocol.messages.jobs import KINDS as JOB_KINDS
 from ...protocol.messages.values import Offer
@@ -29,8 +29,9 @@ from ...protocol.validation.quotas import lineage
 from ..gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from ..jobs import summary as jobs
 from ..jobs.scoring import Placement
+from .lookups import FAILURES, tasks_of
 from .polls import STALE_US
-from .scene import MAX_ROWS, Parts, Query, Scene, limit_of, number
+from .scene import MAX_ROWS, FollowedTask, Parts, Query, Scene, limit_of, number
 from .stories import Event, Story, stories
 from .tiles import KINDS, Load, Tile, add, amounts, by_role, host_state, load_of
 from .visibility import OTHERS, Visibility
@@ -45,7 +46,6 @@ if TYPE_CHECKING:
 MAX_MESSAGE_CHARS = 300
 MAX_WORDS = 8
 """Words of a filter that are applied."""
-_FAILURES = (TaskState.FAILED, TaskState.ERROR)
 MAX_FAILED_FIRST = 5
 """The newest failed tasks, which a list shows before the running ones."""
 
@@ -60,10 +60,6 @@ def state_of(task: TaskRow) -> str:
 def kind_of(framework: MirroredFramework) -> str:
     kind = framework.row.info.labels.get(KIND_LABEL, "")
     return kind if kind in JOB_KINDS else "scheduler"
-
-
-def tasks_of(framework: MirroredFramework) -> Iterable[TaskRow]:
-    return chain(framework.ended.values(), framework.unreachable.values(), framework.tasks.values())
 
 
 def task_row(visibility: Visibility, task: TaskRow) -> JsonObject:
@@ -95,7 +91,7 @@ def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> JsonObject:
     live = [task for task in tasks if not task.place]
     ended = [task for task in tasks if task.place]
     wrong = [task for task in live if task.healthy is False] + [task for task in ended if task.place == "unreachable"]
-    failed = newest(MAX_FAILED_FIRST, (task for task in ended if task.state in _FAILURES))
+    failed = newest(MAX_FAILED_FIRST, (task for task in ended if task.state in FAILURES))
     rest = newest(limit, ended) if len(live) < limit else ()
     shown = {task.number: task for task in chain(wrong[:limit], failed, live[:limit], rest)}
     return {"total": len(tasks), "rows": [task_row(scene.visibility, task) for task in list(shown.values())[:limit]]}
@@ -137,53 +133,26 @@ def tasks(scene: Scene, query: Query) -> Parts:
     return {"view": {"tasks": task_list(scene, matching(scene, query.get("q", "")), limit_of(query))}}
 
 
-def find_task(visibility: Visibility, query: Query) -> TaskRow | None:
-    """Return the newest visible task with the id `task` in the framework `id`."""
-    framework = visibility.state.frameworks.get(FrameworkId(query.get("id", "")))
-    if framework is None or not visibility.sees(framework.row.framework_id):
-        return None
-    task_id = query.get("task")
-    return max((task for task in tasks_of(framework) if task.task_id == task_id), key=lambda t: t.number, default=None)
-
-
 def task(scene: Scene, query: Query) -> Parts:
-    """One task. For a failed one, `blame` compares its host with the others."""
-    found = find_task(scene.visibility, query)
-    if found is None:
-        return {"view": {"task": None}}
-    framework = scene.visibility.state.frameworks[found.framework_id]
+    """The task `task` of the framework `id`."""
+    framework = scene.finder.find_job(query.get("id", ""))
+    found = None if framework is None else scene.finder.find_task(framework, query.get("task", ""))
+    if framework is None or found is None:
+        return {"view": {"task": None, "obstacle": scene.finder.obstacle}}
+
+    scene.followed = FollowedTask(framework.row.info, found)
     scene.scanned += (len(framework.tasks) + len(framework.ended)) // 2
     row = task_row(scene.visibility, found) | {
+        "framework": framework.row.info.name,
         "name": found.name,
         "kind": kind_of(framework),
         "principal": framework.row.info.principal,
-        "may_read": scene.visibility.may_read_sandbox(found),
+        "may_read": scene.visibility.may_read_sandbox(framework.row.info, found.role),
         "labels": found.labels,
         "all_resources": found.resources.with_units(),
         "history": found.history,
-        "blame": _blame(scene.visibility, framework, found) if found.state in _FAILURES else "",
     }
     return {"view": {"task": row}}
-
-
-def _blame(visibility: Visibility, framework: MirroredFramework, failed: TaskRow) -> str:
-    """Say whether the host or the work is the likelier cause, from the framework's other tasks."""
-    counts = {(here, state): 0 for here in (True, False) for state in ("failed", "worked")}
-    for task in tasks_of(framework):
-        state = "failed" if task.state in _FAILURES else state_of(task)
-        if state in ("failed", "running", "finished"):
-            counts[task.agent_id == failed.agent_id, "failed" if state == "failed" else "worked"] += 1
-    here = counts[True, "failed"]
-    host = visibility.host_of(failed.agent_id)
-    text = (
-        f"Of this job's known tasks, {here:,} failed and {counts[True, 'worked']:,} worked on {host}; "
-        f"{counts[False, 'failed']:,} failed and {counts[False, 'worked']:,} worked on other hosts."
-    )
-    if counts[False, "failed"] >= here or (counts[False, "failed"] and not counts[False, "worked"]):
-        return f"The work fails on other hosts too. {text}"
-    if here > 1 and not counts[True, "worked"] and counts[False, "worked"] and not counts[False, "failed"]:
-        return f"The host is the likely cause. {text}"
-    return text
 
 
 # -- the funnel of a waiting task: the hosts that are left after each requirement --------------------------------------
@@ -392,7 +361,7 @@ def overview(scene: Scene, query: Query) -> Parts:
             visibility.frameworks(), key=lambda framework: framework.row.unregistered_us or scene.now_us, reverse=True
         )
         scene.scanned += len(found) + 10 * sum(len(tile.loads) for tile in scene.tiles.tiles.values())
-        view["jobs"] = [_framework_row(scene, framework) for framework in found[:MAX_JOBS]]
+        view["jobs"] = [framework_row(scene, framework) for framework in found[:MAX_JOBS]]
         view["shares"] = [_shares(visibility, tile) for tile in scene.tiles.tiles.values()]
     return {"view": view, "usage": _usage(scene, query)}
 
@@ -429,9 +398,11 @@ def _stories(scene: Scene, wanted: Callable[[Story], bool], limit: int, agent_id
 
 def _step(scene: Scene, same: list[Event]) -> JsonObject:
     shown = same[-1] if same[0]["task_id"] else same[0]  # the newest task is the one whose output is wanted
+    has_several_causes = shown["task_id"] and any(event["cause"] != shown["cause"] for event in same)
     return shown | {
         "framework": shown["framework_id"] and scene.visibility.name_of(shown["framework_id"]),
         "count": len(same),
+        "cause": "" if has_several_causes else shown["cause"],
         "hosts": len({event["agent_id"] for event in same}),
         "frameworks": len({event["framework_id"] for event in same}),
         "time_us": same[0]["time_us"],
@@ -468,7 +439,7 @@ def events(scene: Scene, query: Query) -> Parts:
 # -- frameworks -------------------------------------------------------------------------------------------------------
 
 
-def _framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
+def framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
     row = framework.row
     load = scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING)
     job: JobStanding = {
@@ -500,7 +471,9 @@ def _framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
         "deadline_us": row.deadline_us,
         "tasks": load[3],
         "used": amounts(load),
-        "progress": asdict(row.progress) if row.progress else None,
+        "cron_id": row.info.labels.get(jobs.CRON_LABEL, ""),
+        # A job ends before its last report, so only `read_report` has the final counts.
+        "progress": asdict(row.progress) if row.progress and not row.unregistered_us else None,
         "first_report": row.first_report,
     }
 
@@ -510,21 +483,8 @@ def frameworks(scene: Scene, query: Query) -> Parts:
     kinds = query.get("kinds", "").split()
     found = [framework for framework in scene.visibility.frameworks() if not kinds or kind_of(framework) in kinds]
     scene.scanned += 10 * len(found)
-    rows = [_framework_row(scene, row) for row in found[-MAX_ROWS:]]
+    rows = [framework_row(scene, row) for row in found[-MAX_ROWS:]]
     return {"view": {"frameworks": rows, "total": len(found)}}
-
-
-def _find_framework(scene: Scene, name: str) -> MirroredFramework | None:
-    """By id; or by name or number, preferring one that has not ended, and then the newest."""
-    known = scene.visibility.state.frameworks.get(FrameworkId(name))
-    if known is not None and scene.visibility.sees(name):
-        return known
-    named = [
-        framework
-        for framework in scene.visibility.frameworks()
-        if name in (framework.row.info.name, str(id_number(framework.row.framework_id)))
-    ]
-    return min(reversed(named), key=lambda framework: bool(framework.row.unregistered_us), default=None)
 
 
 def _pending(framework: MirroredFramework) -> list[tuple[str, Pending]]:
@@ -539,9 +499,9 @@ def _pending(framework: MirroredFramework) -> list[tuple[str, Pending]]:
 
 def framework(scene: Scene, query: Query) -> Parts:
     """One framework: where it runs, why its tasks wait, its tasks and its events."""
-    found = _find_framework(scene, query.get("id", ""))
+    found = scene.finder.find_job(query.get("id", ""))
     if found is None:
-        return {"view": {"framework": None}}
+        return {"view": {"framework": None, "obstacle": scene.finder.obstacle}}
     framework_id = found.row.framework_id
     where = []
     for agent_id in dict.fromkeys(
@@ -549,27 +509,21 @@ def framework(scene: Scene, query: Query) -> Parts:
     ):
         loads = scene.tiles.tiles[agent_id].loads.items() if agent_id in scene.tiles.tiles else ()
         where += [(id_number(agent_id), *amounts(load)) for (holder, _), load in loads if holder == framework_id]
-    scene.scanned += 10 * len(where)
+    scene.scanned += 10 * len(where) + (len(found.tasks) + len(found.ended)) // 2
+
+    chosen = scene.finder.choose_task(found)
+    if chosen is not None:
+        scene.followed = FollowedTask(found.row.info, chosen)
     view = {
-        "framework": _framework_row(scene, found),
+        "framework": framework_row(scene, found),
         "funnels": [
             funnel(scene, found, role, pending) for role, pending in _pending(found) if scene.scanned < MAX_SCANNED
         ],
         "tasks": task_list(scene, list(tasks_of(found)), limit_of(query)),
         "stories": _about(scene, "framework_id", framework_id),
-        "task": _task_for_output(scene, found),
+        "task": chosen and task_row(scene.visibility, chosen),
     }
     return {"view": view, "where": where}
-
-
-def _task_for_output(scene: Scene, framework: MirroredFramework) -> JsonObject | None:
-    """The task whose output a job's page shows: the oldest live one, else the last that failed, else the last."""
-    tasks = [task for task in tasks_of(framework) if task.container_id and not is_sidecar(task.task_id)]
-    scene.scanned += len(tasks) // 2
-    chosen = min((task for task in tasks if not task.place), key=lambda task: task.number, default=None)
-    if chosen is None:
-        chosen = max(tasks, key=lambda task: (task.state in _FAILURES, task.updated_us), default=None)
-    return None if chosen is None else task_row(scene.visibility, chosen)
 
 
 # -- hosts, roles, masters --------------------------------------------------------------------------------------------
@@ -648,7 +602,7 @@ def roles(scene: Scene, query: Query) -> Parts:
             }
         )
     scene.scanned += 10 * (len(holders) + len(used))
-    largest = [_framework_row(scene, holder) for _, holder in holders[:MAX_STORIES]]
+    largest = [framework_row(scene, holder) for _, holder in holders[:MAX_STORIES]]
     return {"view": {"roles": rows, "holders": largest, "custom": _custom(scene)}, "usage": _usage(scene, query)}
 
 
@@ -721,7 +675,7 @@ def search(scene: Scene, query: Query) -> Parts:
     found = matching(scene, text)
     tasks = sorted(found[-MAX_ROWS:], key=lambda task: (task.task_id.lower() != text, bool(task.place), -task.number))
     view = {
-        "frameworks": [_framework_row(scene, framework) for framework in named[:MAX_FOUND]],
+        "frameworks": [framework_row(scene, framework) for framework in named[:MAX_FOUND]],
         "tasks": {"total": len(found), "rows": [task_row(scene.visibility, task) for task in tasks[:MAX_FOUND]]},
     }
     return {"view": view}

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.ids import AgentId, FrameworkId, id_number
-from ...protocol.messages.watching import HIDDEN, TaskRow
+from ...protocol.ids import AgentId, FrameworkId, Role, id_number
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.messages.watching import HIDDEN
 from ..gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
 
 OTHERS = ""
@@ -33,10 +34,9 @@ class Visibility:
         """The visible frameworks, oldest first."""
         return [framework for name, framework in self.state.frameworks.items() if self.sees(name)]
 
-    def may_read_sandbox(self, task: TaskRow) -> bool:
-        """Whether the task's output and files may be read, by the rule that agents apply."""
-        info = self.state.frameworks[task.framework_id].row.info
-        return self.state.access.may_read_sandboxes(self.principal, replace(info, roles=(*info.roles, task.role)))
+    def may_read_sandbox(self, job: FrameworkInfo, role: Role) -> bool:
+        """Whether the output and files of the job's task in `role` may be read, by the rule that agents apply."""
+        return self.state.access.may_read_sandboxes(self.principal, replace(job, roles=(*job.roles, role)))
 
     def role(self, role: str) -> str:
         """Return `role` if it is visible, and otherwise OTHERS."""

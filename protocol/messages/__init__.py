@@ -49,6 +49,7 @@ def __getattr__(name: str) -> Any:
         jobs,
         lane,
         operations,
+        page,
         questions,
         quotas,
         raft,
@@ -62,7 +63,8 @@ def __getattr__(name: str) -> Any:
 
     modules = (
         *(scheduler, agents, executors, containers, registry, raft, questions, clients, hosts, quotas, access),
-        *(events, operations, watching, history, ended_jobs, jobs, lane, records, http, exec_sessions, reload, health),
+        *(events, operations, watching, history, ended_jobs, jobs, lane, records),
+        *(http, page, exec_sessions, reload, health),
         *(values.tasks, values.commands, values.containers, values.statuses, values.offers),
     )
     root = Message if name == "MESSAGES" else Record

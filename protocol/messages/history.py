@@ -192,7 +192,8 @@ class QueryHistory(Message, frozen=True):
     operation_id: Id[OperationId]
     table: Literal["tasks", "frameworks", "usage"]
     match: Match = {}
-    """Column -> alternatives, separated by commas. A role includes the roles below it."""
+    """Column -> alternatives, separated by commas. A role includes the roles below it. `words` searches the ids and
+    items of tasks."""
     group_by: Few[Id[str]] = ()
     """Return sums by these columns."""
     since_us: int = 0

@@ -62,6 +62,7 @@ def _faults(page: SimPage, leader: Master) -> Iterator[str]:
 def _action_faults(page: SimPage, leader: Master) -> Iterator[str]:
     cluster, name = leader.cluster, page.principal
     rights = {"name": name, "own": True} | {right: cluster.access.has(name, right) for right in ("kill", "hosts")}
+    rights["is_member"] = not rights["hosts"]
     if page.parts.get("rights") != rights:
         yield f"page-acts-as-its-reader: {name} is shown the rights {page.parts.get('rights')}, and has {rights}"
     accepted = [line.order for line in cluster.audit.lines(name, ()) if line.answer == "ok"]

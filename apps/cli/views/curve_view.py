@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from ....features.curves.shell.reading import read_curves
 from ....protocol.curves import Curve, Point, merge_points
-from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
 from ...terminal.cells import duration, printable, size
 from ...terminal.style import Style
@@ -19,23 +18,10 @@ if TYPE_CHECKING:
     from ....protocol.rows.tasks import TaskRow
 
 COLUMNS = 30
-MIN_DURATION_US = 2_000_000
-"""A shorter task has no curve, so its host is not asked."""
 MIN_QUIET_MS = 60_000
 MAX_CHECKED = 200
 MAX_NAMED = 3
 """`why` reads the curves of so many tasks, oldest first, and names so many."""
-
-
-def choose_drawn(tasks: Sequence[TaskRow]) -> list[TaskRow]:
-    """Return the tasks whose curves `show` draws: of the running, failed and other ones, each the largest."""
-    largest: dict[str, TaskRow] = {}
-    for task in sorted(tasks, key=lambda task: task.get("memory_peak_bytes") or task.get("rss_bytes") or 0):
-        if task["state"] == "RUNNING":
-            largest["running"] = task
-        elif task["state"] in TERMINAL and task["updated_us"] - task["launched_us"] >= MIN_DURATION_US:
-            largest["failed" if task["state"] == "FAILED" else "other"] = task
-    return [largest[kind] for kind in sorted(largest)]
 
 
 def curve_lines(task: TaskRow, curve: Curve, style: Style) -> list[str]:

@@ -181,9 +181,8 @@ async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobRep
 
 async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Sequence[TaskRow] = ()) -> Description:
     """Of the `older` tasks, only the files count."""
-    from ....features.curves.shell.reading import read_curves
+    from ....features.curves.shell.reading import choose_drawn, read_curves
     from ....features.job_client.shell.kept_files import describe_files
-    from .curve_view import choose_drawn
 
     (listed,) = await with_history(client, [job])
     description: Description = {"job": listed, "tasks": tasks, "addresses": []}
@@ -271,8 +270,9 @@ def print_job(found: Description, report: JobReport) -> None:
 
 
 def _print_curves(found: Description) -> None:
+    from ....features.curves.shell.reading import choose_drawn
     from ....protocol.curves import Curve
-    from .curve_view import choose_drawn, curve_lines
+    from .curve_view import curve_lines
 
     for task in choose_drawn(found["tasks"]):
         if curve := found.get("curves", {}).get(task["task_id"]):

@@ -12,6 +12,7 @@ import msgspec
 from ....protocol.curves import Curve
 from ....protocol.errors import MesosActorError
 from ....protocol.messages.containers import CURVE
+from ....protocol.task_state import TERMINAL
 from ....runtime.agent_client import SandboxClient
 from ....runtime.client import Client
 
@@ -20,6 +21,19 @@ if TYPE_CHECKING:
 
 READ_S = 2.0
 MAX_BYTES = 64 << 10
+MIN_DURATION_US = 2_000_000
+"""A shorter task has no curve, so its host is not asked."""
+
+
+def choose_drawn(tasks: Sequence[TaskRow]) -> list[TaskRow]:
+    """Return the tasks whose curves are drawn: of the running, failed and other ones, each the largest."""
+    largest: dict[str, TaskRow] = {}
+    for task in sorted(tasks, key=lambda task: task.get("memory_peak_bytes") or task.get("rss_bytes") or 0):
+        if task["state"] == "RUNNING":
+            largest["running"] = task
+        elif task["state"] in TERMINAL and task["updated_us"] - task["launched_us"] >= MIN_DURATION_US:
+            largest["failed" if task["state"] == "FAILED" else "other"] = task
+    return [largest[kind] for kind in sorted(largest)]
 
 
 async def read_curves(client: Client, tasks: Sequence[TaskRow]) -> dict[str, Curve]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, get_args
@@ -319,6 +320,7 @@ MAX_INTEGER = (1 << 63) - 1
 MAX_RECENT_ROWS = 20_000
 MAX_FILTER_VALUES = 100
 """Limit on the values of one filter. Each row is compared with all roles of a filter."""
+MAX_WORDS = 16
 _IS_LIVE = "(ended_us = 0 AND agent_id IN (SELECT value FROM json_each(:agents)))"
 _LAST_US = f"(CASE WHEN {_IS_LIVE} THEN max(:now_us, seen_us) ELSE seen_us END)"
 _ELAPSED_US = f"max(0, {_LAST_US} - launched_us)"
@@ -461,6 +463,10 @@ def _conditions(request: ReadHistory, values: dict[str, Any]) -> list[str]:
     query = request.query
     found = [PERIODS[query.table], _is_own(request.roles, "roles", values)]
     for name, wanted in query.match.items():
+        if name == "words" and query.table == "tasks":
+            found += _has_words(request, wanted, values)
+            continue
+
         column = _dimension(query.table, name)
         if name == "task_id" and "framework_id" in query.match:
             column = f"+{column}"  # keeps SQLite off the index of ids: every job of sbatch has a task `batch.0`
@@ -472,6 +478,21 @@ def _conditions(request: ReadHistory, values: dict[str, Any]) -> list[str]:
         matches = f"{column} {'IN' if count > 1 else '='} (SELECT value FROM json_each(:{parameter}))"
         found.append(_has_role(parameter) if name == "role" else matches)
     return found
+
+
+def _has_words(request: ReadHistory, text: str, values: dict[str, Any]) -> list[str]:
+    """Return the conditions that a task's id or item contains each word. Words in quotes match only as a whole."""
+    words = re.findall(r'"([^"]+)"|([^\s"]+)', text)
+    if len(words) > MAX_WORDS:
+        raise InvalidInput(f"{len(words)} words are too many; search for at most {MAX_WORDS}")
+
+    # Who may not read an item must not be able to guess it either.
+    item = f"CASE WHEN {_is_own(request.command_roles, 'command_roles', values)} THEN item ELSE '' END"
+    conditions = []
+    for at, (whole, part) in enumerate(words):
+        values[f"word_{at}"] = part or f" {whole} "
+        conditions.append(f"instr(lower(' ' || task_id || ' ' || {item} || ' '), lower(:word_{at}))")
+    return conditions
 
 
 def _tasks(where: str, may_read: str) -> tuple[dict[str, str], str]:

@@ -162,7 +162,9 @@ class ReportBuilder:
         examples = []
         for task in alike.tasks[:MAX_EXAMPLES]:
             sample = samples.get(task.key, Sample())
-            examples.append(NamedInstance(task.name, _shortened(task.item or sample.item), sample.error_file))
+            item = _shortened(task.item or sample.item)
+            task_id = task.key.task_id if task.cause.has_task else ""
+            examples.append(NamedInstance(task.name, item, sample.error_file, task.key.framework_id, task_id))
 
         selection = defaultdict[str, list[int]](list)
         for task in alike.tasks if self._instances else ():

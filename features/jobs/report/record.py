@@ -71,6 +71,10 @@ class NamedInstance(Struct, frozen=True):
     """The beginning of its item of `each`."""
     error_file: str = ""
     """The file with its errors, if that is outside its sandbox."""
+    framework_id: str = ""
+    """If it has failed: the id of the attempt in which it did."""
+    task_id: str = ""
+    """If it has failed in a task: that task's id."""
 
 
 class FailureGroup(Struct, frozen=True, kw_only=True):

@@ -7,8 +7,8 @@ import contextlib
 import os
 import stat
 import time
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -42,9 +42,20 @@ MAX_IDS = 99
 """Tasks or jobs in one question to the history."""
 CLOCK_SLACK_S = 5
 """How far the clock of a file server may differ from that of a task's host."""
+_REFUSED = "their hosts refuse you their output"
 
 
-async def read_report(client: Client, job: JobRow) -> JobReport:
+class ReadRights(NamedTuple):
+    """What a server may read for somebody whose rights are fewer than those of its own key and account."""
+
+    may_read_sandbox: Callable[[JobRow, TaskRow], bool]
+    has_local_files: bool
+
+
+OWN_RIGHTS = ReadRights(may_read_sandbox=lambda _job, _task: True, has_local_files=True)
+
+
+async def read_report(client: Client, job: JobRow, rights: ReadRights = OWN_RIGHTS) -> JobReport:
     """Return the report of a job with all its reruns, whichever of them `job` is; of a cron job, that of its latest
     run. Needs an asyncio loop. Raises Unavailable if no master answers; any other gap is a note in the report."""
     with contextlib.suppress(NotFound):  # a cron job that has not run yet
@@ -58,7 +69,7 @@ async def read_report(client: Client, job: JobRow) -> JobReport:
         sources = sources._replace(gaps=[*sources.gaps, gap])
 
     builder = ReportBuilder(sources)
-    return builder.build(await _read_samples(client, sources, builder.wanted_samples()))
+    return builder.build(await _read_samples(client, sources, builder.wanted_samples(), rights))
 
 
 async def read_batch_logs(client: Client, attempts: Sequence[JobRow]) -> list[BatchLog]:
@@ -123,7 +134,10 @@ async def _find_rows(client: Client, sources: Sources, wanted: Sequence[FailedTa
     return {TaskKey(row["framework_id"], row["task_id"]): row for row in rows}
 
 
-async def _read_samples(client: Client, sources: Sources, wanted: Sequence[FailedTask]) -> dict[TaskKey, Sample]:
+async def _read_samples(
+    client: Client, sources: Sources, wanted: Sequence[FailedTask], rights: ReadRights
+) -> dict[TaskKey, Sample]:
+    jobs = {job["framework_id"]: job for job in sources.attempts}
     rows = await _find_rows(client, sources, wanted)
     turns = {row["agent_id"]: asyncio.Semaphore(MAX_READS_PER_HOST) for row in rows.values()}
     samples: dict[TaskKey, Sample] = {}
@@ -132,21 +146,23 @@ async def _read_samples(client: Client, sources: Sources, wanted: Sequence[Faile
         row = rows[task.key]
         known = Sample(item=row.get("item", ""), error_file=sources.origin.error_file(row))
         samples[task.key] = known._replace(obstacle="their hosts did not send the last lines in time")
-        if task.cause.needs_line:
+        if not rights.may_read_sandbox(jobs[row["framework_id"]], row):
+            samples[task.key] = known._replace(obstacle=_REFUSED)
+        elif task.cause.needs_line:
             async with turns[row["agent_id"]]:
                 with contextlib.suppress(Unavailable):  # the sample says so already
-                    samples[task.key] = await _add_line(client, sources.origin, row, known)
+                    samples[task.key] = await _add_line(client, sources.origin, row, known, rights)
 
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(asyncio.gather(*(read(task) for task in wanted if task.key in rows)), READ_S)
     return samples
 
 
-async def _add_line(client: Client, origin: Origin, task: TaskRow, sample: Sample) -> Sample:
+async def _add_line(client: Client, origin: Origin, task: TaskRow, sample: Sample, rights: ReadRights) -> Sample:
     """Raises Unavailable."""
     if origin.shares_error_file():
         return sample._replace(obstacle="they share one error file")
-    if sample.error_file and (tail := _read_local_tail(sample.error_file, task)) is not None:
+    if rights.has_local_files and sample.error_file and (tail := _read_local_tail(sample.error_file, task)) is not None:
         return sample._replace(line=last_line(tail))
 
     try:
@@ -156,7 +172,7 @@ async def _add_line(client: Client, origin: Origin, task: TaskRow, sample: Sampl
     except NotFound:
         return sample._replace(obstacle="their output is no longer kept")
     except MesosActorError:
-        return sample._replace(obstacle="their hosts refuse you their output")
+        return sample._replace(obstacle=_REFUSED)
 
     if sample.error_file and not line:
         return sample._replace(obstacle="their error files cannot be read here, or were written again")

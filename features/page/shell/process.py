@@ -22,6 +22,7 @@ from ....transport.zmq import ZmqTransport
 from ...gateway.shell.http_server import HttpServer
 from ..local import PageServer
 from .files import page_files
+from .reports import ReportPort
 
 LOOPBACK = "127.0.0.1"
 TOKEN_BYTES = 24
@@ -58,6 +59,7 @@ async def serve(
     runtime = Runtime(transport=transport, log=Log(level="warning"), supervisor=Supervisor(intensity=0))
     runtime.add_port(master_list.MAILBOX, master_list.ListFollower(masters))
     runtime.add_port("http", server)
+    runtime.add_port("reports", ReportPort(masters, keys, actor.feed.mirror))
     runtime.spawn("gateway", lambda: actor, restart="permanent")
     async with runtime:
         deadline_s = time.monotonic() + timeout_s

@@ -81,7 +81,8 @@ def test_errors_are_found_in_the_file_to_which_they_were_sent(shared: Cluster, t
     (group,) = report_of(shared, job)["failures"]
 
     assert group["last_line"].startswith("ZeroDivisionError")
-    assert group["examples"] == [{"name": "sweep.1", "item": "lr=0", "error_file": f"{tmp_path}/1.err"}]
+    (example,) = group["examples"]
+    assert (example["name"], example["item"], example["error_file"]) == ("sweep.1", "lr=0", f"{tmp_path}/1.err")
 
 
 def test_every_number_of_a_chain_gives_the_newest_attempt_of_each_instance(shared: Cluster, tmp_path: Path) -> None:

@@ -49,7 +49,7 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, tmp_path: 
         page.get_by_text("Memory used").wait_for()
         page.get_by_role("button", name="Files").click()
         with page.expect_download() as saved:
-            page.get_by_role("button", name="stdout").click()
+            page.get_by_role("button", name="stdout", exact=True).click()
         assert Path(saved.value.path()).read_text() == f"{MARKUP}\n"
         page.get_by_role("button", name="Output").click()
         (tmp_path / "go").touch()
@@ -60,6 +60,7 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, tmp_path: 
         page.goto(address)
         page.get_by_role("link", name="web keeps failing").first.click()
         page.get_by_text("Command exited with status 3").first.wait_for()
+        page.get_by_text("Definition", exact=True).click()
         page.locator(".definition").get_by_text('name = "web"').wait_for()
         confirm("Scale", "0")
         page.get_by_text("scaled to 0").wait_for()

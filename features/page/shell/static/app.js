@@ -30,7 +30,7 @@ const PAGES = {
 /** Other first parts that lead to the jobs. */
 const KINDS_OF_JOBS = ["services", "batches", "frameworks"];
 /** The parameters of an address that each of the server's views reads. */
-const SENT = { overview: ["resource", "range"], roles: ["resource", "range"], tasks: ["q", "limit"], events: ["q", "at_s", "all"], framework: ["limit"], host: ["limit"] };
+const SENT = { overview: ["resource", "range"], roles: ["resource", "range"], tasks: ["q", "limit"], events: ["q", "at_s", "all"], host: ["limit"] };
 const TEXT_MS = 250;
 const TYPING_MS = 150;
 const HIDDEN_MS = 5000; // a browser opens only six connections to a server, so a hidden tab gives its own up
@@ -53,7 +53,8 @@ const ui = {
   },
   /** Change parameters of the address; an empty value removes one. */
   set(changes, keepsScroll = false) {
-    const params = Object.entries({ ...ui.params, ...changes }).filter(([, value]) => value);
+    const pages = "q" in changes ? "" : ui.params.pages;
+    const params = Object.entries({ ...ui.params, pages, ...changes }).filter(([, value]) => value);
     const query = new URLSearchParams(params).toString().replaceAll("%3A", ":").replaceAll("%2F", "/");
     history.replaceState(null, "", `${location.hash.split("?")[0] || "#/"}${query && `?${query}`}`);
     route("q" in changes ? TYPING_MS : 0, keepsScroll);

@@ -5,12 +5,13 @@ import { hostActions } from "./actions.js";
 import { HOST_STATES, KINDS, colourOf, findHosts, jobColour, model, nowUs, usedOn } from "./model.js";
 import { RESOURCES, amount, bar, bytes, chips, clock, command, empty, fact, filter, filtered, hostLink, list } from "./parts.js";
 import { number, page, plural, roleName, roleText, sign, since, span, stateChips, stateWord, swatch, table, to } from "./parts.js";
-import { measured, read, rowsOf } from "./reads.js";
+import { measured, read, readSlowly, rowsOf } from "./reads.js";
 import { kinds, latest, map, problem, problems, problemsOf, recentEvents, resourceChips, story, taskList, useChart } from "./sections.js";
-import { byNeed, jobState, noJobs, progress } from "./work.js";
+import { byNeed, jobName, jobState, noJobs, progress } from "./work.js";
 
 const MAX_LEGEND = 16;
 const MAX_JOBS = 12;
+const MAX_OWN_ENDED = 5;
 const FEW_HOSTS = 8; // they fit in one line, which leaves more room for the chart and the events
 
 function legend(ui) {
@@ -60,13 +61,29 @@ function hostCard(ui, { id, number: n, jobs }) {
     <div class="legend">${jobs.slice(0, MAX_LEGEND).map((job) => html`<span>${jobSwatch(job)}${job.name || "other teams"}</span>`)}</div></div>`;
 }
 
+function jobList(jobs) {
+  const row = (job) => html`<li><a data-row href=${to("jobs", job.id)}>${job.tasks ? jobSwatch(job) : html`<i class="swatch"></i>`}${jobName(job)}</a>
+    <small>${job.kind}</small><span>${jobState(job)}</span><span>${job.ended ? html`<time>${since(job.since_us)} ago</time>` : progress(job)}</span></li>`;
+  return html`<ul class="jobs">${byNeed(jobs).slice(0, MAX_JOBS).map(row)}</ul>`;
+}
+
+/** A member's overview begins with this section. An operator's begins with the problems. */
+function ownJobs(ui) {
+  if (!model.rights?.is_member) return nothing;
+  const owner = model.rights.name;
+  const { value, error } = readSlowly(ui, { what: "jobs", owner, live: "", limit: MAX_OWN_ENDED });
+  return html`<section class="own" aria-label="Your jobs"><header><h1>Your jobs</h1><p><a href=${filtered("jobs", `owner:${owner}`)}>all</a></p></header>
+    ${value?.rows.length ? jobList(value.rows) : empty(value ? noJobs : "")}${error ? html`<p class="more">${error}</p>` : nothing}</section>`;
+}
+
 function smallOverview(ui, { jobs, shares }) {
-  const row = (f) => html`<li><a data-row href=${to("jobs", f.id)}>${f.tasks ? jobSwatch(f) : html`<i class="swatch"></i>`}${f.name}</a>
-    <small>${f.kind}</small><span>${jobState(f)}</span><span>${progress(f)}</span></li>`;
+  const isMember = model.rights?.is_member;
+  const listed = jobs.filter((job) => !(job.ended && job.cron_id) && !(isMember && job.principal === model.rights.name));
+  const others = html`<section aria-label="Jobs"><header><h2>${isMember ? "Other jobs" : "Jobs"}</h2><p><a href="#/jobs">all</a></p></header>
+    ${listed.length ? jobList(listed) : empty(noJobs)}</section>`;
   return html`<main class="overview small">
-    <div><section class="wrong" aria-label="Problems">${needs()}</section>
-      <section aria-label="Jobs"><header><h2>Jobs</h2><p><a href="#/jobs">all</a></p></header>
-        ${jobs.length ? html`<ul class="jobs">${byNeed(jobs).slice(0, MAX_JOBS).map(row)}</ul>` : empty(noJobs)}</section>
+    <div>${ownJobs(ui)}<section class="wrong" aria-label="Problems">${needs()}</section>
+      ${isMember && !listed.length ? nothing : others}
       ${happened(8)}</div>
     <div><section aria-label="Hosts">${shares.length ? shares.map((one) => hostCard(ui, one)) : empty("The cluster has no hosts.")}</section>${useChart(ui)}</div>
   </main>`;
@@ -78,7 +95,7 @@ export function overview(ui) {
   const share = Math.round((100 * used[ui.kind]) / capacity[ui.kind]) || 0;
   const hasFew = model.hosts.length <= FEW_HOSTS;
   return html`<main class="overview ${hasFew ? "few" : ""}">
-    <section class="wrong" tabindex="0" aria-label="Problems">${needs()}</section>
+    <div class="first" tabindex="0">${ownJobs(ui)}<section class="wrong" aria-label="Problems">${needs()}</section></div>
     <section class="picture" aria-label="All hosts">
       <header><h2>${plural(model.hosts.length, "host")}</h2>
         <p>${plural(tasks, "task uses", "tasks use")} ${share} % of the</p>${resourceChips(ui)}

@@ -1,9 +1,10 @@
 // The cluster as the page knows it: all hosts, the summary, and the data of the present view.
 
+import { Lines } from "./lines.js";
+
 export const KINDS = ["cpus", "mem", "gpus"];
 export const HOST_STATES = ["unhealthy", "failing", "unreachable", "disconnected", "draining", "cordoned", "drained", "active"];
 const MAX_GROUPS = 400;
-const MAX_OUTPUT_CHARS = 400000;
 
 export const model = {
   summary: null,
@@ -59,7 +60,7 @@ function assignColours(roles) {
 }
 
 const groupOf = (attributes) => (attributes.match(/(?:^| )rack:(\S+)/) ?? attributes.match(/(?:^| )zone:(\S+)/))?.[1] ?? "";
-const byName = new Intl.Collator("en", { numeric: true }).compare;
+export const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 function arrange() {
   const groups = Map.groupBy(model.byNumber.values(), (host) => host.group);
@@ -99,20 +100,14 @@ function takeHosts({ cursor, whole, rows }) {
 
 export const usedOn = (host, kind) => host.loads.reduce((sum, load) => sum + load[kind + 1], 0);
 
-const newOutput = () => ({ pieces: [], chars: 0, notice: "", ended: new Set(), decoders: {} });
+const newOutput = () => ({ lines: new Lines(), searched: null, notice: "", status: "", ended: new Set() });
 
 function takeOutput({ notice, file, text, skipped_bytes, end }) {
   const output = model.output;
   output.notice = notice ?? "";
   if (!file) return;
   const bytes = Uint8Array.from(text, (character) => character.charCodeAt(0));
-  const decoded = (output.decoders[file] ??= new TextDecoder()).decode(bytes, { stream: true });
-  const plain = decoded.replace(/\x1b\[[0-9;?]*[A-Za-z]/g, ""); // a terminal's colours
-  if (plain || skipped_bytes) {
-    output.pieces.push({ id: (output.pieces.at(-1)?.id ?? 0) + 1, file, text: plain, skipped: skipped_bytes });
-    output.chars += plain.length;
-  }
-  while (output.chars > MAX_OUTPUT_CHARS || output.pieces.length > 2000) output.chars -= output.pieces.shift().text.length;
+  output.lines.write(file, bytes, skipped_bytes);
   if (end) output.ended.add(file);
 }
 

@@ -141,9 +141,9 @@ export const empty = (text) => html`<p class="empty">${text}</p>`;
 export const page = (name, title, note, ...rest) =>
   html`<main class=${name}><header class="title"><h1>${title}</h1><p>${note}</p></header>${rest}</main>`;
 
-export const filter = (ui, hint) =>
-  html`<input class="filter" type="search" placeholder=${hint} aria-label="Filter: ${hint}" .value=${ui.params.q ?? ""}
-    @input=${(event) => ui.set({ q: event.target.value })} autocomplete="off" spellcheck="false" />`;
+export const filter = (ui, hint, name = "q") =>
+  html`<input class="filter" type="search" placeholder=${hint} aria-label="Filter: ${hint}" .value=${ui.params[name] ?? ""}
+    @input=${(event) => ui.set({ [name]: event.target.value })} autocomplete="off" spellcheck="false" />`;
 
 /** Buttons that set the parameter `name` to one of `choices`, which are [value, label]. */
 export const chips = (ui, label, name, choices) =>
@@ -159,6 +159,16 @@ export function stateChips(ui, states) {
   return html`<div class="chips" role="group" aria-label="State">${states.map(
     (state) => html`<button aria-pressed=${chosen === state} @click=${() => ui.set({ q: toggled(state) })}>${stateWord(state)}</button>`,
   )}</div>`;
+}
+
+/** Split a filter into the values of `name:value` for these names, and the other `words`. */
+export function parseFilter(text, ...names) {
+  const values = {};
+  const words = (text ?? "").replace(new RegExp(`(?:^|\\s)(${names.join("|")}):(\\S*)`, "g"), (_, name, value) => {
+    values[name] = value;
+    return "";
+  });
+  return { ...values, words: words.trim() };
 }
 
 export const scroll = { top: 0, held: null };
@@ -189,7 +199,7 @@ export function list(ui, { label, columns, items, key, link }) {
   const widths = (some) => some.map((column) => column[1]).join(" ");
   const fewer = columns.filter((column) => !column[2].includes("extra"));
   return html`<div class="list" role="table" aria-label=${label} aria-rowcount=${rows.length + 1}
-      style="--columns:${widths(columns)};--fewer:${widths(fewer)};--high:${high}px" @scroll=${onscroll}>
+      style="--columns:${widths(columns)};--fewer:${widths(fewer)};--high:${high}px;--rows:${rows.length}" @scroll=${onscroll}>
     <div class="row head" role="row">${columns.map(([title, , kind]) => html`<span role="columnheader" class=${kind}>${title}</span>`)}</div>
     <div role="rowgroup" style="height:${rows.length * high}px;padding-top:${from * high}px">
       ${repeat(seen, key, (item, i) => html`<div class="row" role="row" aria-rowindex=${from + i + 2}>

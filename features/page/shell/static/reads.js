@@ -3,7 +3,10 @@
 import { ask } from "./stream.js";
 
 const AGAIN_MS = 3000;
-const MAX_AT_ONCE = 2; // a browser opens only six connections to a server
+const MAX_AT_ONCE = 3; // a browser opens only six connections to a server
+const PAUSE_PER_READ = 4; // a read that took long is repeated less often
+const MAX_AGAIN_MS = 30000;
+const MAX_PAGES = 25;
 const MAX_MEASURED_HOSTS = 8;
 const MAX_DOWNLOAD_TRIES = 10;
 const MAX_DOWNLOAD_BYTES = 512 * 2 ** 20;
@@ -13,17 +16,19 @@ let open = 0;
 /** Drop all answers; the page has gone to another view. */
 export const forget = () => (known = new Map());
 
-function entryOf(ui, params, isFinal) {
+function entryOf(ui, params, isFinal, againMs = 0) {
   const key = JSON.stringify(params);
   if (!known.has(key)) known.set(key, { due: 0 });
   const entry = known.get(key);
   if (performance.now() < entry.due || open >= MAX_AT_ONCE) return entry;
   [entry.due, open] = [Infinity, open + 1];
+  const askedAt = performance.now();
   ask("read", params)
     .catch((error) => ({ error: error.message }))
     .then((value) => {
-      const due = !value.error && isFinal(value) ? Infinity : performance.now() + AGAIN_MS;
-      Object.assign(entry, { before: entry.value, value, due });
+      const pauseMs = value.error ? 0 : Math.max(againMs, Math.min(MAX_AGAIN_MS, PAUSE_PER_READ * (performance.now() - askedAt)));
+      const due = !value.error && isFinal(value) ? Infinity : performance.now() + Math.max(AGAIN_MS, pauseMs);
+      Object.assign(entry, { before: entry.value, value, due, good: value.error ? entry.good : value });
       open -= 1;
       ui.redraw();
     });
@@ -33,6 +38,27 @@ function entryOf(ui, params, isFinal) {
 /** The latest answer, which may be `{ error }`; undefined before the first. Painting repeats the read until `isFinal`. */
 export const read = (ui, params, isFinal = () => false) => entryOf(ui, params, isFinal).value;
 export const rowsOf = (answer) => (Array.isArray(answer) ? answer : []);
+
+/** The last good `value`, and the `error` of the latest read. Reads again after `againMs` at the earliest. */
+export function readSlowly(ui, params, againMs) {
+  const entry = entryOf(ui, params, () => false, againMs);
+  return { value: entry.good, error: entry.value?.error };
+}
+
+/** The `rows` of as many pages as the address asks for. Several pages are read only once, so that they fit together. */
+export function readPages(ui, params) {
+  const count = Math.min(MAX_PAGES, Number(ui.params.pages) || 1);
+  const rows = [];
+  let after = "";
+  for (let page = 0; page < count; page++) {
+    const { good, value } = entryOf(ui, { ...params, after }, () => count > 1);
+    if (!good) return { rows, error: value?.error, isPending: !value };
+    rows.push(...good.rows);
+    after = good.next;
+    if (!after) return { rows, error: value.error };
+  }
+  return { rows, hasMore: true, showMore: count < MAX_PAGES && (() => ui.set({ pages: count + 1 }, true)) };
+}
 
 /** The containers on the first of these hosts: id -> { job, cpus, bytes, gpuPercent, gpuBytes }. `cpus` is null until two readings differ. */
 export function measured(ui, agentIds) {
@@ -50,9 +76,8 @@ export function measured(ui, agentIds) {
   return found;
 }
 
-/** Save a file of a sandbox, up to the size that it has at first. Rejects with the reason. */
-export async function download(params, name) {
-  const pieces = [];
+/** Yield a file of a sandbox, up to the size that it has at first: `data`, after a `gap` of dropped bytes. */
+export async function* readPieces(params) {
   let [offset, size, failures, missing] = [0, Infinity, 0, 0];
   while (offset < size) {
     const piece = await ask("read", { ...params, what: "file", offset }).catch((error) => ({ error: error.message, mayPass: true }));
@@ -68,9 +93,17 @@ export async function download(params, name) {
     // A gap may follow a log's first piece, so only the second tells how much there is.
     if (offset && size - missing > MAX_DOWNLOAD_BYTES) throw new Error("It is too large for a browser; use mesos-actor files cp.");
     if (!data.length && offset < size) throw new Error("A part of it has been dropped; mesos-actor files cp gets the rest.");
+    yield { data, gap };
+    [offset, failures] = [piece.offset_bytes + data.length, 0];
+  }
+}
+
+/** Save a file of a sandbox. Rejects with the reason. */
+export async function download(params, name) {
+  const pieces = [];
+  for await (const { data, gap } of readPieces(params)) {
     if (gap) pieces.push(`[mesos-actor: ${gap} bytes of output are missing here]\n`);
     pieces.push(data);
-    [offset, failures] = [piece.offset_bytes + data.length, 0];
   }
   const href = URL.createObjectURL(new Blob(pieces, { type: "application/octet-stream" }));
   Object.assign(document.createElement("a"), { href, download: name }).click();

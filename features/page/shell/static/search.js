@@ -4,8 +4,10 @@ import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { findHosts } from "./model.js";
 import { filtered, hostLink, number, plural, to } from "./parts.js";
 import { ask } from "./stream.js";
+import { byNameOrNumber } from "./work.js";
 
 const TYPING_MS = 150;
+const MAX_ENDED = 3;
 let found = null; // rows of [kind, name, note, address]
 let chosen = 0;
 let failure = "";
@@ -13,7 +15,7 @@ let pending, timer;
 
 function rows(text, { frameworks, tasks }) {
   return [
-    ...frameworks.map((f) => [f.kind, f.name, f.state, to("jobs", f.id)]),
+    ...frameworks.map((f) => [f.kind, f.name, `job ${f.number}, ${f.state}`, to("jobs", f.id)]),
     ...findHosts(text).slice(0, 4).map((host) => ["host", host.name, `${host.state}, ${plural(host.tasks, "task")}`, hostLink(host)]),
     ...tasks.rows.map((task) => ["task", task.task_id, `${task.state} on ${task.host}`, to("tasks", task.framework_id, task.task_id)]),
     ...(tasks.total > tasks.rows.length ? [["all", `${number(tasks.total)} tasks match`, "", filtered("tasks", text)]] : []),
@@ -31,6 +33,11 @@ export function finder(ui) {
     try {
       const { view } = await ask("view", { view: "search", q: text.slice(0, 200) }, signal);
       show(view.failure ? [] : rows(text, view), view.failure);
+      if (view.failure) return;
+
+      const past = await ask("read", { what: "jobs", limit: MAX_ENDED, ...byNameOrNumber(text.slice(0, 200)) }, signal);
+      const older = (past.rows ?? []).filter((job) => view.frameworks.every((known) => known.id !== job.id));
+      if (older.length || past.error) show(rows(text, { ...view, frameworks: [...view.frameworks, ...older] }), past.error);
     } catch (error) {
       if (!signal.aborted) show([], `The search failed: ${error.message}`);
     }

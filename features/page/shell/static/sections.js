@@ -115,6 +115,16 @@ export function useChart(ui) {
 
 export const isLive = (task) => ["staging", "starting", "running", "unhealthy", "killing"].includes(task.state);
 
+export const taskKey = (task) => task.container_id || task.number;
+
+/** The line below a list that `readPages` has filled. */
+export function olderRows({ error, isPending, hasMore, showMore }, noun) {
+  if (error) return html`<p class="more">Older ${noun} may be missing. ${error}</p>`;
+  if (isPending) return html`<p class="more">Asking the history …</p>`;
+  if (!hasMore) return nothing;
+  return html`<p class="more">${showMore ? html`<button @click=${showMore}>Show older ${noun}</button>` : `A filter finds older ${noun}.`}</p>`;
+}
+
 /** `about` is what the page is about ("host" or "job"), which no column repeats. */
 export function taskList(ui, { rows, total }, about) {
   if (!rows.length) return empty(ui.params.q ? "No task matches." : "No tasks.");
@@ -124,16 +134,18 @@ export function taskList(ui, { rows, total }, about) {
     return isLive(task) ? html`${now || "–"} <small>of ${amount(task.resources[kind], kind)}</small>` : "";
   };
   const columns = [
-    ["Task", "minmax(130px,1.6fr)", "", (task) => taskName(task.task_id)],
+    ["Task", about === "job" ? "minmax(100px,1fr)" : "minmax(130px,1.6fr)", "", (task) => taskName(task.task_id)],
     about !== "job" && ["Job", "minmax(90px,1fr)", "wide", (task) => html`<a href=${to("jobs", task.framework_id)}>${task.framework}</a>`],
+    rows.some((task) => task.item) && ["Item", "minmax(110px,1.8fr)", "item", (task) => html`<code>${task.item}</code>`],
     ["Since", "76px", "num", (task) => since(task.since_us)],
-    ["State", "minmax(110px,2fr)", "second", (task) => stateWord(task.state, html`${task.state}<span class="why">${task.message}</span>`)],
+    ["State", "minmax(110px,2.8fr)", "second", (task) => stateWord(task.state, html`${task.state}<span class="why">${task.message}</span>`)],
     about !== "host" && ["Host", "minmax(70px,.7fr)", "wide", (task) => html`<a href=${to("hosts", task.agent_id)}>${task.host}</a>`],
     !about && ["Role", "130px", "wide extra", (task) => roleName(task.role)],
     ...(use.size ? [["CPUs used", "84px", "num wide", used(0, (now) => now.cpus !== null && number(now.cpus))], ["Memory used", "140px", "num wide extra", used(1, (now) => bytes(now.bytes))]] : []),
+    !use.size && rows.some((task) => task.peak_bytes) && ["Peak memory", "90px", "num wide extra", (task) => (task.peak_bytes ? bytes(task.peak_bytes) : "")],
     ...(about === "job" ? [] : resourceColumns((task) => task.resources).slice(use.size ? 2 : 0)),
   ].filter(Boolean);
   const more = () => ui.set({ limit: Math.min(5000, rows.length * 5) }, true);
-  return html`${list(ui, { label: "Tasks", columns, items: rows, key: (task) => task.number, link: (task) => to("tasks", task.framework_id, task.task_id) })}
+  return html`${list(ui, { label: "Tasks", columns, items: rows, key: taskKey, link: (task) => to("tasks", task.framework_id, task.task_id) })}
     ${total > rows.length ? html`<p class="more">${number(rows.length)} of ${number(total)}. ${rows.length < 5000 ? html`<button @click=${more}>Show more</button>` : "A filter finds the others."}</p>` : nothing}`;
 }

@@ -1,21 +1,52 @@
 // The views of tasks: the list, and one task with its output and files.
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
-import { repeat } from "./vendor/lit-html/directives/repeat.js";
 import { taskActions } from "./actions.js";
-import { model } from "./model.js";
-import { amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, jobNumber, number, page, roleName, since, stateChips, stateWord, table, to } from "./parts.js";
-import { download, measured, read, rowsOf } from "./reads.js";
-import { isLive, taskList } from "./sections.js";
+import { curves } from "./curves.js";
+import { byName, model, nowUs } from "./model.js";
+import { output } from "./output.js";
+import { amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, jobNumber, number, page, parseFilter, roleName, since, stateChips, stateWord, table, to } from "./parts.js";
+import { download, measured, read, readPages, rowsOf } from "./reads.js";
+import { isLive, olderRows, taskKey, taskList } from "./sections.js";
+
+const HISTORY_LAG_US = 60e6; // for so long after its end, the last answer of the history may lack a task
 
 export const tasks = (ui) =>
   page(
     "",
     "Tasks",
-    `${number(model.view.tasks.total)} ${ui.params.q ? "match" : "in all, including the last that ended"}`,
+    `${number(model.view.tasks.total)} ${ui.params.q ? "match among the" : "are"} live or recent${ui.params.q ? " ones" : ""}; a job's page finds all of its tasks`,
     html`<div class="tools">${filter(ui, "words, or role:ml  host:a417  job:web  has:gpus")}${stateChips(ui, ["failed", "unhealthy", "running", "finished", "killed", "gone"])}</div>`,
     taskList(ui, model.view.tasks),
   );
+
+/** The history's tasks that match the filter, brought up to date by the leader's `recent` ones, which have no items. */
+function mergeTasks(job, past, recent, { state, host, words }) {
+  const tasks = new Map(past.rows.map((task) => [taskKey(task), task]));
+  for (const task of recent) {
+    const known = tasks.get(taskKey(task));
+    const mayBeMissing = !past.hasMore || isLive(task) || nowUs() - task.since_us < HISTORY_LAG_US;
+    const matches = task.task_id.includes(words) && (!host || task.host === host);
+    if (known || (mayBeMissing && matches)) tasks.set(taskKey(task), { ...known, ...task });
+  }
+
+  const kindOf = (task) => ({ error: "failed", unhealthy: "running", gone_by_operator: "gone" })[task.state] ?? task.state;
+  const hasState = (task) => (state ? [task.state, kindOf(task)].includes(state) : task.state !== "dropped");
+  const rank = (task) => ({ running: 0, failed: 1 })[kindOf(task)] ?? 2;
+  const newestCrashFirst = (a, b) => (job.kind === "service" && rank(a) > 0 ? b.since_us - a.since_us : 0);
+  return [...tasks.values()].filter(hasState).sort((a, b) => rank(a) - rank(b) || newestCrashFirst(a, b) || byName(a.task_id, b.task_id));
+}
+
+/** The section in which any task of a job can be found. */
+export function jobTasks(ui, job, recent) {
+  const wanted = parseFilter(ui.params.q, "state", "host");
+  const params = { what: "tasks", id: job.id, state: wanted.state ?? "", hostname: wanted.host ?? "", words: wanted.words };
+  const past = readPages(ui, params);
+  const rows = mergeTasks(job, past, recent, wanted);
+  return html`<section aria-label="Tasks of the job"><header><h2>Tasks</h2><p>${past.isPending ? "" : `${past.hasMore ? "the newest " : ""}${number(rows.length)}`}</p></header>
+    <div class="tools">${filter(ui, 'id or item, "whole words", host:a417')}${stateChips(ui, ["failed", "running", "finished", "killed"])}</div>
+    ${past.isPending && !rows.length ? nothing : taskList(ui, { rows }, "job")}${olderRows(past, "tasks")}</section>`;
+}
 
 const hasFiles = (t) => t.may_read && t.container_id;
 const tabs = (ui) => chips(ui, "Sandbox", "tab", [["", "Output"], ["files", "Files"]]);
@@ -40,7 +71,7 @@ function files(ui, t) {
     return [label, isFile ? bytes(size_bytes) : "", clock(modified_s * 1e6)];
   };
   const entries = found?.entries ?? [];
-  return html`<section class="rest tall files"><header>${tabs(ui)}
+  return html`<section class="rest files"><header>${tabs(ui)}
       <p>${go([], "sandbox")}${parts.map((name, at) => html` / ${go(parts.slice(0, at + 1), name)}`)}</p><p role="status">${saving[0] === t.number ? saving[1] : ""}</p></header>
     ${entries.length ? table("Files", [["Name"], ["Size", "num"], ["Changed", "num"]], entries.map(row)) : empty(found ? (found.error ?? "The folder is empty.") : "")}
     ${found?.next ? html`<p class="more"><button @click=${() => ui.set({ after: found.next })}>Next page</button></p>` : nothing}</section>`;
@@ -64,37 +95,35 @@ function use(ui, t, launch) {
   ];
 }
 
-export function output(ui, heading) {
-  const { pieces, notice, ended } = model.output;
-  const piece = ({ file, text, skipped }) =>
-    html`${skipped ? html`<small>${bytes(skipped)} of ${file} are not shown\n</small>` : nothing}<span class=${file}>${file === "stderr" && text ? html`<b>stderr</b>` : nothing}${text}</span>`;
-  const trimmed = pieces[0]?.id > 1 ? html`<small>earlier output is not shown any more\n</small>` : nothing;
-  const position = ended.size === 2 ? (pieces.length ? "complete" : "the task wrote nothing") : ui.following ? "following the end" : html`<button @click=${ui.toEnd}>go to the end</button>`;
-  return html`<section class="rest tall log"><header>${heading}<p>${notice || position}</p></header>
-    <pre tabindex="0" role="log" aria-live="off" aria-label="Output of the task" @scroll=${ui.logScroll}>${trimmed}${repeat(pieces, (one) => one.id, piece)}</pre></section>`;
+function ownCurves(ui, task) {
+  const curve = hasFiles(task) && read(ui, { what: "curve", id: task.framework_id, task: task.task_id, state: task.state }, () => !isLive(task));
+  const [cpus, mem, gpus] = task.resources;
+  return curves(curve?.points?.length ? [{ ...task, curve, requested: { cpus, mem, gpus } }] : []);
 }
 
 export function task(ui) {
   const t = model.view.task;
   const logs = (...options) => command(commandLine("logs", ...options, ui.path[2] ?? "", "--job", jobNumber(ui.path[1])));
-  if (!t) return page("", ui.path[2] ?? "Task", "The leader does not know this task, or you may not see it.", html`<div class="hint">${logs()}</div>`);
+  if (!t) return page("", ui.path[2] ?? "Task", model.view.obstacle || "The cluster does not know this task, or you may not see it.", html`<div class="hint">${logs()}</div>`);
   const isFinal = ([row]) => row && (isLive(t) || row.ended_us);
   const launches = t.may_read && read(ui, { what: "launch", id: t.framework_id, task: t.task_id, state: t.state }, isFinal);
   const launch = rowsOf(launches).find((row) => row.task_id === t.task_id);
   return page(
     "one",
     t.task_id,
-    html`${stateWord(t.state)} ${isLive(t) ? `for ${since(t.since_us)}` : `${since(t.since_us)} ago`} on <a href=${to("hosts", t.agent_id)}>${t.host}</a>`,
+    html`${stateWord(t.state)} ${isLive(t) ? `for ${since(t.since_us)}` : `${since(t.since_us)} ago`} on <a href=${to("hosts", t.agent_id)}>${launch?.hostname ?? t.host}</a>`,
     html`<section class="facts" tabindex="0" aria-label="Facts">
       ${isLive(t) ? taskActions(ui, t) : nothing}
-      ${t.message ? html`<h2>Why</h2><p class="answer">${t.message}</p><p>${t.blame}</p>` : nothing}
+      ${t.message ? html`<h2>Why</h2><p class="answer">${t.message}</p>` : nothing}
       <dl>${fact("Job", html`<a class="inline" href=${to("jobs", t.framework_id)}>${t.framework}</a>`)}
         ${fact("Command", launches?.error ? html`<small>${launches.error}</small>` : launch?.command && html`<code>${launch.command}${launch.command.length >= 200 ? " …" : ""}</code>`)}
+        ${fact("Item", launch?.item && html`<code>${launch.item}</code>`)}
         ${use(ui, t, launch)}${fact("Resources", t.all_resources.replaceAll(";", "; "))}${fact("Name", t.name)}${fact("Role", roleName(t.role))}
         ${Object.entries(t.labels).map(([name, value]) => fact(name, value))}</dl>
       <h2 class="part">States</h2>
       <ul class="events">${t.history.map(([us, state, reason, message]) => html`<li><time>${clock(us)}</time><span>${state.toLowerCase()}${message || reason ? `: ${message || reason}` : ""}</span></li>`)}</ul>
       ${isLive(t) ? logs("-f") : logs()}
-    </section>${ui.params.tab === "files" && hasFiles(t) ? files(ui, t) : output(ui, hasFiles(t) ? tabs(ui) : html`<h2>Output</h2>`)}`,
+    </section>
+    <div class="detail">${ownCurves(ui, t)}${ui.params.tab === "files" && hasFiles(t) ? files(ui, t) : output(ui, t, hasFiles(t) ? tabs(ui) : html`<h2>Output</h2>`)}</div>`,
   );
 }

@@ -3,16 +3,19 @@
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { frameworkActions } from "./actions.js";
 import { isSmall, model, nowUs } from "./model.js";
-import { RESOURCES, amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, filtered, list } from "./parts.js";
-import { number, page, plural, roleName, since, span, stateWord, table, to } from "./parts.js";
+import { output } from "./output.js";
+import { RESOURCES, amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, list } from "./parts.js";
+import { number, page, parseFilter, plural, roleName, since, span, stateChips, stateWord, table, to } from "./parts.js";
 import { placeFacts } from "./queue.js";
-import { measured, read, rowsOf } from "./reads.js";
-import { funnel, isLive, kinds, map, problems, problemsOf, recentEvents, resourceColumns, taskList } from "./sections.js";
-import { output } from "./tasks.js";
+import { measured, read, readPages, rowsOf } from "./reads.js";
+import { reportOf } from "./report.js";
+import { funnel, isLive, kinds, map, olderRows, problems, problemsOf, recentEvents, resourceColumns } from "./sections.js";
+import { jobTasks } from "./tasks.js";
 
 const MAX_ADDRESSES = 12;
 const MAX_NAMESPACES = 10;
 const MAX_ACTORS = 500;
+const ENDED_STATES = ["finished", "failed", "cancelled", "skipped"];
 const ended = (progress) => progress.done + progress.failed + progress.skipped;
 
 /** How a job is, as [sign, what there is to say beyond its state]. A problem's words are the leader's. */
@@ -48,15 +51,12 @@ function rollout({ progress: p }) {
   return html`<span class="roll">${p.version} ${bar([[p.wanted - p.outdated, "fill"]], p.wanted, `${text} copies replaced`)} ${text}</span>`;
 }
 
-/** A finished batch ends before its last report. */
-const counts = (f) => (f.outcome === "finished" && f.progress?.wanted ? { ...f.progress, done: f.progress.wanted - f.progress.failed - f.progress.skipped } : f.progress);
-
 /** A bar, with the number of ready copies or of finished instances; for a cron job, its schedule. */
 export function progress(f) {
-  const p = counts(f);
-  if (!p?.wanted || (f.ended && f.kind !== "batch")) return p?.schedule ? html`<code>${p.schedule}</code>` : "";
+  const p = f.progress;
+  if (!p?.wanted) return p?.schedule ? html`<code>${p.schedule}</code>` : "";
   const good = f.kind === "batch" ? p.done : p.ready;
-  const running = f.ended ? 0 : p.running - (f.kind === "batch" ? 0 : p.ready);
+  const running = p.running - (f.kind === "batch" ? 0 : p.ready);
   const text = `${number(good)} of ${number(p.wanted)} ${f.kind === "batch" ? "finished" : "ready"}`;
   const parts = [[good, "fill"], [p.failed + p.skipped, "bad"], [running, "now"]];
   return html`<span class="roll">${bar(parts, p.wanted, `${text}, ${p.failed} failed`)}${text}</span>`;
@@ -68,15 +68,38 @@ function left({ progress: p, ended: isOver, first_report: [first_us, ended_then]
   return gained > 0 ? span(((p.wanted - ended(p)) * (nowUs() - first_us)) / gained) : "";
 }
 
-export const noJobs = html`No jobs yet. Run one with: ${command("mesos-actor run -- echo hello")}`;
+export const noJobs = html`No recent jobs. Run one with: ${command("mesos-actor run -- echo hello")}`;
+
+export const jobName = (job) => html`${job.name} <small>${job.number}</small>`;
+
+/** The history's filter for the jobs with this number, or this whole name. */
+export const byNameOrNumber = (text) => (/^\d{1,18}$/.test(text) ? { numbers: text } : { name: text });
+
+/** The leader's jobs and the history's that match the filter. */
+function findJobs(ui) {
+  const { state = "", owner = "", words } = parseFilter(ui.params.q, "state", "owner");
+  const lists = [];
+  if (["", ...ENDED_STATES].includes(state)) {
+    if (words) lists.push(readPages(ui, { what: "jobs", state, owner, ...byNameOrNumber(words) }));
+    lists.push(readPages(ui, { what: "jobs", state, owner }));
+  }
+
+  const known = [...lists.flatMap((past) => past.rows), ...model.view.frameworks];
+  const matches = (job) =>
+    `${job.name} ${job.number} ${job.state} ${job.role} ${job.principal}`.toLowerCase().includes(words.toLowerCase()) &&
+    job.state.startsWith(state) &&
+    ["", job.principal].includes(owner) &&
+    (words || !job.ended || !job.cron_id); // a cron job's page lists its runs
+  const all = [...new Map(known.map((job) => [job.id, job])).values()].filter(matches);
+  return { all, past: lists.find((past) => past.error || past.isPending || past.hasMore) ?? {} };
+}
 
 export function jobs(ui) {
-  const [q, all] = [(ui.params.q ?? "").toLowerCase(), model.view.frameworks];
-  const matches = (f) => `${f.name} ${f.number} ${f.state} ${f.role} ${f.principal}`.toLowerCase().includes(q) && [f.kind, undefined].includes(ui.params.kind);
-  const items = byNeed(all.filter(matches));
-  const active = all.filter((f) => !f.ended);
+  const { all, past } = findJobs(ui);
+  const items = byNeed(all.filter((job) => [job.kind, undefined].includes(ui.params.kind)));
+  const active = model.view.frameworks.filter((f) => !f.ended);
   const columns = [
-    ["Job", "minmax(110px,.8fr)", "", (f) => f.name],
+    ["Job", "minmax(110px,.8fr)", "", jobName],
     ["Kind", "70px", "", (f) => html`<small>${f.kind}</small>`],
     ["State", "minmax(170px,2fr)", "second", jobState],
     ["Progress", "230px", "wide", progress],
@@ -85,13 +108,15 @@ export function jobs(ui) {
     ["Owner", "70px", "wide extra", (f) => f.principal],
     ...resourceColumns((f) => f.used),
   ];
+  const none = all.length || ui.params.q ? "Nothing matches." : noJobs;
   const present = [...new Set([...all.map((f) => f.kind), ui.params.kind].filter(Boolean))].sort();
   return page(
     "",
     "Jobs",
     `${number(active.length)} active, with ${plural(active.reduce((sum, f) => sum + f.tasks, 0), "task")}`,
-    html`<div class="tools">${filter(ui, "name, state, role or owner")}${chips(ui, "Kind", "kind", [["", "all"], ...present.map((kind) => [kind, kind])])}</div>`,
-    items.length ? list(ui, { label: "Jobs", items, key: (f) => f.id, link: (f) => to("jobs", f.id), columns }) : empty(all.length ? "Nothing matches." : noJobs),
+    html`<div class="tools">${filter(ui, "name or number, owner:ann")}${stateChips(ui, ["running", "failed", "finished"])}${chips(ui, "Kind", "kind", [["", "all"], ...present.map((kind) => [kind, kind])])}</div>`,
+    items.length ? list(ui, { label: "Jobs", items, key: (f) => f.id, link: (f) => to("jobs", f.id), columns }) : empty(past.isPending ? "" : none),
+    olderRows(past, "jobs"),
   );
 }
 
@@ -118,8 +143,21 @@ function definition(ui, f) {
   const isKept = f.kind === "batch" ? f.progress || f.ended : ["service", "cron"].includes(f.kind) && f.connected && !f.ended;
   if (!isKept || !f.may_read) return nothing;
   const found = read(ui, { what: "definition", id: f.id, version: f.progress?.version ?? 0 }, () => f.kind === "batch");
-  return html`<section class="definition"><header><h2>Definition</h2><p>${found?.error ?? ""}</p></header>
-    ${found?.text ? html`<pre tabindex="0" role="region" aria-label="The job's definition">${found.text}</pre>` : nothing}</section>`;
+  const text = found?.text ? html`<pre tabindex="0" role="region" aria-label="The job's definition">${found.text}</pre>` : html`<p class="more">${found?.error}</p>`;
+  return html`<details class="definition"><summary>Definition</summary>${text}</details>`;
+}
+
+function runs(ui, cronJob) {
+  const { state = "" } = parseFilter(ui.params.q, "state");
+  const past = readPages(ui, { what: "jobs", cron_ids: cronJob.id, ...(state ? { state } : { live: "" }) });
+  const columns = [
+    ["Run", "minmax(110px,1fr)", "", jobName],
+    ["State", "minmax(170px,3fr)", "second", jobState],
+    ["Ended", "130px", "num", (run) => (run.ended ? clock(run.since_us) : "")],
+  ];
+  const rows = { label: "Runs", items: past.rows, key: (run) => run.id, link: (run) => to("jobs", run.id), columns };
+  return html`<section><header><h2>Runs</h2>${stateChips(ui, ["failed", "finished"])}</header>
+    ${past.rows.length ? list(ui, rows) : empty(past.isPending || past.error ? "" : `No ${state} runs.`)}${olderRows(past, "runs")}</section>`;
 }
 
 function actorTable(ui, f) {
@@ -154,35 +192,39 @@ function scaleFacts({ min_copies, max_copies, per_copy_milli, value_milli, read_
 
 export function job(ui) {
   const { framework: f, funnels, tasks, stories, task } = model.view;
-  if (!f) return page("", ui.path[1], "The leader does not know this job, or you may not see it.");
+  if (!f) return page("", ui.path[1], model.view.obstacle || "The cluster does not know this job, or you may not see it.");
   const p = f.progress;
   const hasProblem = ["critical", "warning"].includes(judge(f)[0]);
-  const failed = tasks.rows.find((task) => ["failed", "error"].includes(task.state));
+  const { report, curves } = reportOf(ui, f);
+  const state = f.ended ? html`${stateWord(f.state)} ${since(f.since_us)} ago` : jobState(f);
   const where = funnels.length
     ? html`<h2>Where it could run</h2><p>coloured: the ${plural(funnels[0].among.length, "host")} that would fit it when empty</p>`
     : html`<h2>Where it runs</h2><p>other work is grey</p>`;
+  const hosts = isSmall() || f.ended || f.kind === "cron" ? nothing : html`<section class="where"><header>${where}</header>${map(`Map of the hosts for ${f.name}`)}</section>`;
   return page(
-    "one",
+    "job",
     f.name,
-    html`${f.kind === "cron" ? "cron job" : f.kind} ${hasProblem ? stateWord(judge(f)[0], "needs attention") : jobState(f)}`,
-    html`<section class="facts" tabindex="0" aria-label="Facts">
-      ${frameworkActions(ui, f)}${problemsOf((one) => one.framework_id === f.id)}
-      ${placeFacts(ui, f)}${funnels.map(funnel)}
+    html`${f.kind === "cron" ? "cron job" : f.kind} ${f.number} ${hasProblem ? stateWord(judge(f)[0], "needs attention") : state}`,
+    html`<div class="account">
+      ${report}${problemsOf((one) => one.framework_id === f.id)}
+      ${funnels.length ? html`<div class="beside"><section>${funnels.map(funnel)}</section>${hosts}</div>` : nothing}
+      ${curves}${f.kind === "actors" && !f.ended ? html`<section>${actorTable(ui, f)}</section>` : nothing}
+      ${f.kind === "cron" ? runs(ui, f) : jobTasks(ui, f, tasks.rows)}
+      ${task ? output(ui, task, html`<h2>Output of <a class="inline" href=${to("tasks", f.id, task.task_id)}>${task.task_id}</a></h2>`) : nothing}
+      ${funnels.length ? nothing : hosts}
+    </div>
+    <section class="facts" aria-label="Facts">
+      ${frameworkActions(ui, f)}${placeFacts(ui, f)}
       <dl>
-        ${fact(f.kind === "cron" ? "Schedule" : "Progress", progress(f))}
-        ${f.kind === "service" && p && !f.ended ? [fact("Addresses", addresses(ui, f)), fact("Version", rollout(f))] : nothing}
-        ${p?.scaling && !f.ended ? scaleFacts(p.scaling) : nothing}
-        ${f.kind === "batch" && p ? [fact("Failed", p.failed > 0 && number(p.failed)), fact("Ends in about", left(f))] : nothing}
-        ${f.kind === "cron" && p ? fact("Kept runs", `${p.done} finished, ${p.failed} did not`) : nothing}
-        ${fact("Last failure", failed && html`<a class="inline" href=${to("tasks", f.id, failed.task_id)}>${failed.task_id}</a>: ${failed.message}`)}
-        ${resources(ui, f, tasks)}${fact("Role", roleName(f.role))}${fact("Owner", f.principal)}${fact("Number", f.number)}
+        ${f.kind === "batch" ? fact("Ends in about", left(f)) : fact(f.kind === "cron" ? "Schedule" : "Progress", progress(f))}
+        ${f.kind === "service" && p ? [fact("Addresses", addresses(ui, f)), fact("Version", rollout(f))] : nothing}
+        ${p?.scaling ? scaleFacts(p.scaling) : nothing}
+        ${fact("Run of", f.cron_id && html`<a class="inline" href=${to("jobs", f.cron_id)}>its cron job</a>`)}
+        ${fact("Ended", f.ended && clock(f.since_us))}
+        ${resources(ui, f, tasks)}${fact("Role", roleName(f.role))}${fact("Owner", f.principal)}
       </dl>
-      ${hasProblem ? nothing : command(commandLine(f.state === "waiting" && f.kind !== "cron" ? "why" : "show", `${f.number}`))}${recentEvents(stories)}
-    </section>
-    <div class="detail">
-      <div class="beside">${f.kind === "actors" && !f.ended ? html`<section>${actorTable(ui, f)}</section>` : definition(ui, f)}${isSmall() ? nothing : html`<section class="where"><header>${where}</header>${map(`Map of the hosts for ${f.name}`)}</section>`}</div>
-      <section class="rest"><header><h2>Tasks</h2><p><a href=${filtered("tasks", `job:${f.id}`)}>filter them</a></p></header>${taskList(ui, tasks, "job")}</section>
-      ${task ? output(ui, html`<h2>Output of <a class="inline" href=${to("tasks", f.id, task.task_id)}>${task.task_id}</a></h2>`) : nothing}
-    </div>`,
+      ${hasProblem ? nothing : command(commandLine(f.state === "waiting" && f.kind !== "cron" ? "why" : "show", `${f.number}`))}
+      ${definition(ui, f)}${recentEvents(stories)}
+    </section>`,
   );
 }

@@ -1,0 +1,70 @@
+"""The page's lists from the history: the question for one page of jobs or tasks, and the rows of the answer."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from ...protocol.messages import questions
+from ...protocol.messages.history import ENDED_JOBS, QueryHistory
+from ...protocol.task_state import TaskState
+from ..gateway.answers import CallError
+from ..jobs.summary import CRON_LABEL
+from .lookups import FAILURES, UNSET, mirror_job, mirror_task
+from .scene import DEFAULT_ROWS, Query, Scene, number
+from .views import framework_row, task_row
+
+if TYPE_CHECKING:
+    from ...protocol.rows import JsonObject
+
+_JOB_FILTERS = ("name", "numbers", "owner", "state", "cron_ids")
+_STATES = {
+    **{state.lower(): state.value for state in TaskState},
+    "failed": ",".join(FAILURES),
+    "gone": "GONE,GONE_BY_OPERATOR,LOST",
+    # A batch queues tasks at hosts, and drops those that another host can start sooner.
+    "": ",".join(state for state in (*TaskState, "LOST") if state != TaskState.DROPPED),
+}
+"""A state in a filter -> the history's states that it means."""
+
+
+def ask_for_jobs(query: Query) -> questions.Query:
+    match = {name: query[name] for name in _JOB_FILTERS if query.get(name)}
+    limit = number(query, "limit", DEFAULT_ROWS, DEFAULT_ROWS)
+    return questions.Query(UNSET, ENDED_JOBS, match, query.get("after", ""), limit)
+
+
+def list_jobs(scene: Scene, query: Query, answer: questions.QueryResult) -> JsonObject:
+    """With the parameter `live`, the first page begins with the newest live jobs of the `owner` or the cron job."""
+    jobs = []
+    if "live" in query and not query.get("after"):
+        scene.scanned += len(scene.visibility.state.frameworks)
+        for job in scene.visibility.frameworks():
+            is_of_owner = query.get("owner") in (None, job.row.info.principal)
+            is_of_cron_job = query.get("cron_ids") == job.row.info.labels.get(CRON_LABEL)
+            if is_of_owner and is_of_cron_job and not job.row.unregistered_us:
+                jobs.append(job)
+
+    ended = [mirror_job(msgspec.json.decode(row)) for row in answer.rows]
+    by_id = {job.row.framework_id: job for job in (*reversed(jobs[-DEFAULT_ROWS:]), *ended)}
+    return {"rows": [framework_row(scene, job) for job in by_id.values()], "next": answer.next}
+
+
+def ask_for_tasks(query: Query) -> QueryHistory:
+    """Raises CallError for an unknown state."""
+    state = query.get("state", "")
+    if state not in _STATES:
+        raise CallError(400, f"state: give one of {', '.join(filter(None, _STATES))}")
+
+    match = {"framework_id": query.get("id", ""), "state": _STATES[state]}
+    match |= {name: query[name] for name in ("hostname", "words") if query.get(name)}
+    return QueryHistory(UNSET, "tasks", match, after=query.get("after", ""), limit=DEFAULT_ROWS)
+
+
+def list_tasks(scene: Scene, _query: Query, answer: questions.QueryResult) -> JsonObject:
+    rows = []
+    for past in map(msgspec.json.decode, answer.rows):
+        row = task_row(scene.visibility, mirror_task(past))
+        rows.append(row | {"host": past["hostname"], "item": past.get("item"), "peak_bytes": past["memory_peak_bytes"]})
+    return {"rows": rows, "next": answer.next}

@@ -1,0 +1,228 @@
+"""Finds the job or the task that a page is about: in the mirror, or else in the history.
+
+What the history has is given the mirror's types, so views, output and files need no code for old jobs. A view cannot
+wait. Its first look only notes a question, and the view is built again until the answer is there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import chain
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US, Context
+from ...protocol.fair_bounds import evicted
+from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, Role, id_number, is_sidecar
+from ...protocol.messages.base import Message
+from ...protocol.messages.bounds import MAX_ID_CHARS
+from ...protocol.messages.history import ENDED_JOBS, QueryHistory
+from ...protocol.messages.jobs import ReadJob
+from ...protocol.messages.page import AskOnBehalf
+from ...protocol.messages.questions import Query, QueryResult, Refused
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.messages.watching import FrameworkRow, TaskRow
+from ...protocol.ownership import TRUSTED
+from ...protocol.resources.bundle import MILLI, Resources
+from ...protocol.task_state import TaskState
+from ..gateway.mirroring.mirrored_state import MirroredFramework
+from ..history.job_filter import is_number
+from .visibility import Visibility
+
+if TYPE_CHECKING:
+    from ...protocol.rows.jobs import JobRow
+    from ...protocol.rows.tasks import PastTask
+
+MAX_LOOKUPS = 1_000
+RETRY_US = 3 * SECOND_US
+"""The pause of a lookup that has found nothing, or something that has not ended."""
+KEEP_US = 60 * SECOND_US
+"""How long found rows stay valid, and how long a lookup is kept that no page uses."""
+MAX_CANDIDATES = 10
+"""The newest tasks among which a job's page chooses one. The others may be sidecars."""
+ASKING = "Asking the history …"
+FAILURES = (TaskState.FAILED, TaskState.ERROR)
+UNSET = OperationId("")
+"""A question gets its id when it is sent."""
+_PREFIX = "lookup-"
+
+
+def on_behalf(viewer: str, question: Query | QueryHistory | ReadJob) -> Message:
+    """Return the message that the leader answers with the viewer's rights. A trusted viewer has this process's."""
+    if viewer in TRUSTED:
+        return question
+    return AskOnBehalf(question.operation_id, Principal(viewer), question)
+
+
+def tasks_of(framework: MirroredFramework) -> Iterable[TaskRow]:
+    return chain(framework.ended.values(), framework.unreachable.values(), framework.tasks.values())
+
+
+def info_of(job: JobRow) -> FrameworkInfo:
+    """Return what names a job and decides who may read it."""
+    return FrameworkInfo(name=job["name"], principal=job["principal"], roles=tuple(job["roles"]), labels=job["labels"])
+
+
+def mirror_job(job: JobRow) -> MirroredFramework:
+    """Return an ended job as the mirror would have it, without tasks."""
+    ended_us = job.get("since_us", 0)
+    row = FrameworkRow(job["framework_id"], info_of(job), unregistered_us=ended_us, outcome=job.get("outcome", ""))
+    return MirroredFramework(row)
+
+
+def mirror_task(past: PastTask) -> TaskRow:
+    """Return a row of the history as the mirror would have it. Leaves out the command and the item, which not all who
+    share a view may read."""
+    state = TaskState.GONE if past["state"] == "LOST" else TaskState(past["state"])
+    changes = [(past["launched_us"], "STAGING", "", "")]
+    if started_us := past.get("started_us"):
+        changes.append((started_us, "RUNNING", "", ""))
+    if state not in (TaskState.STAGING, TaskState.RUNNING):
+        changes.append((past.get("ended_us") or past.get("seen_us", 0), state.value, past["reason"], past["message"]))
+
+    resources = Resources.of(
+        cpus=past.get("cpus_milli", 0) / MILLI,
+        mem=round(past.get("mem_bytes", 0) / 2**20, 3),
+        gpus=past.get("gpus_milli", 0) / MILLI,
+    )
+    return TaskRow(
+        number=0,
+        framework_id=past["framework_id"],
+        task_id=past["task_id"],
+        agent_id=past["agent_id"],
+        role=Role(past["role"]),
+        state=state,
+        resources=resources,
+        history=tuple(changes),
+        place="ended",
+        container_id=ContainerId(past.get("run_id", "")),
+        name=past["name"],
+    )
+
+
+class _Lookup(msgspec.Struct):
+    viewer: str
+    question: Query | QueryHistory
+    used_us: int = 0
+    due_us: int = 0
+    rows: list[Any] = []
+    obstacle: str = ASKING
+
+
+class Lookups:
+    """The questions of the open pages, with their latest answers. Viewers who see the same share a question."""
+
+    def __init__(self) -> None:
+        self._lookups: dict[tuple[str, bytes], _Lookup] = {}
+        self._asked = Address("")
+
+    def look_up(self, visibility: Visibility, question: Query | QueryHistory, now_us: int) -> _Lookup:
+        """Return what is known so far. `ask` sends a new question."""
+        key = (visibility.key, msgspec.msgpack.encode(question))
+        lookup = self._lookups.pop(key, None) or _Lookup(visibility.principal, question)
+        lookup.viewer = visibility.principal
+        lookup.used_us = now_us
+        self._lookups[key] = lookup
+
+        if len(self._lookups) > MAX_LOOKUPS:
+            (oldest,) = evicted([known.viewer for known in self._lookups.values()], 1)
+            del self._lookups[list(self._lookups)[oldest]]
+        return lookup
+
+    def ask(self, ctx: Context, leader: Address) -> None:
+        """Send the questions that a page has used since they fell due."""
+        self._lookups = {key: lookup for key, lookup in self._lookups.items() if ctx.now_us - lookup.used_us < KEEP_US}
+        self._asked = leader
+        for lookup in self._lookups.values():
+            if not leader or lookup.used_us < lookup.due_us:
+                continue
+            if not lookup.question.operation_id:  # a repetition keeps the id, so that a slow answer still counts
+                operation_id = OperationId(f"{_PREFIX}{ctx.rng.getrandbits(128):032x}")
+                lookup.question = replace(lookup.question, operation_id=operation_id)
+            lookup.due_us = ctx.now_us + RETRY_US
+            ctx.send(leader, on_behalf(lookup.viewer, lookup.question))
+
+    def handle_answer(self, ctx: Context, sender: Address, message: Message) -> bool:
+        """Store the answer to a lookup, and return whether `message` is one."""
+        if not isinstance(message, QueryResult | Refused) or not message.operation_id.startswith(_PREFIX):
+            return False
+
+        asked = (lookup for lookup in self._lookups.values() if lookup.question.operation_id == message.operation_id)
+        lookup = next(asked, None)
+        if lookup is None or sender != self._asked:
+            return True
+
+        if isinstance(message, Refused):
+            lookup.obstacle = f"The history cannot be read: {message.text}"
+        else:
+            lookup.rows = [msgspec.json.decode(row) for row in message.rows]
+            lookup.obstacle = ""
+            is_final = lookup.rows and all(row.get("ended_us") or row.get("since_us") for row in lookup.rows)
+            lookup.due_us = ctx.now_us + (KEEP_US if is_final else RETRY_US)
+        return True
+
+
+class Finder:
+    """Finds what one viewer may see, for one view or read."""
+
+    def __init__(self, visibility: Visibility, lookups: Lookups, now_us: int) -> None:
+        self._visibility = visibility
+        self._lookups = lookups
+        self._now_us = now_us
+        self.obstacle = ""
+        """Why something that was not found may still exist."""
+
+    def _read(self, question: Query | QueryHistory) -> list[Any]:
+        if not all(0 < len(value) <= MAX_ID_CHARS for value in question.match.values()):
+            return []
+        lookup = self._lookups.look_up(self._visibility, question, self._now_us)
+        self.obstacle = self.obstacle or lookup.obstacle
+        return lookup.rows
+
+    def find_job(self, name: str) -> MirroredFramework | None:
+        """By id; or by name or number, preferring one that has not ended, and then the newest."""
+        state = self._visibility.state
+        if name in state.frameworks and self._visibility.sees(name):
+            return state.frameworks[FrameworkId(name)]
+
+        named = [
+            framework
+            for framework in self._visibility.frameworks()
+            if name in (framework.row.info.name, str(id_number(framework.row.framework_id)))
+        ]
+        if named:
+            return min(reversed(named), key=lambda framework: bool(framework.row.unregistered_us))
+
+        if state.master is not None and name.startswith(f"{state.master.cluster_id}-"):
+            question = Query(UNSET, "frameworks", {"framework_id": name})
+        else:
+            question = Query(UNSET, ENDED_JOBS, {"numbers" if is_number(name) else "name": name}, limit=1)
+        return next(map(mirror_job, self._read(question)), None)
+
+    def find_task(self, job: MirroredFramework, task_id: str) -> TaskRow | None:
+        """Return the job's newest task with this id."""
+        if known := [task for task in tasks_of(job) if task.task_id == task_id]:
+            return max(known, key=lambda task: task.number)
+        return next((task for task in self._read_tasks(job, task_id=task_id) if task.task_id == task_id), None)
+
+    def choose_task(self, job: MirroredFramework) -> TaskRow | None:
+        """The task whose output a job's page shows: the oldest live one, else the last that failed, else the last."""
+        tasks = list(filter(_has_own_output, tasks_of(job)))
+        if live := [task for task in tasks if not task.place]:
+            return min(live, key=lambda task: task.number)
+
+        if job.row.outcome.startswith("failed") and not any(task.state in FAILURES for task in tasks):
+            tasks += filter(_has_own_output, self._read_tasks(job, state=",".join(FAILURES)))
+        if job.row.unregistered_us and not tasks and not self.obstacle:
+            tasks += filter(_has_own_output, self._read_tasks(job))
+        return max(tasks, key=lambda task: (task.state in FAILURES, task.updated_us), default=None)
+
+    def _read_tasks(self, job: MirroredFramework, **match: str) -> list[TaskRow]:
+        match["framework_id"] = job.row.framework_id
+        return list(map(mirror_task, self._read(QueryHistory(UNSET, "tasks", match, limit=MAX_CANDIDATES))))
+
+
+def _has_own_output(task: TaskRow) -> bool:
+    return bool(task.container_id) and not is_sidecar(task.task_id)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -26,7 +25,6 @@ if TYPE_CHECKING:
     from ...jobs.hosting.submission import Submission
 
 _NOUNS = {"batch": "batch", "service": "service", "cron": "cron job"}
-READ_AGAIN_S = 0.05
 ASK_INTERVAL_S = 0.001
 """The pause between the questions of a list, so that thousands do not fill the queues on their way."""
 
@@ -213,11 +211,4 @@ def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, 
     """Return the submission and the scheduler's records of a job. Raises InvalidInput, Unavailable."""
     from ...jobs.shell.lookup import read_log
 
-    deadline_s = time.monotonic() + cluster.timeout_s
-    while True:
-        try:
-            return cluster.ask(lambda opened: read_log(opened, framework_id))
-        except Unavailable:  # the leader refuses while a live job's log is being written
-            if time.monotonic() > deadline_s:
-                raise
-        time.sleep(READ_AGAIN_S)
+    return cluster.ask(lambda opened: read_log(opened, framework_id))

@@ -11,19 +11,21 @@ import msgspec
 from ....protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
 from ....protocol.ids import FrameworkId, Principal, id_number
 from ....protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, QueryHistory
-from ....protocol.messages.questions import MAX_PAGE, Query
+from ....protocol.messages.questions import MAX_PAGE, OperationResult, Query
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Client, new_id
 from ....runtime.progress import activity, tell_once
 from ..summary import AGAIN_LABEL, CRON_LABEL, kind_of, state_of
 
 if TYPE_CHECKING:
+    from ....protocol.messages.jobs import ReadJob
     from ....protocol.rows.jobs import ForgottenJobs, JobRow, PastJob
     from ....protocol.rows.tasks import PastTask
     from ..hosting.submission import Submission
 
 
 MAX_RUNS = 10
+READ_AGAIN_S = 0.02
 
 
 def label(job: JobRow) -> str:
@@ -197,7 +199,7 @@ async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[
     log = JobLog()
     page = JobPage((), 0, has_more=True)
     while page.has_more:
-        result = await client.order(ReadJob(new_id(), FrameworkId(framework_id), page.next_index))
+        result = await _read_page(client, ReadJob(new_id(), FrameworkId(framework_id), page.next_index))
         asked_index = page.next_index
         page = msgspec.msgpack.decode(result.data, type=JobPage)
         if page.next_index - len(page.chunks) > asked_index:  # the log begins anew, as when it has moved to the history
@@ -210,3 +212,14 @@ async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[
             f"the cluster has not kept the definition of job {number}; for its tasks: mesos-actor tasks {number}"
         )
     return read_state(log.state)
+
+
+async def _read_page(client: Client, request: ReadJob) -> OperationResult:
+    deadline_s = time.monotonic() + client.timeout_s
+    while True:
+        try:
+            return await client.order(request)
+        except Unavailable:  # the leader refuses while a live job's log is being written
+            if time.monotonic() > deadline_s:
+                raise
+        await client.sleep(READ_AGAIN_S)

@@ -96,7 +96,13 @@ class SchedulingActions(Protocol):
     def request_demand(self, demands: Sequence[Demand], kept_rooms: Sequence[KeptRoom] = ()) -> None: ...
     def persist(self, key: str, data: bytes | None) -> None: ...
     def read_file(
-        self, status: Status, path: str, offset_bytes: int, length_bytes: int, operation_id: OperationId
+        self,
+        status: Status,
+        path: str,
+        offset_bytes: int,
+        length_bytes: int,
+        operation_id: OperationId,
+        consumed_bytes: int | None,
     ) -> None: ...
     def query(self, what: str, match: Mapping[str, str], operation_id: OperationId, after: str) -> None: ...
     def write_file(
@@ -510,7 +516,14 @@ class Framework(Callbacks):
         self._driving().message(AgentId(agent_id), ExecutorId(executor_id), data, direct)
 
     def read_file(
-        self, status: Status, path: str, offset_bytes: int = 0, length_bytes: int = 262_144, operation_id: str = ""
+        self,
+        status: Status,
+        path: str,
+        offset_bytes: int = 0,
+        length_bytes: int = 262_144,
+        operation_id: str = "",
+        *,
+        consumed_bytes: int | None = None,
     ) -> None:
         """Read from a task's sandbox. `on_file` gets the result, at most once.
 
@@ -524,8 +537,9 @@ class Framework(Callbacks):
             length_bytes: How much to read. A read returns at most 256 KiB.
             operation_id: An id of your choice, which the result carries. A second call with it repeats the request, and
                 there is still only one result.
+            consumed_bytes: For a stream with `OutputLimit.is_attached`: how much of it you will not read again.
         """
-        self._driving().read_file(status, path, offset_bytes, length_bytes, OperationId(operation_id))
+        self._driving().read_file(status, path, offset_bytes, length_bytes, OperationId(operation_id), consumed_bytes)
 
     def query(self, what: str, match: Mapping[str, str], operation_id: str = "", after: str = "") -> None:
         """Query the leading master like any client. `on_rows` gets a thousand rows at a time, at most once.

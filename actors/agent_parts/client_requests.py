@@ -22,6 +22,7 @@ from ...protocol.messages.containers import (
     FindRemovals,
     ListFiles,
     MeasureContainers,
+    OutputConsumed,
     ReadFile,
     RemovalsFound,
     Usage,
@@ -162,12 +163,23 @@ class ClientRequests:
             self._refuse(ctx, sender, message, "unauthorized", read_refusal_text(ctx.principal))
         elif (name := self._add_pending(ctx, sender, message)) is not None:
             if isinstance(message, ReadFile):
+                self._note_consumed(ctx, message)
                 access = self._workload.access
                 owner = _info_of(self._workload, message.framework_id).principal
                 team = access.team_of(owner) if access.enforced else ""
                 length_bytes = max(0, min(message.length_bytes, MAX_READ_BYTES))
                 message = replace(message, length_bytes=length_bytes, team_name=team)
             ctx.send(SANDBOX, replace(message, operation_id=name))
+
+    def _note_consumed(self, ctx: Context, read: ReadFile) -> None:
+        """Only the word of the job's owner counts."""
+        run = self._workload.containers.get(read.container_id)
+        if read.consumed_bytes is None or not isinstance(run, TaskRun) or read.path not in ("stdout", "stderr"):
+            return
+
+        is_attached = run.task.command is not None and run.task.command.output.is_attached
+        if is_attached and may_act_for(_info_of(self._workload, run.framework_id).principal, ctx.principal):
+            ctx.send(CONTAINERIZER, OutputConsumed(read.container_id, read.path, read.consumed_bytes, run.pid))
 
     @handles(FindRemovals, sender=Sender.ANYBODY)
     def on_find_removals(self, ctx: Context, sender: Address, message: FindRemovals) -> None:

@@ -115,9 +115,23 @@ class Requests:
         self.link.ctx.send(address(node, "agent"), replace(message, operation_id=asked))
 
     def read_file(
-        self, status: Status, path: str, offset_bytes: int, length_bytes: int, operation_id: OperationId
+        self,
+        status: Status,
+        path: str,
+        offset_bytes: int,
+        length_bytes: int,
+        operation_id: OperationId,
+        consumed_bytes: int | None,
     ) -> None:
-        message = ReadFile(status.container_id, self.link.framework_id, path, offset_bytes, length_bytes, operation_id)
+        message = ReadFile(
+            status.container_id,
+            self.link.framework_id,
+            path,
+            offset_bytes,
+            length_bytes,
+            operation_id,
+            consumed_bytes=consumed_bytes,
+        )
         self._ask_for_file("read_file", status.agent_id, message)
 
     def write_file(

@@ -151,7 +151,14 @@ class Reads:
         self._unanswered[request.number] = request
         cursor.ahead.append(request)
         flow.add(request.number, len(piece), self._framework.now_s)
-        self._framework.read_file(cursor.attempt.status, cursor.path, piece.start, len(piece), request.number)
+        self._framework.read_file(
+            cursor.attempt.status,
+            cursor.path,
+            piece.start,
+            len(piece),
+            request.number,
+            consumed_bytes=cursor.position.offset_bytes,
+        )
 
     def _at_end(self, read: _Read) -> None:
         """The cursor's attempt has no more bytes: go on to the next attempt, wait for news of the job, or finish."""

@@ -234,8 +234,9 @@ class OutputFiles:
 
     # -- rotation -----------------------------------------------------------------------------------------------------
 
-    def rotate(self, file_bytes: int, files: int) -> bool:
+    def rotate(self, file_bytes: int, files: int, until_bytes: int | None = None) -> bool:
         """Rotate the live file if it exceeds `file_bytes`, keeping `files` files in total. Returns whether it did.
+        What follows the stream's offset `until_bytes` neither counts nor moves.
 
         Raises CannotCut or OSError. After ENOSPC (no space for the copy), nothing has changed.
         """
@@ -246,13 +247,14 @@ class OutputFiles:
             layout = self._layout()
             shift = self._shift(live, layout)
             start = layout.front - shift
-            if found.st_size - start <= file_bytes:
+            end = found.st_size if until_bytes is None else min(found.st_size, until_bytes - shift)
+            if end - start <= file_bytes:
                 return False
             if not _can(live, PUNCH_HOLE | KEEP_SIZE):
                 raise CannotCut("its file system cannot free the beginning of a file")
             self._settle(layout)
             block = max(BLOCK_BYTES, os.fstatvfs(live).f_frsize)
-            cut = (found.st_size - 1) // block * block
+            cut = (end - 1) // block * block
             if cut <= start:
                 return False
             count = max(1, (cut - start) // file_bytes)

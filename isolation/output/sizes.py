@@ -17,11 +17,12 @@ _POSITION = re.compile(rb"pos:\s*(\d+)")
 def printed_bytes(sandbox: str, pid: int) -> int:
     """Return the size of a task's standard output and error, with what rotation has dropped. `pid` is the task's main
     process, or 0 after its end."""
-    in_sandbox_bytes = sum(_stream_bytes(sandbox, stream) for stream in STREAMS)
+    in_sandbox_bytes = sum(stream_bytes(sandbox, stream) for stream in STREAMS)
     return max(in_sandbox_bytes, _redirected_bytes(pid) if pid else 0)
 
 
-def _stream_bytes(sandbox: str, stream: str) -> int:
+def stream_bytes(sandbox: str, stream: str) -> int:
+    """Return the size of one stream in a sandbox, with what rotation has dropped."""
     try:
         if os.access(f"{sandbox}/.{stream}.layout", os.F_OK, follow_symlinks=False):
             with closed_after(open_sandbox(sandbox)) as top:

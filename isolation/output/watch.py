@@ -24,7 +24,14 @@ import msgspec
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
 from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ForgetContainer, KnownSandbox, LaunchContainer, RecoverContainers
+from ...protocol.messages.containers import (
+    ForgetContainer,
+    KillContainer,
+    KnownSandbox,
+    LaunchContainer,
+    OutputConsumed,
+    RecoverContainers,
+)
 from ...protocol.messages.values import OutputLimit
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet, TimerHandle
@@ -34,12 +41,15 @@ from ..containerizer import Containerizer
 from ..disk.usage import LoopSchedule, Schedule
 from ..empty_sandboxes import remove_empty
 from ..pipeline.paths import sandbox_of
+from .attached import AttachedReader
 from .files import STREAMS, CannotCut, OutputFiles, open_sandbox
+from .sizes import stream_bytes
 
 FIRST_LOOK_S = 1.0
 LOOK_LEAST_S = 0.1
 LOOK_MOST_S = 10.0
 """Bounds of the interval between checks of a container (Kubernetes: containerLogMonitorInterval, 10 s)."""
+ATTACHED_LOOK_S = 0.25
 LAST_LOOK_S = 10.0
 """Delay between a container's exit and its final rotation, so that readers can catch up."""
 LOOKING_SHARE = 20
@@ -63,6 +73,7 @@ class _Watched(msgspec.Struct, eq=False):
     looked_s: float
     stands_alone: bool
     """Whether it is known to be in no group, whose other members may need its sandbox."""
+    reader: AttachedReader | None = None
     sandbox: str = ""
     limit: OutputLimit | None = None
     ended_s: float | None = None
@@ -70,6 +81,8 @@ class _Watched(msgspec.Struct, eq=False):
     """The output rate in bytes per second."""
     sizes: tuple[int, ...] = NOTHING
     """Stream sizes at the last check."""
+    written_bytes: dict[str, int] = {}
+    """With a reader: each stream's whole length at the last check."""
 
 
 class OutputWatch:
@@ -114,7 +127,8 @@ class OutputWatch:
             now_s = self._schedule.now_s()
             asked = (container.framework_id, output, container.resources)
             stands_alone = isinstance(container, LaunchContainer) and not container.group_container
-            self._watched[container.container_id] = _Watched(asked, now_s, stands_alone)
+            reader = AttachedReader(may_be_paused=isinstance(container, KnownSandbox)) if output.is_attached else None
+            self._watched[container.container_id] = _Watched(asked, now_s, stands_alone, reader)
             self._look_at(container.container_id, now_s + delay_s)
 
     def _limit_of(self, watched: _Watched) -> OutputLimit:
@@ -129,7 +143,19 @@ class OutputWatch:
         if watched is not None:
             watched.ended_s = self._schedule.now_s()
 
+    def reader_of(self, container_id: ContainerId) -> AttachedReader | None:
+        """Return the container's attached reader, if it has one."""
+        watched = self._watched.get(container_id)
+        return None if watched is None else watched.reader
+
+    def _regulate(self, watched: _Watched) -> None:
+        if watched.reader is not None and watched.ended_s is None:
+            limit = self._limit_of(watched)
+            watched.reader.regulate(watched.written_bytes, limit.file_bytes * limit.files)
+
     def _look_at(self, container_id: ContainerId, at_s: float) -> None:
+        if self._watched[container_id].reader is not None:  # nothing else bounds its output, or wakes it
+            at_s = min(at_s, self._schedule.now_s() + ATTACHED_LOOK_S)
         heapq.heappush(self._due, (at_s, next(self._ties), container_id))
         self._arm()
 
@@ -160,6 +186,7 @@ class OutputWatch:
                 if sizes == NOTHING and watched.stands_alone and watched.sandbox:
                     self._sweep_soon(watched.sandbox)
                 continue
+            self._regulate(watched)
             file_bytes = self._limit_of(watched).file_bytes
             grown = max(now - before for now, before in zip(sizes, watched.sizes, strict=True))
             # Lower the estimate gradually, because a task may resume writing after a short pause.
@@ -207,6 +234,8 @@ class OutputWatch:
         def then(problem: str | CannotCut) -> None:
             if isinstance(problem, CannotCut):
                 self._give_up(problem)
+                if watched.reader is not None:
+                    watched.reader.release()
                 del self._watched[container_id]
                 return
             if problem:
@@ -219,7 +248,7 @@ class OutputWatch:
             watched.looked_s = now_s
             self._look_at(container_id, now_s + (LOOK_MOST_S if problem else _pause_s(limit.file_bytes, watched.pace)))
 
-        self._schedule.on_thread(lambda: _rotated(watched.sandbox, limit), then)
+        self._schedule.on_thread(lambda: _rotated(watched.sandbox, limit, watched.reader), then)
 
     def _give_up(self, error: CannotCut) -> None:
         """Disable rotation for all containers, since their sandboxes share one file system."""
@@ -253,11 +282,13 @@ def _looked_at(work_dir: Path, due: list[tuple[ContainerId, _Watched]]) -> tuple
                 sizes.append(min(status.st_size, status.st_blocks * 512))
             except OSError:
                 sizes.append(0)  # not there yet, or not any more
+        if watched.reader is not None:
+            watched.written_bytes = {stream: stream_bytes(watched.sandbox, stream) for stream in STREAMS}
         found.append((container_id, watched, tuple(sizes)))
     return time.thread_time() - began_s, found
 
 
-def _rotated(path: str, limit: OutputLimit) -> str | CannotCut:
+def _rotated(path: str, limit: OutputLimit, reader: AttachedReader | None) -> str | CannotCut:
     """Rotate a sandbox's output if needed. Returns the error; empty on success."""
     try:
         sandbox = open_sandbox(path)
@@ -266,7 +297,8 @@ def _rotated(path: str, limit: OutputLimit) -> str | CannotCut:
     stream = ""
     try:
         for stream in STREAMS:
-            OutputFiles(sandbox, stream).rotate(limit.file_bytes, limit.files)
+            until_bytes = None if reader is None else reader.consumed_bytes.get(stream, 0)
+            OutputFiles(sandbox, stream).rotate(limit.file_bytes, limit.files, until_bytes)
     except CannotCut as error:
         return error
     except OSError as error:
@@ -293,6 +325,12 @@ class BoundedOutput:
         if principal == LOCAL:
             if isinstance(message, LaunchContainer):
                 self._watch.add(message, message.command.output, FIRST_LOOK_S)
+            elif isinstance(message, OutputConsumed):
+                if reader := self._watch.reader_of(message.container_id):
+                    reader.note(message)
+                return
+            elif isinstance(message, KillContainer) and (reader := self._watch.reader_of(message.container_id)):
+                reader.release()
             elif isinstance(message, ForgetContainer):
                 self._watch.end(message.container_id)
             elif isinstance(message, RecoverContainers):

@@ -330,6 +330,18 @@ class ReadFile(Message, frozen=True):
     """For the leader, which answers from the results that this agent has saved."""
     others: Annotated[tuple[Id[str], ...], Meta(max_length=MAX_OTHERS)] = ()
     """The paths of further small files, to be read whole within what `path` leaves of `length_bytes`."""
+    consumed_bytes: int | None = None
+    """From the reader of a stream with `OutputLimit.is_attached`: it will not ask for anything before this offset."""
+
+
+class OutputConsumed(Message, frozen=True):
+    """An agent tells its containerizer's watch of a `ReadFile.consumed_bytes`. There is no answer."""
+
+    container_id: ContainerId
+    stream: str
+    size_bytes: int
+    pid: int
+    """The task's main process."""
 
 
 REMOVED = "its sandbox is not there any more"

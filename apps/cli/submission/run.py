@@ -35,7 +35,7 @@ from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
 from ....protocol.ids import Address, FrameworkId, TaskId, id_number
-from ....protocol.messages.values import OutputFile, Status
+from ....protocol.messages.values import OutputFile, OutputLimit, Status
 from ....protocol.task_state import IDLE_WARNING, Reason
 from ....runtime.connection import Connection
 from ....runtime.logs import Log
@@ -127,6 +127,14 @@ class Foreground(InstanceScheduler):
         if self.task_spec.stdout == self.task_spec.stderr not in ("", DISCARD):
             joined = OutputFile(("stdout", "stderr"), "/", name="", marker="", receipt="")
             self.group.command = replace(self.group.command, output_files=(joined,))
+        if self._is_pipe():
+            self.group.command = replace(self.group.command, output=OutputLimit(is_attached=True))
+
+    def _is_pipe(self) -> bool:
+        """Whether all output is read while the tasks run, and none may be lost. A shell in a terminal would take a
+        pause of its command for Ctrl-Z."""
+        spec = self.task_spec
+        return self.follows and not (spec.output or spec.terminal or DISCARD in (spec.stdout, spec.stderr))
 
     def wait_because(self, why: str) -> None:
         """Tell the user why nothing starts, unless that was said."""

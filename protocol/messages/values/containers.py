@@ -121,6 +121,8 @@ class OutputLimit(Value, frozen=True):
     """The size at which the file is rotated."""
     files: int = 0
     """The number of files kept, including the current one. The oldest is deleted first."""
+    is_attached: bool = False
+    """Set by `mesos-actor run`: nothing goes that the scheduler has not read, and the task waits for a slow reader."""
 
 
 class HugePages(Value, frozen=True):

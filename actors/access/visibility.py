@@ -99,7 +99,10 @@ class Viewer:
         """`events` without those of hidden frameworks, which is much faster than `visible` for their rows."""
         if self.sees_all:
             return events
-        return [event for event in events if not event.framework_id or self.sees(event.framework_id)]
+        return [event for event in events if not event.framework_id or self._sees_subject(event.framework_id)]
+
+    def _sees_subject(self, framework_id: str) -> bool:
+        return framework_id in self._ids or (framework_id in self._cluster.removed and self.sees(framework_id))
 
     def sees(self, framework_id: str) -> bool:
         """Whether the framework is visible. One whose record is gone is visible only to those who see everything."""

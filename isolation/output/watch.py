@@ -15,7 +15,7 @@ import errno
 import heapq
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from itertools import count
 from pathlib import Path
 
@@ -36,6 +36,7 @@ from ...protocol.messages.values import OutputLimit
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.resources.bundle import Resources
+from ...protocol.senders import Sender, may_send
 from ...protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
 from ..containerizer import Containerizer
 from ..disk.usage import LoopSchedule, Schedule
@@ -63,6 +64,8 @@ is slow to create files (see `make_sandboxes`), and constant sweeps made short t
 MAX_SILENT = 100_000
 """Limit on sandboxes that wait for a sweep. Further ones go by their age."""
 THREADS = 2
+ACCEPTS: Mapping[type[Message], Sender] = {OutputConsumed: Sender.PORT}
+"""What `BoundedOutput` takes besides the messages of its containerizer."""
 NOTHING: tuple[int, ...] = (0,) * len(STREAMS)
 
 
@@ -325,7 +328,7 @@ class BoundedOutput:
         if principal == LOCAL:
             if isinstance(message, LaunchContainer):
                 self._watch.add(message, message.command.output, FIRST_LOOK_S)
-            elif isinstance(message, OutputConsumed):
+            elif isinstance(message, OutputConsumed) and may_send(ACCEPTS, principal, message):
                 if reader := self._watch.reader_of(message.container_id):
                     reader.note(message)
                 return

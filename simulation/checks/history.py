@@ -100,8 +100,8 @@ class EndedJobsAreKept(ClusterInvariant):
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
-        #: The jobs that the registry holds for the history, by their keys.
-        self._held: dict[str, FrameworkRecord] = {}
+        #: The jobs that the registry holds for the history, by their keys, each with the number of masters then.
+        self._held: dict[str, tuple[FrameworkRecord, int]] = {}
 
     def look(self, event: Event) -> None:
         message = event.message
@@ -109,19 +109,25 @@ class EndedJobsAreKept(ClusterInvariant):
         released = list(message.removed)
         for record in message.records:
             if isinstance(record, FrameworkRecord) and record.awaits_history:
-                self._held[key_of(record)] = record
+                self._held[key_of(record)] = (record, self._count_members(event))
             elif isinstance(record, FrameworkRecord) and record.removed:
                 released.append(key_of(record))
 
         for key in released:
             if key in self._held:
-                self._judge(self._held.pop(key))
+                job, members = self._held.pop(key)
+                self._judge(job, min(members, self._count_members(event)))  # it was stored at some time in between
 
-    def _judge(self, job: FrameworkRecord) -> None:
+    def _count_members(self, event: Event) -> int:
+        (master,) = (master for master in self.sim.masters if master.name == event.host)
+        _, others = master.registry.own_and_others()
+        return 1 + len(others)
+
+    def _judge(self, job: FrameworkRecord, members: int) -> None:
         sql = "SELECT 1 FROM frameworks WHERE framework_id = ? AND outcome = ? AND length(record) > 0"
         values = (job.framework_id, job.outcome[:MAX_MESSAGE_CHARS])
         copies = sum(master.wipes > 0 or bool(master.read_history(sql, *values)) for master in self.sim.masters)
-        if 2 * copies <= len(self.sim.masters):
+        if 2 * copies <= members:
             self.fail(f"the registry has let go of {job.info.name}, and only {copies} masters' histories have its end")
 
 

@@ -293,7 +293,7 @@ def test_disks_are_named_by_commands_about_members_only() -> None:
 
 def test_the_commands_tested_are_all_there_are() -> None:
     assert {kind.__name__ for kind in Command.__args__} == set(COMMANDS)
-    assert module.FORMAT_VERSION == 8
+    assert module.FORMAT_VERSION == 9
 
 
 def test_a_request_is_applied_once_whichever_leader_gets_it() -> None:

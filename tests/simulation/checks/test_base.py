@@ -186,6 +186,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
     in_other_files = {
         "ephemeral-hosts-take-what-fits",
         "cordons-are-respected",
+        "ended-jobs-are-kept",
         "every-job-ends",
         "exec-stays-within-task",
         "executors-speak-for-themselves",

@@ -9,12 +9,14 @@ import pytest
 from mesos_actor.isolation.curve_files import CurveFiles
 from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.isolation.retention.collector import Collector
-from mesos_actor.protocol.messages.containers import CollectGarbage
-from tests.protocol.test_curves import sample
+from mesos_actor.protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.messages.containers import CollectGarbage, UseSample
 
 
 def add_curve(work_dir: Path) -> str:
-    first = sample(2)
+    first = UseSample(
+        framework_id=FrameworkId("f"), container_id=ContainerId("c"), started_us=0, time_us=10**6, cpu_time_ms=0
+    )
     sandbox = sandbox_of(work_dir, first.framework_id, first.container_id)
     Path(sandbox).mkdir(parents=True, exist_ok=True)
     CurveFiles(work_dir).add(sandbox, first, output_bytes=0)

@@ -73,6 +73,10 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "curve_files._path_of": "the names of a sandbox, which the agent has made, in a directory that no task can write",
+    "curve_files.remove_old": "likewise",
+    "output/sizes.stream_bytes": "fixed names at the top of a sandbox, whose links are not followed",
+    "output/sizes._redirected_bytes": "process ids below /proc",
     "confinement/id_ranges.first_id_of": "a number, in the agent's own directory",
     "devices/cdi.read_gpus": "the host's directories of CDI files",
     "transfer/reading._walk": "the path is only sent and shown; each entry is opened by its name in its directory",

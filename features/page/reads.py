@@ -215,7 +215,7 @@ def _about_files(scene: Scene, job: MirroredFramework, query: dict[str, str], le
 
     request = ReadFile(task.container_id, task.framework_id, CURVE, 0, PIECE_BYTES, agent_id=task.agent_id)
     if query["what"] == "curve":
-        return _Question(agent, request, lambda answer: msgspec.json.decode(answer.data, type=Curve))
+        return _Question(agent, request, _curve)
     return _Question(agent, replace(request, path=path, offset_bytes=number(query, "offset", 0, 1 << 60)))
 
 
@@ -230,6 +230,11 @@ def _content(answer: _Answer) -> object:
     if isinstance(answer, Refused) and answer.reason == "unknown-framework":  # a `run`, or a large finished batch
         raise InvalidInput(_NOT_KEPT)
     raise InvalidInput(answer.error if isinstance(answer, FileData | FileList) else answer.text)
+
+
+def _curve(answer: FileData) -> Curve:
+    """A task that was too short for a curve has no data."""
+    return msgspec.json.decode(answer.data, type=Curve) if answer.data else Curve(started_us=0)
 
 
 def _visible(visibility: Visibility, rows: list[dict[str, Any]]) -> object:

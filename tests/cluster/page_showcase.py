@@ -80,7 +80,7 @@ class Showcase:
         self.service("payments", "web/api", 1, 1, command=["sh", "-c", crash], constraints=["hostname==lab-2"])
         self.batch("nightly-etl", "data/etl", instances=2_000, cpus=12, mem=9_000, constraints=EMULATED)
         self.batch("builds", "ci", instances=90, cpus=16, mem=8_000, constraints=["rack=~r0[78]"])
-        self.service("ranking", "ml/serve", 12, 58, constraints=["rack==r01"])
+        self.service("ranking", "ml/serve", 36, 58, constraints=["rack==r01"])  # more copies than the rack has hosts
         self.batch(
             "encode",
             "media",

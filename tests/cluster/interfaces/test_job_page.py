@@ -123,6 +123,8 @@ def test_a_failed_sweep_is_told_truly_after_the_leader_has_forgotten_it(bare: Cl
         page.get_by_role("navigation").get_by_role("link", name="Jobs").click()
         page.get_by_role("table", name="Jobs").get_by_role("link", name="sweep").wait_for()
 
+    assert "page_read_failed" not in bare.logs()
+
 
 def test_a_leak_is_drawn_against_the_request_and_a_cron_job_lists_its_runs(bare: Cluster, tmp_path: Path) -> None:
     as_alice = start_with_member(bare)

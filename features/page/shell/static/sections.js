@@ -115,8 +115,6 @@ export function useChart(ui) {
 
 export const isLive = (task) => ["staging", "starting", "running", "unhealthy", "killing"].includes(task.state);
 
-export const taskKey = (task) => task.container_id || task.number;
-
 /** The line below a list that `readPages` has filled. */
 export function olderRows({ error, isPending, hasMore, showMore }, noun) {
   if (error) return html`<p class="more">Older ${noun} may be missing. ${error}</p>`;
@@ -145,7 +143,8 @@ export function taskList(ui, { rows, total }, about) {
     !use.size && rows.some((task) => task.peak_bytes) && ["Peak memory", "90px", "num wide extra", (task) => (task.peak_bytes ? bytes(task.peak_bytes) : "")],
     ...(about === "job" ? [] : resourceColumns((task) => task.resources).slice(use.size ? 2 : 0)),
   ].filter(Boolean);
+  const key = (task) => (about === "job" ? task.task_id : task.number); // the history has no numbers
   const more = () => ui.set({ limit: Math.min(5000, rows.length * 5) }, true);
-  return html`${list(ui, { label: "Tasks", columns, items: rows, key: taskKey, link: (task) => to("tasks", task.framework_id, task.task_id) })}
+  return html`${list(ui, { label: "Tasks", columns, items: rows, key, link: (task) => to("tasks", task.framework_id, task.task_id) })}
     ${total > rows.length ? html`<p class="more">${number(rows.length)} of ${number(total)}. ${rows.length < 5000 ? html`<button @click=${more}>Show more</button>` : "A filter finds the others."}</p>` : nothing}`;
 }

@@ -7,7 +7,7 @@ import { byName, model, nowUs } from "./model.js";
 import { output } from "./output.js";
 import { amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, jobNumber, number, page, parseFilter, roleName, since, stateChips, stateWord, table, to } from "./parts.js";
 import { download, measured, read, readPages, rowsOf } from "./reads.js";
-import { isLive, olderRows, taskKey, taskList } from "./sections.js";
+import { isLive, olderRows, taskList } from "./sections.js";
 
 const HISTORY_LAG_US = 60e6; // for so long after its end, the last answer of the history may lack a task
 
@@ -22,12 +22,13 @@ export const tasks = (ui) =>
 
 /** The history's tasks that match the filter, brought up to date by the leader's `recent` ones, which have no items. */
 function mergeTasks(job, past, recent, { state, host, words }) {
-  const tasks = new Map(past.rows.map((task) => [taskKey(task), task]));
-  for (const task of recent) {
-    const known = tasks.get(taskKey(task));
+  // Of several tasks with one id, the newest counts, as on a task's own page.
+  const tasks = new Map(past.rows.toReversed().map((task) => [task.task_id, task]));
+  for (const task of recent.toSorted((a, b) => a.number - b.number)) {
+    const known = tasks.get(task.task_id);
     const mayBeMissing = !past.hasMore || isLive(task) || nowUs() - task.since_us < HISTORY_LAG_US;
     const matches = task.task_id.includes(words) && (!host || task.host === host);
-    if (known || (mayBeMissing && matches)) tasks.set(taskKey(task), { ...known, ...task });
+    if (known || (mayBeMissing && matches)) tasks.set(task.task_id, { ...known, ...task });
   }
 
   const kindOf = (task) => ({ error: "failed", unhealthy: "running", gone_by_operator: "gone" })[task.state] ?? task.state;

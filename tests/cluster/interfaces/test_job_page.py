@@ -28,7 +28,7 @@ esac"""
 LEAK = """import sys, time
 cache = []
 for request in range(100):
-    cache.append(b"x" * (1 << 20))
+    cache.append(b"x" * 1_400_000)
     print("GET /price", request)
     time.sleep(0.15)
 sys.exit("MemoryError: the cache is full")"""

@@ -9,7 +9,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -48,7 +47,8 @@ COLLECT_US = 300 * SECOND_US
 QUIET_US = 6 * 3_600 * SECOND_US
 """A cluster that has used no workdir for this long has released them all, and collects only at this interval."""
 MAX_LISTED = 10_000
-MAX_KEPT_FOR_RERUNS = 250
+RERUNS_PART = 10
+"""The archives that only reruns may need take at most a tenth of the store."""
 INCOMPLETE = "incomplete"
 """A store's answer to the question whether it has a whole workdir."""
 GONE = "the masters no longer have this folder; send it again with --workdir, or apply the job's file again"
@@ -131,7 +131,7 @@ class Workdirs:
             if WORKDIRS_LABEL in job.info.labels and len(named) <= MAX_LISTED:
                 lines = job.info.labels[WORKDIRS_LABEL].split("\n", MAX_WORKDIRS_PER_JOB)
                 named.update(filter(WorkdirName.parse, lines))
-        named.update(islice(self._kept_for_reruns(ctx), max(0, MAX_KEPT_FOR_RERUNS - len(named))))
+        self._keep_for_reruns(ctx, named)
         ctx.send(RESULTS, CollectWorkdirs(tuple(sorted(named)), is_complete=len(named) <= MAX_LISTED))
 
         if named:
@@ -139,7 +139,15 @@ class Workdirs:
         is_quiet = ctx.now_us >= self._used_us + QUIET_US
         self._timers.arm(ctx, "workdirs", QUIET_US if is_quiet else COLLECT_US)
 
-    def _kept_for_reruns(self, ctx: Context) -> Iterator[str]:
+    def _keep_for_reruns(self, ctx: Context, named: set[str]) -> None:
+        room_bytes = self._tables.settings.results_max_bytes // RERUNS_PART
+        for name in dict.fromkeys(self._wanted_for_reruns(ctx)):
+            room_bytes -= name.size_bytes
+            if room_bytes < 0 or len(named) >= MAX_LISTED:
+                return
+            named.add(str(name))
+
+    def _wanted_for_reruns(self, ctx: Context) -> Iterator[WorkdirName]:
         """Yield the small archives of unfinished batches, newest first. With the time after their release, they last as
         long as the files that the registry holds."""
         settings = self._tables.settings
@@ -148,7 +156,7 @@ class Workdirs:
             if is_batch(job.job) and job.outcome != "finished" and job.since_us > since_us:
                 lines = job.info.labels.get(WORKDIRS_LABEL, "").split("\n", MAX_WORKDIRS_PER_JOB)
                 names = filter(None, map(WorkdirName.parse, filter(None, lines)))
-                yield from (str(name) for name in names if name.size_bytes <= MAX_CARRIED_BYTES)
+                yield from (name for name in names if name.size_bytes <= MAX_CARRIED_BYTES)
 
 
 def _has_whole_pieces(message: SendWorkdir, size_bytes: int) -> bool:

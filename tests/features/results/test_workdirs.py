@@ -128,7 +128,7 @@ def test_a_master_that_was_away_gets_a_copy(catches_up: bool, monkeypatch: pytes
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["batch", "service", "cron"])
 def test_a_workdir_is_collected_only_when_no_job_needs_it(kind: JobKind) -> None:
-    sim = cluster(1, master={"results_max_age_ms": 1_000})
+    sim = cluster(1, master={"results_max_age_ms": 1_000, "registry_max_age_ms": 25_000})
     first = latest = data_of(ask(sim, upload()))
     job = submit(sim, kind, spec_of(kind, first))
     if kind != "batch":
@@ -146,6 +146,9 @@ def test_a_workdir_is_collected_only_when_no_job_needs_it(kind: JobKind) -> None
 
     data_of(ask(sim, Teardown(job, ID)))
     sim.run(25)
+    if kind == "batch":  # a rerun may still need it
+        assert copies(sim, first) == 1
+        sim.run(25)
     assert copies(sim, first) == copies(sim, latest) == 0
 
 

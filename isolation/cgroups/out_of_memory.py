@@ -2,7 +2,7 @@
 
 1. An unattended task is killed as a whole: a pool of processes could wait for a dead member for ever.
 2. Otherwise one process is killed: by `Command.oom_kill`, with a terminal, or once a person's session has entered.
-3. A session's processes go first, and their death is no failure of the task.
+3. A session's processes go first (session_scores.py), and their death is no failure of the task.
 
 All state is in the cgroup and in the kernel's log, and so outlasts the agent.
 """
@@ -20,16 +20,16 @@ from ..launcher.cgroup_members import write_file
 from ..pipeline.isolator import Ending, Limitation
 from .events import KernelLog, Victim
 from .files import CgroupTotals, counter, read_file, totals_of
+from .session_scores import SESSION_SCORES, discount_present_memory
 
 OOM_GROUP = "memory.oom.group"
-SESSION_SCORE = 1_000
-"""The highest oom_score_adj: such a process counts as if it held the whole limit besides its own memory."""
 _ENTERED = "user.mesos-actor.entered"
 """An extended attribute of a cgroup that has had a person's session."""
 
 
 def explain_kills(directory: str, found: CgroupTotals, victims: Sequence[Victim]) -> Ending:
     """Judge the exit of a container in which processes were killed. `victims` may be incomplete. Raises OSError."""
+    victims = victims[-found.oom_kills :]  # any others were in an earlier cgroup of this name
     cause = _cause(directory, found)
     if _kills_all(directory):
         if found.memory_peak_bytes:
@@ -38,7 +38,7 @@ def explain_kills(directory: str, found: CgroupTotals, victims: Sequence[Victim]
             cause += f", biggest process {_describe_biggest(victims)}"
         return Ending(Limitation("memory", cause))
 
-    own = [victim for victim in victims if victim.score_adjustment < SESSION_SCORE]
+    own = [victim for victim in victims if victim.score_adjustment not in SESSION_SCORES]
     text = _kills_text(found.oom_kills, own or victims, cause)
     if own or _ENTERED not in os.listxattr(directory):
         return Ending(Limitation("memory", text))
@@ -64,6 +64,7 @@ class SessionWatch:
         if command.oom_kill != OOM_KILLS_TASK:
             os.setxattr(directory, _ENTERED, b"1")
             write_file(f"{directory}/{OOM_GROUP}", b"0")
+            discount_present_memory(directory)
         self._directory = directory
 
     def take_notice(self) -> str:
@@ -110,7 +111,7 @@ def _kills_text(count: int, victims: Sequence[Victim], cause: str) -> str:
 
 def _describe_biggest(victims: Sequence[Victim]) -> str:
     victim = max(victims, key=lambda victim: victim.rss_bytes)
-    place = " in a session" if victim.score_adjustment >= SESSION_SCORE else ""
+    place = " in a session" if victim.score_adjustment in SESSION_SCORES else ""
     return f"{victim.name!r} (pid {victim.pid}) with {_mib(victim.rss_bytes)}{place}"
 
 

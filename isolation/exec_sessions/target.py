@@ -17,7 +17,7 @@ from ...protocol.passed_variables import PREFIX
 from ...protocol.validation.container import DOCKER
 from ...transport.descriptors import inherited
 from ..cgroups.host import cgroup_of
-from ..cgroups.out_of_memory import SESSION_SCORE
+from ..cgroups.session_scores import SESSION_SCORES
 from ..cgroups.tree import is_cgroup_of
 from ..confinement.namespaces import KINDS
 from ..docker import spec
@@ -188,7 +188,7 @@ class Targets:
                 **context.confine.get("rlimits", {}),
                 **limits_of(command.rlimits),
             },
-            "oom_score_adj": SESSION_SCORE if spawn.is_of_a_person and target.cgroup else 0,
+            "oom_score_adj": SESSION_SCORES[0] if spawn.is_of_a_person and target.cgroup else 0,
             "umask": umask_of(command),
             "processors": sorted(os.sched_getaffinity(target.pid)) if command.binds_cpus else [],
             "user": owner and [owner.user_id, owner.group_id, list(owner.groups)],

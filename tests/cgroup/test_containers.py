@@ -457,3 +457,32 @@ def test_a_session_is_killed_for_memory_before_its_larger_task_and_is_told(
     exited = bench.expect(ContainerExited, task.name)
     assert (exited.limitation, exited.signal) == (limitation, None)
     assert "so the kernel killed" in exited.text
+
+
+def test_a_greedy_session_spares_the_larger_process_that_an_earlier_session_has_left(bench: LinuxBench) -> None:
+    task = RunningTask(bench, Command((AWAIT_GO,), shell=True), "ready", has_cgroups=True)
+    sandbox = bench.sandbox(task.name)
+    reader = "head -c1 >/dev/null; echo holds; until [ -e finish ]; do sleep 0.1; done; cat >/dev/null"
+    training = f"(dd if=/dev/zero bs=45M count=1; echo status $? >&2) | ({reader})"
+    task.run(f"setsid sh -c '{training}' >log 2>&1 &", keeps_detached=True)
+    bench.wait_for_file(sandbox / "log", "holds")
+
+    said, status = task.run(f"exec {GREEDY}", keeps_detached=True)
+    assert status == signal.SIGKILL
+    assert "so the kernel killed" in said
+
+    (sandbox / "finish").touch()
+    assert "status 0" in bench.wait_for_file(sandbox / "log", "status")
+    (sandbox / "go").touch()
+    assert bench.expect(ContainerExited, task.name).limitation == ""
+
+
+def test_a_worker_that_raises_its_own_score_is_not_taken_for_a_session(bench: LinuxBench) -> None:
+    script = f"{AWAIT_GO}; (echo 1000 >/proc/self/oom_score_adj; exec {GREEDY})"  # as Ray's workers do
+    task = RunningTask(bench, Command((script,), shell=True), "ready", has_cgroups=True)
+    task.run("true", keeps_detached=True)
+    (bench.sandbox(task.name) / "go").touch()
+
+    exited = bench.expect(ContainerExited, task.name)
+    assert exited.limitation == "memory"
+    assert "in a session" not in exited.text

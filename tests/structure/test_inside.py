@@ -53,6 +53,7 @@ OWN_NAMES_ONLY = {
     "cgroups/files",
     "cgroups/host",
     "cgroups/isolator",
+    "cgroups/session_scores",
     "cgroups/tree",
     "confinement/namespaces",
     "devices/discovery",

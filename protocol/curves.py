@@ -37,7 +37,15 @@ class Curve(Struct, frozen=True):
     cpu_time_ms: int = 0
     other_cpu_time_ms: int = 0
     memory_peak_bytes: int = 0
-    """These three are those of the last sample."""
+    output_bytes: int = 0
+    """These four are those of the last sample."""
+    is_shared: bool = False
+    """The curve is an executor's with all its tasks, so one task's request is no measure for it."""
+
+    @property
+    def is_output_partial(self) -> bool:
+        """Whether output is out of sight, as in a closed file outside the sandbox. The task may have written more."""
+        return bool(self.points) and self.output_bytes < self.points[-1].output_bytes
 
     @property
     def duration_ms(self) -> int:
@@ -58,7 +66,6 @@ def add_sample(curve: Curve, sample: UseSample, output_bytes: int) -> Curve:
         return curve
 
     before = curve.points[-1] if curve.points else Point(0, 0, 0, None, 0)
-    output_bytes = output_bytes or before.output_bytes  # unknown once a file outside the sandbox is closed
     memory_bytes = before.memory_bytes if sample.memory_bytes is None else sample.memory_bytes
     if sample.memory_peak_bytes > curve.memory_peak_bytes:  # a spike between two samples
         memory_bytes = max(memory_bytes, sample.memory_peak_bytes)
@@ -67,11 +74,11 @@ def add_sample(curve: Curve, sample: UseSample, output_bytes: int) -> Curve:
     used_ms = sample.cpu_time_ms - curve.cpu_time_ms
     changed_ms = abs(used_ms) + abs(sample.other_cpu_time_ms - curve.other_cpu_time_ms)
     has_computed = changed_ms > min(MAX_QUIET_CPU_MS, elapsed_ms * MAX_QUIET_PERCENT // 100)
-    is_active = has_computed or (sample.gpu_percent or 0) > MAX_QUIET_PERCENT or output_bytes != before.output_bytes
+    is_active = has_computed or (sample.gpu_percent or 0) > MAX_QUIET_PERCENT or output_bytes != curve.output_bytes
 
     # CPU time comes in ticks, so the moment between a sample and the task's end gives no true rate.
     cpus_milli = max(0, used_ms) * 1_000 // elapsed_ms if elapsed_ms >= 1_000 else before.cpus_milli
-    point = Point(end_ms, memory_bytes, cpus_milli, sample.gpu_percent, output_bytes)
+    point = Point(end_ms, memory_bytes, cpus_milli, sample.gpu_percent, max(output_bytes, before.output_bytes))
     return replace(
         curve,
         points=_within_limit((*curve.points, point)),
@@ -79,6 +86,8 @@ def add_sample(curve: Curve, sample: UseSample, output_bytes: int) -> Curve:
         cpu_time_ms=sample.cpu_time_ms,
         other_cpu_time_ms=sample.other_cpu_time_ms,
         memory_peak_bytes=max(curve.memory_peak_bytes, sample.memory_peak_bytes, memory_bytes),
+        output_bytes=output_bytes,
+        is_shared=sample.is_shared,
     )
 
 

@@ -80,6 +80,9 @@ class CurveSampler:
             self.look_soon(ctx)
             return
 
+        if run.executor is not None:  # the container goes on, and the task's statistics are only a part of its use
+            return
+
         sampled = self._sampled.get(run.container_id)
         if sampled is None or not sampled.has_curve or status.statistics is None:
             return
@@ -144,6 +147,7 @@ class CurveSampler:
                 memory_peak_bytes=usage.memory_peak_bytes,
                 gpu_percent=None if gpus is None else gpus.busy_percent,
                 pid=container.pid if isinstance(container, TaskRun) else 0,
+                is_shared=isinstance(container, Executor),
             )
             samples.append(sample)
 

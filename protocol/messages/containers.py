@@ -454,6 +454,8 @@ class UseSample(Value, frozen=True, kw_only=True):
     gpu_percent: int | None = None
     pid: int = 0
     """A running command's main process."""
+    is_shared: bool = False
+    """The container is an executor's, so the figures cover all of its tasks."""
 
 
 class AddSamples(Message, frozen=True):

@@ -158,6 +158,8 @@ class Description(TypedDict):
     """Of a job: its [JobReport](#jobreport)."""
     tasks: list[TaskRow]
     """The live tasks and the last tasks of the newest instances, with their measured use; or the one asked about."""
+    last_crashed: NotRequired[TaskRow]
+    """Of a service: the newest copy that has failed."""
     curves: NotRequired[dict[str, JsonObject]]
     """The [curves](../work/curves.md) that `show` draws, by their tasks' ids."""
     files: NotRequired[KeptFiles]

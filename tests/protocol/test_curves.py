@@ -63,3 +63,16 @@ def test_a_sample_from_before_the_last_changes_nothing() -> None:
     curve = add_sample(Curve(0), sample(10), 0)
 
     assert add_sample(curve, sample(9, memory_bytes=5), 0) == curve
+
+
+@pytest.mark.parametrize("in_sandbox_bytes", [0, 43])
+def test_output_does_not_shrink_when_a_file_outside_the_sandbox_is_closed(in_sandbox_bytes: int) -> None:
+    curve = add_sample(Curve(0), sample(2), output_bytes=5_000)
+    assert not curve.is_output_partial
+
+    curve = add_sample(curve, sample(4), output_bytes=in_sandbox_bytes)
+    assert [point.output_bytes for point in curve.points] == [5_000, 5_000]
+    assert curve.is_output_partial
+
+    curve = add_sample(curve, sample(100), output_bytes=in_sandbox_bytes + 1)
+    assert curve.quiet_ms == 0, "output to a smaller file is a sign of life"

@@ -28,7 +28,7 @@ def curve_lines(task: TaskRow, curve: Curve, style: Style) -> list[str]:
     """Return a heading and a sparkline for each use. A full block is the request, or the peak if that is larger."""
     points = _evenly_spaced(curve)
     peak = reduce(merge_points, points)
-    requested = scalars(task["resources"])
+    requested = {} if curve.is_shared else scalars(task["resources"])
     mem_bytes = round(requested.get("mem", 0) * 2**20)
     cpus = requested.get("cpus", 0)
     gpus = requested.get("gpus", 0)
@@ -36,17 +36,22 @@ def curve_lines(task: TaskRow, curve: Curve, style: Style) -> list[str]:
     def line(name: str, values: Sequence[float], full: float, text: str) -> str:
         return f"    {name:<8}{_sparkline(values, full, style)}  {text}"
 
+    def against(used: str, request: str) -> str:
+        return f"up to {used}" if curve.is_shared else f"up to {used} of {request}"
+
+    others = " and all that shared its process," if curve.is_shared else ""
     memory = [point.memory_bytes for point in points]
     cores = [point.cpus_milli / 1_000 for point in points]
     lines = [
-        printable(f"{task['task_id']} ({task['state'].lower()}) over {duration(curve.duration_ms / 1_000)}"),
-        line("memory", memory, mem_bytes, f"up to {size(peak.memory_bytes)} of {size(mem_bytes)}"),
-        line("cpus", cores, cpus, f"up to {max(cores):.2f} of {cpus:g}"),
+        printable(f"{task['task_id']} ({task['state'].lower()}){others} over {duration(curve.duration_ms / 1_000)}"),
+        line("memory", memory, mem_bytes, against(size(peak.memory_bytes), size(mem_bytes))),
+        line("cpus", cores, cpus, against(f"{max(cores):.2f}", f"{cpus:g}")),
     ]
     if peak.gpu_percent is not None:
         cards = [(point.gpu_percent or 0) / 100 for point in points]
-        lines.append(line("gpus", cards, gpus, f"up to {max(cards):.2f} of {gpus:g}"))
-    lines.append(line("output", [point.output_bytes for point in points], 0, f"{size(peak.output_bytes)} in all"))
+        lines.append(line("gpus", cards, gpus, against(f"{max(cards):.2f}", f"{gpus:g}")))
+    total = f"at least {size(peak.output_bytes)}" if curve.is_output_partial else f"{size(peak.output_bytes)} in all"
+    lines.append(line("output", [point.output_bytes for point in points], 0, total))
     if task["state"] == "RUNNING" and curve.quiet_ms >= MIN_QUIET_MS:
         lines.append(f"    {_quiet_text(curve)}")
     return lines

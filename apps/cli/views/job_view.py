@@ -172,6 +172,8 @@ async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobRep
         oldest = [task for task in await locate_tasks(client, past) if instance_of(task["task_id"]) not in known]
 
     description = await _describe(client, attempts[-1], tasks, oldest)
+    if kind_of(job) == "service" and report.totals.failed:
+        await _add_last_crash(client, description)
     if is_sampled and "files" in description:
         description["files"]["sampled"] = len(tasks) + len(oldest)
     if has_ended(attempts[-1]) or not all(task["agent_address"] for task in tasks):
@@ -193,6 +195,16 @@ async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Se
         description["files"] = await describe_files(client, [*older, *tasks])
     description["curves"] = msgspec.to_builtins(await read_curves(client, choose_drawn(tasks)))
     return description
+
+
+async def _add_last_crash(client: Client, description: Description) -> None:
+    """The copy that has crashed shows a leak best, but its replacement has taken its place among the tasks."""
+    from ....features.curves.shell.reading import read_curves
+
+    match = {"framework_id": description["job"]["framework_id"], "state": "FAILED"}
+    for task in await locate_tasks(client, await read_history(client, "tasks", match, 1)):
+        description["last_crashed"] = task
+        description.setdefault("curves", {}).update(msgspec.to_builtins(await read_curves(client, [task])))
 
 
 async def _add_present_use(client: Client, tasks: Sequence[TaskRow]) -> None:
@@ -274,7 +286,9 @@ def _print_curves(found: Description) -> None:
     from ....protocol.curves import Curve
     from .curve_view import curve_lines
 
-    for task in choose_drawn(found["tasks"]):
+    crashed = [found["last_crashed"]] if "last_crashed" in found else []
+    drawn = {task["task_id"]: task for task in (*crashed, *choose_drawn(found["tasks"]))}
+    for task in drawn.values():
         if curve := found.get("curves", {}).get(task["task_id"]):
             print("", *curve_lines(task, msgspec.convert(curve, Curve), Style.of(sys.stdout)), sep="\n")
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import sys
 from typing import Any
 
+from mesos_actor import ClusterExecutor
 from tests.cluster.real_cluster import Cluster, gate, until
 
 
@@ -41,3 +43,29 @@ def test_output_counts_wherever_it_goes(cluster: Cluster) -> None:
     cluster.ok("submit", "--name", "train", "--shell", "--", script)
 
     until(lambda: [point[-1] for point in points_of(cluster, "train.0")][-1:] == [6], "the size of the output")
+
+
+def test_a_service_is_shown_with_the_copy_that_has_crashed(cluster: Cluster) -> None:
+    crash = cluster.file("crash")
+    script = json.dumps(f"{gate(crash)}; rm {crash}; exit 1")
+    cluster.apply(cluster.write_file("web.toml", f'name = "web"\nshell = {script}\n'))
+    until(lambda: points_of(cluster, "web.0.1"), "a first point")
+    crash.touch()
+
+    until(lambda: points_of(cluster, "web.0.2"), "the replacement's first point")
+    shown = cluster.ok("show", "web")
+    assert "web.0.1 (failed) over" in shown and "web.0.2 (running) over" in shown, shown
+
+
+def test_a_curve_of_calls_is_not_taken_for_that_of_one_call(cluster: Cluster) -> None:
+    with ClusterExecutor(name="pool", masters=cluster.masters, key_dir=cluster.key_dir, cpus=0.1, mem_mb=64) as pool:
+        call = pool.submit(os.system, gate(cluster.file("end")))
+        try:
+            until(lambda: "(running)" in cluster.cli("show", "pool").out, "a first point")
+        finally:
+            cluster.file("end").touch()
+        call.result()
+
+    shown = cluster.ok("show", "pool")
+    assert "and all that shared its process" in shown, shown
+    assert re.search(r"memory +\S{30}  up to [\d.]+ MiB\n", shown), shown

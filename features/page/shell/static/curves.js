@@ -6,8 +6,8 @@ import { bytes, number, span, to } from "./parts.js";
 
 const SECONDS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400, 604800, 2592000, 31536000];
 
-/** A request may be split among reservations, such as `mem(web)`. */
-const requestOf = (task, name) => Object.entries(task.requested).reduce((sum, [key, value]) => (key.split("(")[0] === name ? sum + value : sum), 0);
+/** A request may be split among reservations, such as `mem(web)`. One task's request is no measure for a shared curve. */
+const requestOf = (task, name) => Object.entries(task.curve.is_shared ? {} : task.requested).reduce((sum, [key, value]) => (key.split("(")[0] === name ? sum + value : sum), 0);
 
 const MEASURES = [
   { title: "Memory", text: bytes, used: ([, memory]) => memory, asked: (task) => requestOf(task, "mem") * 2 ** 20 },
@@ -93,7 +93,7 @@ function figure(all, measure) {
 /** Each task has its ids, its `state`, what it has `requested`, and its `curve`. */
 export function curves(tasks) {
   if (!tasks.length) return nothing;
-  const key = (task) => html`<span><i style="border-color:var(--${inkOf(task)})"></i><a class="inline" href=${to("tasks", task.framework_id, task.task_id)}>${task.task_id}</a> ${task.state}</span>`;
+  const key = (task) => html`<span><i style="border-color:var(--${inkOf(task)})"></i><a class="inline" href=${to("tasks", task.framework_id, task.task_id)}>${task.task_id}</a> ${task.state}${task.curve.is_shared ? ", and all that shared its process" : ""}</span>`;
   return html`<section class="curves" aria-label="Use over time">
     <header><h2>Use over time</h2><p>${tasks.map(key)}<span><i class="request"></i>requested</span></p></header>
     <div>${MEASURES.map((measure) => figure(tasks, measure))}</div></section>`;

@@ -27,7 +27,7 @@ from ....protocol.resources.text import size_text
 from ....protocol.validation.output_limit import gap_line
 from ....runtime.agent_client import SandboxClient
 from ....runtime.progress import Activity, activity, tell
-from .partial_copies import Journal, PartialFile, check_replaceable
+from .partial_copies import Journal, PartialFile, check_replaceable, is_unfinished_copy, tree_name
 
 LOGS = ("stdout", "stderr", STEP_LOG)
 """These files may have gaps, after a rotation or among saved results, so a listing does not tell their size."""
@@ -54,7 +54,8 @@ async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exa
     Raises MesosActorError; for an unreadable part, only after the rest is copied."""
     target = Path(destination)
     try:
-        if not is_exact and (target.is_dir() or destination.endswith("/")):
+        is_parent = destination.endswith("/") or (target.is_dir() and not is_unfinished_copy(target, source))
+        if is_parent and not is_exact:
             target /= Path(source).name
         with activity(f"copying {source}") as shown:
             await _Copy(sandbox, Progress(shown, source)).run(source, target)
@@ -144,6 +145,8 @@ class _File:
     entry: DirectoryEntry
     kept_bytes: int = 0
     """What an interrupted copy has left of it."""
+    listed_bytes: int = 0
+    """Where the last piece ends that had the listed version."""
 
     @property
     def is_log(self) -> bool:
@@ -168,8 +171,8 @@ class _Copy:
         entries, self._is_tree = await self._sandbox.entries(source)
         self._sandbox.is_patient = True  # only now: a host that is down from the start is reported soon
         if self._is_tree:
-            await self._list_tree(source, target, entries)
-            self._journal.open(target, "")
+            target.mkdir(exist_ok=True)
+            self._journal.open(target, tree_name(source))
         else:
             self._add_file(source, target, entries[0])
             if entries[0].size_bytes > PIECE_BYTES:
@@ -177,6 +180,8 @@ class _Copy:
 
         is_interrupted = True
         try:
+            if self._is_tree:
+                await self._list_tree(source, target, entries)
             await self._copy_all()
             is_interrupted = False
         except NotFound:
@@ -352,6 +357,8 @@ class _Copy:
             return
 
         partial.write(answer.data)
+        if answer.version == file.entry.version:
+            file.listed_bytes = partial.size_bytes
         self._progress.add(len(answer.data), time.monotonic())
         if is_whole or (is_last and await self._is_intact(file, partial, answer)):
             self._finish()
@@ -364,9 +371,12 @@ class _Copy:
         if last.size_bytes == file.entry.size_bytes:
             return last.version == file.entry.version
 
-        head = await self._sandbox.read(file.path, 0, min(MIN_PIECE_BYTES, partial.size_bytes))
-        if not head.data or not partial.begins_with(head.data):
-            return False
+        # A file that was written anew may have the same header, so the last bytes before the change are compared too.
+        seam_bytes = max(file.kept_bytes, file.listed_bytes)
+        for offset_bytes in {0, max(0, seam_bytes - MIN_PIECE_BYTES)}:
+            sample = await self._sandbox.read(file.path, offset_bytes, min(MIN_PIECE_BYTES, partial.size_bytes))
+            if not sample.data or not partial.has_at(offset_bytes, sample.data):
+                return False
         tell(f"{file.path!r} is still being written; the copy has its first {size_text(partial.size_bytes)}")
         return True
 

@@ -45,6 +45,20 @@ def check_replaceable(target: Path) -> None:
         raise MesosActorError(f"{str(target)!r} is not a regular file; name another, or use `files cat`")
 
 
+def tree_name(source: str) -> str:
+    """Return the name of the journal of a whole folder that is copied from `source`. No file has such a name."""
+    return f"/{os.path.normpath(source)}"
+
+
+def _journal_path(folder: Path, name: str) -> Path:
+    return folder / f"{PREFIX}{_digest(name)}.journal"
+
+
+def is_unfinished_copy(folder: Path, source: str) -> bool:
+    """Whether a copy of the folder `source` was begun as `folder`. Raises OSError."""
+    return _is_own(_describe(_journal_path(folder, tree_name(source))))
+
+
 class Journal:
     """What the copies to one target have achieved. Without `open` it keeps nothing. The methods raise OSError."""
 
@@ -60,9 +74,9 @@ class Journal:
         return self._file is not None
 
     def open(self, folder: Path, name: str) -> None:
-        """Use the journal of the file `name` in `folder`, or with "" that of the whole folder. If another copy uses
-        that journal, this one stays closed."""
-        path = folder / f"{PREFIX}{_digest(name)}.journal"
+        """Use the journal of the file `name` in `folder`, or with a `tree_name` that of the whole folder. If another
+        copy uses that journal, this one stays closed."""
+        path = _journal_path(folder, name)
         before = _describe(path)
         if before is not None and not _is_own(before):
             return
@@ -92,7 +106,8 @@ class Journal:
         """Remove the journal, unless it `is_needed` for going on later."""
         if self._file is not None:
             with self._file:
-                if not is_needed or not self._file.tell():
+                # Even an empty journal marks a folder as an unfinished copy.
+                if not is_needed or not (self._file.tell() or self._name.startswith("/")):
                     self._path.unlink(missing_ok=True)
 
     def key_of(self, target: Path) -> str:
@@ -162,9 +177,9 @@ class PartialFile:
         while data:
             data = data[self._file.write(data) :]
 
-    def begins_with(self, data: bytes) -> bool:
-        """Whether the content begins with these bytes."""
-        return os.pread(self._file.fileno(), len(data), 0) == data
+    def has_at(self, offset_bytes: int, data: bytes) -> bool:
+        """Whether the content has these bytes at this offset."""
+        return os.pread(self._file.fileno(), len(data), offset_bytes) == data
 
     def finish(self) -> None:
         """Replace the target."""

@@ -285,3 +285,31 @@ def test_progress_has_the_share_the_rate_and_the_remaining_time() -> None:
     progress.add(2 * MIB, 0)
     progress.add(2 * MIB, 1)
     assert (shown.fraction, shown.text) == (0.5, "50.0 MiB of 100 MiB, 2.0 MiB/s, 25 s left: model")
+
+
+@pytest.mark.parametrize("arrived_bytes", [0, MIB])
+def test_a_repeated_copy_to_a_new_name_does_not_go_into_its_own_folder(
+    sandbox: SandboxClient, models: Path, tmp_path: Path, arrived_bytes: int
+) -> None:
+    target = tmp_path / "new"
+    watch_reads(sandbox, lambda read: read.offset_bytes >= arrived_bytes)
+    with pytest.raises(Unavailable):
+        asyncio.run(copy_out(sandbox, "models", str(target)))
+    reads = watch_reads(sandbox)
+
+    assert asyncio.run(copy_out(sandbox, "models", str(target))) == target
+    assert contents(target) == contents(models)
+    assert sum(read.length_bytes for read in reads) <= 4 * MIB - arrived_bytes
+
+
+def test_a_longer_file_with_the_same_header_is_not_taken_for_a_log(
+    sandbox: SandboxClient, models: Path, tmp_path: Path
+) -> None:
+    def rewrite(_read: ReadFile) -> bool:
+        if len(reads) == 3:
+            (models / "a").write_bytes((models / "a").read_bytes()[: 32 << 10] + bytes(3 * MIB))
+            os.utime(models / "a", (1, 1))
+        return False
+
+    reads: list[ReadFile] = watch_reads(sandbox, rewrite)
+    assert contents(asyncio.run(copy_out(sandbox, "models", str(tmp_path)))) == contents(models)

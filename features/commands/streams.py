@@ -20,6 +20,8 @@ class OutputStreams:
         self._unread: dict[CommandRun, deque[OutputCursor]] = {}
         #: The commands among those that wait for their turn.
         self._waiting: deque[CommandRun] = deque()
+        #: During a pause, the cursors whose next read is due.
+        self._paused: list[OutputCursor] | None = None
 
     @property
     def backlog(self) -> int:
@@ -53,8 +55,22 @@ class OutputStreams:
             run = self._waiting.popleft()
             self._read(self._unread[run][0])
 
+    def pause(self) -> None:
+        """Begin no read until `resume`. Each stream may still deliver one chunk."""
+        self._paused = self._paused or []
+
+    def resume(self) -> None:
+        """End a pause, if there is one."""
+        cursors = self._paused or []
+        self._paused = None
+        for cursor in cursors:
+            self._read(cursor)
+
     def _read(self, cursor: OutputCursor) -> None:
-        self._reads.read(cursor, partial(self._deliver, cursor))
+        if self._paused is None:
+            self._reads.read(cursor, partial(self._deliver, cursor))
+        else:
+            self._paused.append(cursor)
 
     def _deliver(self, cursor: OutputCursor, chunk: Chunk) -> None:
         run = cursor.run

@@ -79,6 +79,11 @@ PROGRESS_S = 1.0
 """Interval between progress lines for a large run."""
 SHOW = "show"
 """The timer that shows the progress bars of several tasks."""
+FLUSH = "flush"
+FLUSH_S = 0.005
+"""The timer that writes to a full pipe again, and the time that other events get before it."""
+LAST_WORDS_S = 5.0
+"""For so long after an interrupted task has ended, its output is still shown."""
 
 
 def _tell(text: str) -> None:
@@ -124,6 +129,7 @@ class Foreground(InstanceScheduler):
         #: The files of --output-file that finished tasks have left.
         self.declared: list[AttemptOutput] = []
         self._first_launch_s = 0.0
+        self._last_words_end_s = 0.0
         if self.task_spec.stdout == self.task_spec.stderr not in ("", DISCARD):
             joined = OutputFile(("stdout", "stderr"), "/", name="", marker="", receipt="")
             self.group.command = replace(self.group.command, output_files=(joined,))
@@ -179,6 +185,14 @@ class Foreground(InstanceScheduler):
             if self._has_launched:
                 self._activity.text, self._activity.fraction = self._progress()
             self.set_timer(SHOW, SHOW_AGAIN_S)
+            self._follow_reader()
+            self._leave_unwanted_output()
+        elif name == FLUSH:
+            self.output.flush()
+            self._follow_reader()
+            if not self.output.is_stalled:
+                self._streams.resume()
+                self._proceed()
         elif name == QUEUE:
             self._ask_for_place()
         elif name != NOTHING_FITS:
@@ -323,9 +337,33 @@ class Foreground(InstanceScheduler):
             shown.append(task_id)
 
         self.output.write(task_id, stream, data)
+        self._follow_reader()
+
+    def _follow_reader(self) -> None:
+        """Wait for a reader of our output who is slow, and end the tasks if the reader has left."""
+        if self.output.is_stalled:
+            self._streams.pause()
+            self.set_timer(FLUSH, FLUSH_S)
         if self.output.unread and not self.abort:
             self.post(INTERRUPT)
             self.abort = "cancelled: interrupted"
+
+    def _leave_unwanted_output(self) -> None:
+        """An interrupted task may be a gigabyte ahead, which takes an hour on a narrow link."""
+        is_saved = any(name not in ("", DISCARD) for name in (self.task_spec.stdout, self.task_spec.stderr))
+        if not self.interrupted or self.state.running or is_saved or self._is_done():
+            return
+
+        self._last_words_end_s = self._last_words_end_s or self.now_s + LAST_WORDS_S
+        if self.output.unread:
+            self._finish()
+        elif self.count == 1 and self.now_s >= self._last_words_end_s:  # of several, some may have finished
+            self.cancel_timer(SHOW)
+            _tell(f"the rest of the output is not shown; see: mesos-actor logs {id_number(self.framework_id)}")
+            self._finish()
+
+    def _is_done(self) -> bool:
+        return super()._is_done() and not self.output.is_stalled
 
     def output_ended(self, index: int) -> None:
         self._files.pop(index, None)
@@ -471,6 +509,7 @@ def run_in_foreground(
     batch.labels = {**batch.labels, **labels}
     batch.failover_timeout_s = failover_timeout_s
     batch.default_mem_mib = default_mem_mib
+    batch.output.may_stall = not is_typed
     own_input = TaskInput()
 
     # Warnings about links and late replies are for operators; this user gets notes instead.
@@ -494,7 +533,7 @@ def run_in_foreground(
         finally:
             watchdog.close(is_work_left=batch.left_for_s is not None)
             batch.progress_line.close()
-            batch.output.finish()
+            batch.output.finish(may_wait=not batch.interrupted)
 
     _check_answered(batch)
     _fetch_declared_files(batch, cluster)

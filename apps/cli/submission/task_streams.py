@@ -22,6 +22,7 @@ import sys
 import termios
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterable
 
 from ....features.commands.input import InputRead
@@ -161,11 +162,34 @@ def _state(line: bytes) -> bytes:
     return next((part for part in reversed(line.split(b"\r")) if part), b"")
 
 
+MAX_BLOCKED_S = 0.2
+"""How long one call waits for a full pipe. Meanwhile no ping is answered, and Ctrl-C has no effect."""
+
+
+def _await_room(path: str, deadline_s: float) -> int:
+    """Return how many bytes one of our streams takes without blocking; 0 if it is a pipe that stays full."""
+    descriptor = 1 if path == "stdout" else 2
+    if not stat.S_ISFIFO(os.fstat(descriptor).st_mode):
+        return sys.maxsize
+
+    _, writable, _ = select.select([], [descriptor], [], max(0, deadline_s - time.monotonic()))
+    if not writable:
+        return 0
+    if sys.platform == "linux" and fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)) == bytes(4):
+        return fcntl.fcntl(descriptor, fcntl.F_GETPIPE_SZ)
+    return select.PIPE_BUF
+
+
 class TaskOutput:
-    """Writes task output to our standard output and error. With `several`, each line is labelled with its task."""
+    """Writes task output to our standard output and error. With `several`, each line is labelled with its task.
+
+    With `may_stall`, what a full pipe does not take is kept. While `is_stalled`, call `flush` and fetch no more.
+    """
 
     def __init__(self, several: bool) -> None:
         self.several = several
+        self.may_stall = False
+        self._unwritten: deque[tuple[str, memoryview]] = deque()
         self._streams: dict[tuple[TaskId, str], Lines] = {}
         #: When a state of each progress bar was shown last, on the monotonic clock.
         self._shown_s: dict[tuple[TaskId, str], float] = {}
@@ -184,6 +208,25 @@ class TaskOutput:
         self._put_lines(task_id, path, lines.feed(data))
         self._show_progress(task_id, path, lines)
 
+    @property
+    def is_stalled(self) -> bool:
+        """Whether output waits for the reader of a pipe."""
+        return bool(self._unwritten)
+
+    def flush(self) -> None:
+        """Write as much of the waiting output as its reader takes within MAX_BLOCKED_S."""
+        deadline_s = time.monotonic() + MAX_BLOCKED_S
+        while self._unwritten:
+            path, data = self._unwritten[0]
+            room_bytes = _await_room(path, deadline_s)
+            if not room_bytes:
+                return
+
+            self._unwritten.popleft()
+            if len(data) > room_bytes:
+                self._unwritten.appendleft((path, data[room_bytes:]))
+            self._write_now(path, bytes(data[:room_bytes]))
+
     def show_progress(self) -> None:
         """Show the progress bars that have changed since they were shown. To be called every SHOW_AGAIN_S."""
         for (task_id, path), lines in self._streams.items():
@@ -197,11 +240,13 @@ class TaskOutput:
             if lines is not None:
                 self._put_lines(task_id, path, lines.end())
 
-    def finish(self) -> None:
-        """Print the remaining unterminated lines."""
+    def finish(self, *, may_wait: bool = True) -> None:
+        """Print what is left, including unterminated lines. Without `may_wait`, a full pipe does not get the rest."""
         for (task_id, path), lines in self._streams.items():
             self._put_lines(task_id, path, lines.end())
         self._streams.clear()
+        while may_wait and self.is_stalled:
+            self.flush()
 
     def _show_progress(self, task_id: TaskId, path: str, lines: Lines) -> None:
         if not lines.is_rewritten:
@@ -221,6 +266,14 @@ class TaskOutput:
             self._put(path, data)
 
     def _put(self, path: str, data: bytes) -> None:
+        if not self.may_stall:
+            self._write_now(path, data)
+        elif data:
+            self._unwritten.append((path, memoryview(data)))
+            if len(self._unwritten) == 1:
+                self.flush()
+
+    def _write_now(self, path: str, data: bytes) -> None:
         if self.unread:
             return
         out = sys.stdout if path == "stdout" else sys.stderr

@@ -34,6 +34,7 @@ class Cluster:
         self.directory, self.marker = directory, directory / ".marker"
         self.tasks, self.forgotten = [task("t.0")], list[JsonObject]()
         self.copied: list[str] = []
+        self.timeout_s = 1.0
         self.answers, self.lost_bytes = True, 0
         self.plan: dict[str, Any] = {"retrying": ["t"]}
         self.labels: dict[str, str] = {}

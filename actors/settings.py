@@ -166,7 +166,7 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     env: dict[str, str] = {}
     """The variables that every task gets, unless it sets them itself."""
     image_types: tuple[str, ...] = ()
-    """The built-in containerizers that the agent has for images, which the daemon fills in."""
+    """The built-in containerizers that the agent has for images, the preferred one first. The daemon fills them in."""
     ephemeral: bool = False
     """As in AgentInfo."""
     ends_us: int = 0

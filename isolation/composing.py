@@ -1,13 +1,14 @@
 """Finds an agent's containerizers by name, built in or installed as entry points, and combines them.
 
 Each launch is routed by its kind, `command.container.type`. If that is empty, the launch goes to the first
-containerizer, skipping `process` when the command has a container. Other messages go to the containerizer that owns the
-container. Requests about many containers go to all containerizers, and the replies are merged.
+containerizer, skipping `process` when the command has a container. On an agent without Docker Engine, `docker` means
+`linux`. Other messages go to the containerizer that owns the container. Requests about many containers go to all
+containerizers, and the replies are merged.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from typing import Any, cast
 
@@ -30,7 +31,7 @@ from ..protocol.messages.containers import (
     WriteFile,
 )
 from ..protocol.ports import Outlet
-from ..protocol.validation.container import LINUX
+from ..protocol.validation.container import DOCKER, LINUX
 from .containerizer import Containerizer, ContainerizerConfig
 from .pipeline.exit_reports import NOT_KNOWN, ExitReporter
 
@@ -119,6 +120,17 @@ MAX_MEASUREMENTS = 8
 """Maximum concurrent measurements. Further requests get an empty reply."""
 
 
+def _preferred_for_containers(kinds: Sequence[str]) -> str:
+    return next((kind for kind in kinds if kind != WITHOUT_LIMITS), kinds[0])
+
+
+def image_types_of(kinds: Sequence[str]) -> tuple[str, ...]:
+    """Return the `AgentSettings.image_types` of an agent with these containerizers."""
+    if DOCKER not in kinds:
+        return (LINUX,)
+    return (DOCKER, LINUX) if _preferred_for_containers(kinds) == DOCKER else (LINUX, DOCKER)
+
+
 def kind_of(launch: LaunchContainer) -> str:
     """The kind of container that a launch asks for."""
     return launch.command.container.type if launch.command.container else ""
@@ -161,7 +173,7 @@ class ComposingContainerizer:
         assert by_kind, "at least one"
         self._by_kind = dict(by_kind)
         self._first = next(iter(self._by_kind))
-        self._first_for_containers = next((kind for kind in self._by_kind if kind != WITHOUT_LIMITS), self._first)
+        self._first_for_containers = _preferred_for_containers(list(by_kind))
         #: The containerizer of each container, until it is forgotten. Bounded by their own limits.
         self._owner: dict[ContainerId, str] = {}
         self._recovery: _PendingRequest | None = None
@@ -196,16 +208,19 @@ class ComposingContainerizer:
     # -- requests: each route returns the kinds that get the message, or answers it ---------------------------------
 
     def _kind_of(self, launch: LaunchContainer) -> str:
-        """Without cgroups, `process` makes the containers of the type `linux`."""
-        kind = kind_of(launch)
+        default = self._first if launch.command.container is None else self._first_for_containers
+        kind = kind_of(launch) or default
+        if kind == DOCKER and not (DOCKER in self._by_kind and launch.command.image):
+            kind = LINUX
+
+        # Without cgroups, `process` makes the containers of the type `linux`.
         if kind == LINUX and kind not in self._by_kind and WITHOUT_LIMITS in self._by_kind:
             return WITHOUT_LIMITS
         return kind
 
     def _route_launch(self, message: LaunchContainer) -> Iterable[str]:
         container_id = message.container_id
-        default = self._first if message.command.container is None else self._first_for_containers
-        kind = self._owner.get(container_id) or self._kind_of(message) or default
+        kind = self._owner.get(container_id) or self._kind_of(message)
         if failed := self._reporter.failed(container_id):
             self._reporter.send(failed)
         elif kind not in self._by_kind:
@@ -226,7 +241,7 @@ class ComposingContainerizer:
         return ()
 
     def _route_lookup(self, message: FindDigest) -> Iterable[str]:
-        return self._by_kind.keys() & {self._kind_of(message.launch) or self._first_for_containers}
+        return self._by_kind.keys() & {self._kind_of(message.launch)}
 
     def _route_recover(self, message: RecoverContainers) -> Iterable[str]:
         self._recovery = _PendingRequest(self._by_kind)

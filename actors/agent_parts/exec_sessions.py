@@ -44,7 +44,7 @@ from ...protocol.messages.values import Command, NamedPort, Task
 from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
 from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
-from ...protocol.validation.container import DOCKER
+from ...protocol.validation.container import runs_in_engine
 from ...protocol.validation.network import MAX_PORT
 from ...protocol.validation.templates import MAX_SIGNAL
 from ..actor import SECOND_US, Context, handles
@@ -230,6 +230,9 @@ class ExecSessions:
             raise ExecRefused("unauthorized", problem)
         account = owner if principal.startswith(EXECUTOR_PRINCIPAL) else principal
         launch = replace(launch, principal=owner, team_name=self._workload.access.team_in_role(owner, entry.role))
+        if nested_id and runs_in_engine(launch.command.container, self._settings.image_types):
+            text = "the task runs in Docker Engine, which has no nested containers; use a session"
+            raise ExecRefused("unsupported", text)
         order = _order_for(request, entry, launch, nested_id)
         session = ExecSession(principal, account, entry.container_id, type(order))
         session.run = entry if isinstance(entry, TaskRun) else None
@@ -484,8 +487,6 @@ class ExecSessions:
 def _order_for(request: Start, entry: TaskRun | Executor, launch: LaunchContainer, nested_id: str) -> Opening:
     """Return what the port `exec` is to do. Raises ExecRefused."""
     if isinstance(request, StartExec):
-        if nested_id:
-            _check_not_docker(launch)
         launch = _with_command(launch, request.command)
         return SpawnExec(NO_ID, request.session, launch, entry.pid, request.terminal, nested_id, request.keeps_detached)
 
@@ -543,13 +544,6 @@ def _check_read(read: ReadExec, is_step: bool) -> None:
 def _check_signal(number: int) -> None:
     if not 0 <= number <= MAX_SIGNAL:
         raise ExecRefused("invalid", f"signal: {number} is no signal; use 1 to {MAX_SIGNAL}")
-
-
-def _check_not_docker(launch: LaunchContainer) -> None:
-    if launch.command.container is not None and launch.command.container.type == DOCKER:
-        raise ExecRefused(
-            "unsupported", "the task runs in Docker Engine, which has no nested containers; use a session"
-        )
 
 
 def _with_command(launch: LaunchContainer, asked: Command) -> LaunchContainer:

@@ -31,6 +31,7 @@ from ...protocol.ids import (
 )
 from ...protocol.messages.base import Message
 from ...protocol.messages.bounds import MAX_FEW
+from ...protocol.messages.health import OBSTACLES
 from ...protocol.messages.hosts import HOST_STOPS, MachineId, Maintenance
 from ...protocol.messages.jobs import PARENT_LABEL, PLAIN_FRAMEWORK, WORKERS_LABEL, claimed_properties, is_batch
 from ...protocol.messages.quotas import Quota
@@ -209,8 +210,8 @@ class ClusterState:
         #: agents whose latest tasks failed quickly, and the frameworks to which each is not offered for that reason
         self.suspects: dict[AgentId, Suspect] = {}
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
-        #: the agents with the condition `firewall`
-        self.firewalled: set[AgentId] = set()
+        #: the agents with one of the conditions in OBSTACLES
+        self.impaired: set[AgentId] = set()
         #: the agents whose last absence began, in this term, with an orderly stop
         self.stopped: set[AgentId] = set()
 
@@ -243,10 +244,18 @@ class ClusterState:
         """Return why the agent is not offered to this framework, although it is to others; empty if it is."""
         if framework_id in self.withheld.get(agent_id, ()):
             return "the job's tasks fail on this host"
+        return self.find_obstacle(framework_id, agent_id)
 
-        framework = self.frameworks.get(framework_id) if agent_id in self.firewalled else None
-        if framework is not None and framework.uses_bridge:
-            return "the host's firewall drops the packets of the network bridge"
+    def find_obstacle(self, framework_id: FrameworkId, agent_id: AgentId) -> str:
+        """Return the text of one of the agent's OBSTACLES that concerns the framework's tasks; empty if none does."""
+        framework = self.frameworks.get(framework_id) if agent_id in self.impaired else None
+        if framework is None:
+            return ""
+
+        agent = self.agents[agent_id]
+        for kind, image_types in framework.obstacles.items():
+            if agent.has_condition(kind) and agent.image_types in image_types:
+                return OBSTACLES[kind]
         return ""
 
     def any_agent(self, agent_id: AgentId) -> AgentEntry | AgentRecord | None:
@@ -355,7 +364,7 @@ class ClusterState:
         del self.agents[entry.agent_id]
         self.host_kinds.drop(entry.agent_id)
         self.pop_stopping(entry.agent_id)
-        self.firewalled.discard(entry.agent_id)
+        self.impaired.discard(entry.agent_id)
         self.stopped = {agent_id for agent_id in self.stopped if agent_id in self.inactive_agents} - {entry.agent_id}
         if entry.has_condition(HOST_STOPS):
             self.stopped.add(entry.agent_id)

@@ -551,8 +551,8 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     progress: Progress | None = None
     faults_since_us: dict[str, int] = {}
     first_report: tuple[int, int] = (0, 0)
-    #: whether it has launched a task on the network `bridge` in this term, or has tried to
-    uses_bridge: bool = False
+    #: kind of condition -> the `image_types` of the agents on which that condition hinders its launches of this term
+    obstacles: dict[str, set[tuple[str, ...]]] = {}
 
     @classmethod
     def of(cls, number: int, record: FrameworkRecord, max_completed: int) -> FrameworkEntry:

@@ -142,8 +142,7 @@ class ImageLookups(TermPart):
             agent for agent in self.cluster.agents.values() if agent.image_types and agent.connected and agent.ready
         )
         for agent in islice(agents, MAX_COMPARISONS // (1 + len(message.constraints))):
-            has_type = message.container.type in ("", *agent.image_types)
-            if has_type and agent.fit_when_empty(request):
+            if agent.fit_when_empty(request):
                 yield agent.agent_id
 
     def _ask_next_agent(self, ctx: Context, lookup: _Lookup) -> None:
@@ -179,7 +178,7 @@ class ImageLookups(TermPart):
         role = next((role for job, role in agent.used if job == framework.framework_id), None)
         if role is None or not message.container.image:
             raise InvalidInput("name an image, and a host that runs a task of the job")
-        if not agent.image_types or message.container.type not in ("", *agent.image_types):
+        if not agent.image_types:
             return "unsupported"
 
         key = (framework.framework_id, agent.agent_id, message.container, message.user)

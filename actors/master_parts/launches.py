@@ -24,6 +24,7 @@ from ...protocol.ids import AgentId, ExecutorId, Role, TaskId, id_error
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_GANG_TASKS
+from ...protocol.messages.health import ENGINE, FIREWALL
 from ...protocol.messages.history import LaunchOrigin
 from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.scheduler import Accept, OperationResult, Update
@@ -34,7 +35,7 @@ from ...protocol.resources.operations import ResourceOperation
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation import rules as validation
-from ...protocol.validation.container import DOCKER
+from ...protocol.validation.container import runs_in_engine
 from ...protocol.validation.network import BRIDGE
 from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
 from ...protocol.validation.task_queue import DROP_REASON, array_error, queue_error, whole_queues
@@ -64,7 +65,6 @@ _RESCINDED = {
     "agent-not-ready": (Reason.CONTAINER_LAUNCH_FAILED, "Agent launches nothing now; see `mesos-actor agents`"),
     "disconnected": (Reason.AGENT_DISCONNECTED, "Agent disconnected"),
 }
-BEHIND_FIREWALL = "The host's firewall drops the packets of the network bridge; see `mesos-actor status`"
 
 
 class _Grant(msgspec.Struct, eq=False):
@@ -340,10 +340,11 @@ class Launches(TermPart):
             self._drop_array(ctx, framework, target, launch, launch.queued_indexes)
             return self._drop(ctx, framework, target, tasks)
 
-        framework.uses_bridge = framework.uses_bridge or self._needs_bridge(framework, tasks)
-        if framework.uses_bridge and target.agent.agent_id in self.cluster.firewalled:
-            # No demand names a network, so the job's first launch shows it. The job is not offered such a host again.
-            rejection = _Rejection(target.agent.agent_id, Reason.CONTAINER_LAUNCH_FAILED, BEHIND_FIREWALL)
+        self._record_obstacles(framework, target.agent.image_types, tasks)
+        if obstacle := self.cluster.find_obstacle(framework.framework_id, target.agent.agent_id):
+            # No demand names a container, so the job's first launch shows it. The job is not offered such a host again.
+            text = f"The task was not started, because {obstacle}; see `mesos-actor status`"
+            rejection = _Rejection(target.agent.agent_id, Reason.CONTAINER_LAUNCH_FAILED, text)
             return self._launch_or_drop(ctx, framework, rejection, launch, tasks)
 
         group_problem = None
@@ -366,17 +367,17 @@ class Launches(TermPart):
             self._drop_array(ctx, framework, _Rejection(target.agent.agent_id, DROP_REASON, text), launch, unqueued)
         return outcome
 
-    def _needs_bridge(self, framework: FrameworkEntry, tasks: Sequence[Task]) -> bool:
-        """Whether one of the tasks runs on the agent's bridge. Docker Engine opens the firewall for its own bridge."""
+    def _record_obstacles(self, framework: FrameworkEntry, image_types: tuple[str, ...], tasks: Sequence[Task]) -> None:
+        """Record which conditions would keep these tasks from working on an agent with `image_types`."""
         is_kept_off_host = self.cluster.access.is_kept_off_host_network(framework.info.principal)
         for task in tasks:
             command = task.command if task.executor is None else task.executor.command
             container = None if command is None else command.container
             network = "host" if container is None else container.network
-            is_bridged = network == BRIDGE or (network == "host" and is_kept_off_host)
-            if is_bridged and (container is None or container.type != DOCKER):
-                return True
-        return False
+            if runs_in_engine(container, image_types):  # the engine opens the firewall for its own bridge
+                framework.obstacles.setdefault(ENGINE, set()).add(image_types)
+            elif network == BRIDGE or (network == "host" and is_kept_off_host):
+                framework.obstacles.setdefault(FIREWALL, set()).add(image_types)
 
     def _drop_array(
         self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, launch: Launch, indexes: ranges.Ranges

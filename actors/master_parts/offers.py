@@ -289,7 +289,7 @@ class Offers(TermPart):
 
     def _filter_allocations(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Apply the rules that the scheduler core does not know: quarantine, back-off, and the limits of principals."""
-        if self.cluster.withheld or self.cluster.firewalled:
+        if self.cluster.withheld or self.cluster.impaired:
             allocations = self._without_withheld(ctx, allocations)
         if self.backoff:
             allocations = self._limit_backed_off(ctx, allocations)

@@ -249,7 +249,9 @@ def of_agents(view: View) -> Iterator[Problem]:
 
 def _has_bridge_work(view: View) -> bool:
     is_kept_off_host = view.cluster.access.is_kept_off_host_network
-    return any(job.uses_bridge or is_kept_off_host(job.info.principal) for job in view.cluster.frameworks.values())
+    return any(
+        FIREWALL in job.obstacles or is_kept_off_host(job.info.principal) for job in view.cluster.frameworks.values()
+    )
 
 
 def _away_us(view: View, agent: AgentEntry) -> int:

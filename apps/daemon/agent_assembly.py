@@ -24,7 +24,7 @@ from ...features.results.saver import Saver
 from ...features.results.shell.download import WorkdirsPort
 from ...features.results.workdirs import WorkdirRelay
 from ...isolation.checks.factory import checks_port
-from ...isolation.composing import ComposingContainerizer, find
+from ...isolation.composing import ComposingContainerizer, find, image_types_of
 from ...isolation.containerizer import Containerizer, ContainerizerConfig, FindShortcut
 from ...isolation.devices.selection import GpuSelection
 from ...isolation.disk.sync import SyncPort
@@ -214,7 +214,7 @@ class AgentAssembly:
                 visible_gpus=gpus.names,
                 assigns_gpus=gpus.are_assigned,
                 findings=health.findings(),
-                image_types=("linux", "docker") if "docker" in config.containerizers else ("linux",),
+                image_types=image_types_of(self._containerizer_names(choice.name)),
                 has_keys=has_keys,
             )
             if self._has_master:

@@ -74,8 +74,8 @@ class Targets:
 
         # Without cgroups, an agent prefers the engine if it has one. Only the agent's own containers have a context.
         may_prefer_engine = bool(container.image) and not container.type and not self._has_cgroups
-        is_preferred = may_prefer_engine and not ExecContexts(self._work_dir).has(launch.container_id)
-        if container.type != DOCKER and not is_preferred:
+        may_use_engine = container.type == DOCKER or may_prefer_engine
+        if not may_use_engine or ExecContexts(self._work_dir).has(launch.container_id):
             return ""
         return spec.engine_name(spec.agent_key(str(self._work_dir)), launch.container_id)
 

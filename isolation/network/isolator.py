@@ -36,7 +36,6 @@ from ...protocol.ids import Address, ContainerId, host_of
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Command, ContainerSpec, PortMapping
 from ...protocol.resources import ranges
-from ...protocol.validation.container import DOCKER
 from ...protocol.validation.network import (
     BRIDGE,
     DEFAULT_SUBNET,
@@ -471,7 +470,7 @@ def routed_address(work_dir: Path, container_id: ContainerId) -> str:
 
 def _is_ours(launch: LaunchContainer) -> bool:
     spec = launch.command.container
-    return spec is not None and spec.network == BRIDGE and spec.type != DOCKER
+    return spec is not None and spec.network == BRIDGE
 
 
 MAX_DELETIONS = 32

@@ -9,12 +9,20 @@ UNCHECKED = "unchecked"
 """The condition of a host on which that program has not ended yet since the agent's start."""
 NOEXEC = "noexec"
 """The condition of a host that runs no programs from its work directory."""
+ENGINE = "docker"
+"""The condition of a host whose Docker Engine does not answer. It keeps away only the work for the engine."""
 FIREWALL = "firewall"
 """The condition of a host that drops forwarded packets. It keeps away only the work on the network `bridge`."""
 GPUS = "gpus"
 """The condition of a host that lacks some of its GPUs. The others are still offered."""
 FEWER_RESOURCES = "fewer-resources"
 """The condition of a host that has come back with less than it had."""
+
+OBSTACLES = {
+    FIREWALL: "the host's firewall drops the packets of the network bridge",
+    ENGINE: "the host's Docker Engine does not answer",
+}
+"""The conditions that keep only some jobs away from a host, and what such a job is told."""
 
 
 class CountGpus(Message, frozen=True):

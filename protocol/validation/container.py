@@ -9,7 +9,7 @@ from ..messages.bounds import MAX_FEW, MAX_PATH_CHARS
 from ..messages.values import ContainerSpec, Volume
 from ..resources.text import shown
 from .capabilities import remaining
-from .image_reference import DOCKER_ARCHIVE, parse_image_reference
+from .image_reference import parse_image_reference
 from .network import NETWORKS, ports_error
 from .secrets import secrets_error
 
@@ -28,6 +28,13 @@ MAX_IMAGE_CHARS = 5_000
 
 OURS = ("/proc", "/sys", "/dev")
 """A volume mounted over one of these, or over the root, would hide the container's own system mounts."""
+
+
+def runs_in_engine(spec: ContainerSpec | None, image_types: tuple[str, ...]) -> bool:
+    """Whether an agent gives the container to Docker Engine. `image_types` are the agent's, the preferred one first."""
+    if spec is None or not spec.image or DOCKER not in image_types:
+        return False
+    return (spec.type or image_types[0]) == DOCKER
 
 
 def container_error(spec: ContainerSpec) -> str | None:
@@ -54,11 +61,9 @@ def _image_error(spec: ContainerSpec) -> str | None:
         return f"'image' {shown(spec.image)} has {len(spec.image)} characters; no image's name has {MAX_IMAGE_CHARS}"
     if spec.image:
         try:
-            reference = parse_image_reference(spec.image)
+            parse_image_reference(spec.image)
         except InvalidInput as error:
             return str(error)
-        if spec.type == DOCKER and reference.is_on_disk and reference.transport != DOCKER_ARCHIVE:
-            return f"'image' {spec.image!r}: Docker Engine loads docker-archive: tarballs only; use 'type' 'linux'"
     elif spec.type == DOCKER:
         return "'image' is empty, but 'type' is 'docker': name an image"
     elif spec.entrypoint is not None:

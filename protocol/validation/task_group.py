@@ -9,7 +9,7 @@ from ..messages.bounds import MAX_NAME_CHARS
 from ..messages.values import Command, GroupVolume, Task
 from ..resources.bundle import Resources
 from ..resources.text import shown
-from .container import DOCKER, mount_point_error
+from .container import mount_point_error
 from .rules import fits, task_error
 
 MAX_GROUP_TASKS = 100
@@ -53,9 +53,6 @@ def sharing_error(commands: Sequence[Command]) -> str | None:
     first = commands[0]
     for command in commands:
         volumes = command.group_volumes
-        container = command.container
-        if container is not None and container.type == DOCKER and (volumes or container.network == "bridge"):
-            return "A container of type 'docker' shares no network or volume with its group; use the type 'linux'"
         if len(volumes) > MAX_GROUP_VOLUMES or len({volume.path for volume in volumes}) < len(volumes):
             return f"A task may have at most {MAX_GROUP_VOLUMES} 'group_volumes', each with a path of its own"
         for volume in volumes:

@@ -33,6 +33,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
 )
 from mesos_actor.protocol.messages.values import Command, ContainerSpec
+from mesos_actor.protocol.validation.container import TYPES, runs_in_engine
 from mesos_actor.simulation.world.containers import FakeContainerizer, Survivors
 from tests.isolation.benches import AGENT, FakeBench, launch
 from tests.isolation.container_ids import own_id
@@ -115,6 +116,18 @@ def test_containers_go_past_the_one_that_makes_none() -> None:
         both.on_message(AGENT, "", Principal("local"), launch(container_id, command))
 
     assert ([*plain.containers], [*made.containers]) == ([A], [B])
+
+
+@pytest.mark.parametrize("kinds", [("process", "docker"), ("linux", "docker"), ("linux", "other")])
+@pytest.mark.parametrize("spec", [ContainerSpec(), *(ContainerSpec("app", kind) for kind in TYPES)])
+def test_every_type_runs_and_the_master_knows_where(kinds: tuple[str, str], spec: ContainerSpec) -> None:
+    hosts = {kind: Survivors() for kind in kinds}
+    both = ComposingContainerizer({kind: FakeContainerizer(host) for kind, host in hosts.items()})
+    both.start(FakeBench().inbox)
+    both.on_message(AGENT, "", Principal("local"), launch(A, replace(SLEEP, container=spec)))
+
+    expected = "docker" if runs_in_engine(spec, composing.image_types_of(kinds)) else kinds[0]
+    assert [kind for kind, host in hosts.items() if host.containers] == [expected]
 
 
 def test_docker_is_refused_at_start_where_no_engine_answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,7 +23,7 @@ from ....protocol.messages.agents import (
     ShutdownFramework,
 )
 from ....protocol.messages.clients import MarkAgentGone
-from ....protocol.messages.health import FIREWALL
+from ....protocol.messages.health import OBSTACLES
 from ....protocol.messages.registry import (
     AgentRecord,
     Committed,
@@ -337,9 +337,9 @@ class AgentFailures(TermPart):
         """Update an agent's conditions. Its resources are not offered while a condition blocks launches."""
         was_healthy = entry.healthy
         entry.conditions = bounded(conditions)
-        self.cluster.firewalled.discard(entry.agent_id)
-        if entry.has_condition(FIREWALL):
-            self.cluster.firewalled.add(entry.agent_id)
+        self.cluster.impaired.discard(entry.agent_id)
+        if any(map(entry.has_condition, OBSTACLES)):
+            self.cluster.impaired.add(entry.agent_id)
         self.cluster.changes.note(("agent", entry.agent_id))
         if entry.healthy == was_healthy:
             return

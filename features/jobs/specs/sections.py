@@ -212,7 +212,8 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     image: str = ""
     """The root file system: an image in a registry, or `oci:/DIR` or `docker-archive:/FILE.tar` on the task's host."""
     type: str = ""
-    """`linux`: the agent's own containers. `docker`: Docker Engine. By default the host decides."""
+    """`linux`: the agent's own containers. `docker`: Docker Engine on a host that has it, else the same as `linux`.
+    By default the host decides."""
     volumes: tuple[str, ...] = ()
     """Paths of the host to mount, as `HOST:CONTAINER`, both absolute. Append `:ro` for read-only. With an image,
     `./FILE:CONTAINER` sends a file or directory of the submitting host along, and mounts it read-only."""

@@ -65,7 +65,8 @@ class ContainerSpec(Value, frozen=True):
     image: str = ""
     """The root file system, in the syntax of validation/image_reference.py; empty: the agent host's own."""
     type: str = ""
-    """`linux` (namespaces and cgroups of our own), `docker` (Docker Engine), or empty: whichever the agent prefers."""
+    """`linux` (namespaces and cgroups of our own), `docker` (Docker Engine, or `linux` on an agent without it), or
+    empty: whichever the agent prefers."""
     volumes: Many[Volume] = ()
     """Directories and files of the host that the container sees."""
     network: str = "host"

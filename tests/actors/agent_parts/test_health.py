@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.agent_parts.health import lost_resources, with_gpus
 from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.containers import ReportCondition
-from mesos_actor.protocol.messages.health import FIREWALL
+from mesos_actor.protocol.messages.health import ENGINE, FIREWALL
 from mesos_actor.protocol.messages.hosts import CordonAgent, UncordonAgent
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.simulation.cluster.agents import SimAgent
@@ -124,6 +124,36 @@ def test_a_firewall_keeps_away_only_the_work_on_the_bridge() -> None:
     agent.host.post("agent", ReportCondition(FIREWALL))
     sim.run(10)
     assert (outcomes(sim)["bridged"], titles(sim)) == ("finished", [])
+
+
+@pytest.mark.parametrize("condition", [FIREWALL, ENGINE])
+@pytest.mark.parametrize(
+    ("image_types", "kind", "obstacle"),
+    [
+        (("linux",), "docker", FIREWALL),
+        (("linux", "docker"), "", FIREWALL),
+        (("linux", "docker"), "docker", ENGINE),
+        (("docker", "linux"), "", ENGINE),
+    ],
+)
+def test_a_bridged_image_waits_only_for_what_its_containerizer_needs(
+    image_types: tuple[str, ...], kind: str, obstacle: str, condition: str
+) -> None:
+    sim = hosts("cpus:4")
+    agent = sim.agents[0]
+    agent.settings = replace(agent.settings, isolation="cgroups", image_types=image_types)
+    restart(sim, agent)
+    agent.host.post("agent", ReportCondition(condition, "it is broken"))
+    sim.run(1)
+    sim.play(
+        [batch(0, "plain", 1), batch(0, "image", 1, container={"image": "app", "type": kind, "network": "bridge"})]
+    )
+    sim.run(30)
+    assert len(sim.ledger()) == (1 if condition == obstacle else 2)
+
+    agent.host.post("agent", ReportCondition(condition))
+    sim.run(10)
+    assert outcomes(sim) == {"plain": "finished", "image": "finished"}
 
 
 # -- GPUs

@@ -90,9 +90,7 @@ def test_a_moved_tag_is_told_and_an_outage_changes_nothing(bench: Bench, caplog:
     assert "has moved" in caplog.text
 
 
-@pytest.mark.parametrize(
-    "change", [{"role": "other"}, {"constraints": ["rack==none"]}, {"container": {"image": "app", "type": "docker"}}]
-)
+@pytest.mark.parametrize("change", [{"role": "other"}, {"constraints": ["rack==none"]}])
 def test_no_host_is_asked_where_the_task_could_not_run(
     bench: Bench, change: dict[str, Any], caplog: pytest.LogCaptureFixture
 ) -> None:

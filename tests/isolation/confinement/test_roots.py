@@ -277,10 +277,15 @@ def test_network_and_root_are_as_asked_for(bench: RootBench) -> None:
     assert bench.said(script, none, user="root").split() == ["1", "read-only"]
 
 
+def test_the_type_docker_needs_no_engine(bench: RootBench) -> None:
+    assert bench.said("echo hello", ContainerSpec(bench.image, "docker"), user="root").split() == ["hello"]
+
+
 def test_an_invalid_container_is_refused_and_leaves_nothing(bench: RootBench) -> None:
     assert "no-such-layout" in bench.refused(ContainerSpec(image="oci:/no-such-layout:v1"))
     assert "passwd has no user 'nobody-here'" in bench.refused(ContainerSpec(image=bench.image), user="nobody-here")
-    assert "needs Docker Engine" in bench.refused(ContainerSpec(image="x", type="docker"))
+    with_named_volume = ContainerSpec(bench.image, "docker", (Volume("", "/d", name="dags"),))
+    assert "'dags' needs Docker Engine" in bench.refused(with_named_volume)
     bench.until(lambda: bench.roots() == [], f"nothing is left: {bench.roots()}")
 
 

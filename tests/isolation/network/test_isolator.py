@@ -74,9 +74,10 @@ def test_container_gets_an_address_and_its_ports(host: PretendedNetwork) -> None
 
 def test_containers_without_a_bridge_are_left_alone(host: PretendedNetwork) -> None:
     isolator = agent(host)
-    for wanted in (launch(A, type="docker"), LaunchContainer(A, FrameworkId("f"), Command(("x",)), Resources())):
-        assert not isolator.slow(wanted)
-        assert isolator.prepare(wanted, "/sandbox").env == {}
+    wanted = LaunchContainer(A, FrameworkId("f"), Command(("x",)), Resources())
+    assert isolator.slow(launch(A, type="docker"))
+    assert not isolator.slow(wanted)
+    assert isolator.prepare(wanted, "/sandbox").env == {}
     isolator.cleanup(A)
     assert (host.left(), host.transactions) == ([], 0)
 

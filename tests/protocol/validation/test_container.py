@@ -127,7 +127,6 @@ def volume(host: str = "/srv", inside: str = "/data") -> tuple[Volume, ...]:
         ({"pull": "yes"}, "'pull' must be one of 'missing', 'always', 'never', not 'yes'"),
         ({"image": "A"}, "cannot be part of a repository's name"),
         ({"type": "docker"}, "'image' is empty, but 'type' is 'docker'"),
-        ({"type": "docker", "image": "oci:/x"}, "loads docker-archive: tarballs only"),
         ({"entrypoint": ("/x",)}, "'entrypoint' stands in place of an image's own, but 'image' is empty"),
         ({"image": "x", "entrypoint": ("", "x")}, "is no program and its arguments"),
         ({"volumes": volume("srv")}, "'host_path' must be an absolute path without '..', not 'srv'"),
